@@ -124,7 +124,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
         # The disks of a guest that runs from its backup go on following.
-        "controlplane.commands.vm.lazy_disks",
+        "controlplane.commands.disk.lazy_disks",
         "controlplane.store.history",
         "controlplane.store.keys",
         "controlplane.store.port",
@@ -363,7 +363,7 @@ SLOW_IMPORTS = {"asyncio", "dataclasses", "logging", "subprocess", "unittest", "
 
 # What judges the product by what comes out of it, and loads nothing of it: with all of
 # ``tests/histories``, the records of what ran on nodes.
-WITNESSES = ("tests/lab/pulses.py", "tests/lab/witness.py")
+WITNESSES = ("tests/lab/observers/pulses.py", "tests/lab/observers/witness.py")
 WATCHING_WITH = {"hypothesis", "msgspec", "pytest"}
 
 

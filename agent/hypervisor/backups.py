@@ -1,7 +1,7 @@
 """Defines the port that opens the disks of a VM for a backup, whether its guest runs or not.
 
 QEMU serves the disks by NBD, all as they were at one moment, while the guest goes on. Both drivers
-pass ``tests/contract/test_guest_backups.py``. All methods raise HypervisorUnavailable, and
+pass ``tests/contract/disks/test_guest_backups.py``. All methods raise HypervisorUnavailable, and
 HypervisorError with libvirt's message.
 
 A *checkpoint* marks what a guest has written to a disk since a moment. It is a bitmap in the disk's

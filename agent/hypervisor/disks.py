@@ -1,6 +1,6 @@
 """Defines the port that changes a VM's disks, whether its guest runs or not.
 
-Both implementations pass ``tests/contract/test_guest_disks.py``. Names are those of domains, pools
+Both implementations pass ``tests/contract/disks/test_guest_disks.py``. Names are those of domains, pools
 and volumes. All methods raise HypervisorUnavailable, and HypervisorError with libvirt's message.
 """
 

@@ -2,7 +2,7 @@
 
 A copy is a file with exactly an image's content, named by the image's ID, in a pool of its own.
 Disks may be overlays of it: they hold only the differences, and read the rest from the copy for as
-long as they exist. Both implementations pass ``tests/contract/test_image_pool.py``.
+long as they exist. Both implementations pass ``tests/contract/disks/test_image_pool.py``.
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ from starlette.routing import Route
 from controlplane.api.stream import EventStreams
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, figure
-from tests.bench.served_apps import (
+from tests.bench.rigs.served_apps import (
     VMS,
     access_log,
     large_cell,

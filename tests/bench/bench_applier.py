@@ -39,7 +39,7 @@ from shared.runtime.executor import ThreadOffload
 from shared.runtime.ids import IdSource, new_cell
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.running_vms import typical_spec
 from tests.worlds.core.lone_replica import NO_PEERS
 from tests.worlds.core.term_parts import term_parts

@@ -22,13 +22,13 @@ from controlplane.cli.core.client import path_of
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import MIB
-from tests.bench.backup_engines import OwnEngine, Restic
-from tests.bench.changed_disk import RUN_BYTES, SCATTERED_BYTES, ChangedDisk
 from tests.bench.result import BenchResult, at_most, figure
-from tests.bench.steady_writer import Written, kept_share, start_writing, stop_writing, written
-from tests.lab.backup_cell import BackupCell, backup_cell, succeeded
+from tests.bench.rigs.backup_engines import OwnEngine, Restic
+from tests.bench.rigs.changed_disk import RUN_BYTES, SCATTERED_BYTES, ChangedDisk
+from tests.bench.rigs.steady_writer import Written, kept_share, start_writing, stop_writing, written
+from tests.lab.guests.obeying_guest import ObeyingGuest, obeying_vm
 from tests.lab.link import wait_until
-from tests.lab.obeying_guest import ObeyingGuest, obeying_vm
+from tests.lab.scenarios.backup_cell import BackupCell, backup_cell, succeeded
 
 REPEATS = 3
 RATIOS_MAX = {"runs": 0.5, "scattered": 0.7}

@@ -28,7 +28,7 @@ from shared.runtime.executor import ThreadOffload
 from tests.bench.bench_applier import Writer, writing
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.scheduler.cluster_text import make_node
 

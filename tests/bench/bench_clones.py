@@ -13,10 +13,10 @@ from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, figure
-from tests.bench.steady_writer import kept_share, start_writing, written
-from tests.lab.backup_cell import succeeded
+from tests.bench.rigs.steady_writer import kept_share, start_writing, written
 from tests.lab.cluster import Lab, LabPlan
-from tests.lab.obeying_guest import ObeyingGuest, obeying_vm
+from tests.lab.guests.obeying_guest import ObeyingGuest, obeying_vm
+from tests.lab.scenarios.backup_cell import succeeded
 
 NAME = "original"
 DATA_BYTES = 2 * GIB

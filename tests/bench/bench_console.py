@@ -18,7 +18,7 @@ from playwright.sync_api import Browser, CDPSession, Page, Route
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from tests.bench.result import BenchResult, at_most, figure, percentile
 from tests.console.browser import chromium, log_in, settle
-from tests.console.sample_cell import fill
+from tests.console.samples.cell import fill
 from tests.console.served_world import ServedWorld, served_world
 from tests.worlds.api.world import SYSTEM
 

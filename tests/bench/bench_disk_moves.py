@@ -16,13 +16,13 @@ from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
-from tests.bench.steady_writer import kept_share, start_writing, written
-from tests.lab.backup_cell import BackupCell, backup_cell, succeeded
+from tests.bench.rigs.steady_writer import kept_share, start_writing, written
 from tests.lab.commands import run as run_command
-from tests.lab.domain_events import DomainEvent, DomainEvents
+from tests.lab.guests.obeying_guest import DISK, obeying_vm
 from tests.lab.layout import SHARED_POOL_DIR
-from tests.lab.moving_disk import MovingDisk
-from tests.lab.obeying_guest import DISK, obeying_vm
+from tests.lab.observers.domain_events import DomainEvent, DomainEvents
+from tests.lab.scenarios.backup_cell import BackupCell, backup_cell, succeeded
+from tests.lab.scenarios.moving_disk import MovingDisk
 
 DATA_BYTES = 2 * GIB
 FACTOR_MAX, EXTRA_MAX_S = 2.0, 3.0

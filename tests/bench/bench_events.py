@@ -19,9 +19,9 @@ from pathlib import Path
 
 from controlplane.features.webhooks.services.state import DeliveryPhase
 from controlplane.features.webhooks.services.webhooks import WebhookView
-from tests.bench import jetstream
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
+from tests.bench.rigs import jetstream
 from tests.integration.replica_api import BASE, Api, until
 from tests.integration.world import LONG_LEASE, new_world
 from tests.outbound.webhook_api import allow, create_webhook, delivery_in

@@ -21,9 +21,9 @@ from pathlib import Path
 from msgspec import Struct
 
 from tests.bench.result import BenchResult, at_most, figure, none, percentile
-from tests.lab.failover import FAULTS, Fault, Run, done_to, writers_that_lost
-from tests.lab.failover_cell import FailoverCell
-from tests.lab.trial import Trial
+from tests.lab.faults.failover import FAULTS, Fault, Run, done_to, writers_that_lost
+from tests.lab.scenarios.failover_cell import FailoverCell
+from tests.lab.scenarios.trial import Trial
 
 RECORDS = 50_000
 AGENTS = 1_000

@@ -21,8 +21,8 @@ from controlplane.features.forecast.simulation import (
     Trial,
     try_forecast,
 )
-from tests.bench import rebalance_replay, right_sizes
 from tests.bench.result import BenchResult, at_least, at_most, figure
+from tests.bench.rigs import rebalance_replay, right_sizes
 
 FLEET = "fleet.npz"
 # Dates only seed the random numbers.

@@ -25,8 +25,8 @@ from shared.parts.spec_parts import DiskSource, GroupRule, PlacementSpec
 from shared.text.units import MIB
 from tests.bench.bootstrap import lower_bound, upper_bound
 from tests.bench.result import BenchResult, figure
-from tests.bench.secure_copy import SecureCopy
-from tests.bench.shell_loop import ShellLoop
+from tests.bench.rigs.secure_copy import SecureCopy
+from tests.bench.rigs.shell_loop import ShellLoop
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run as run_command

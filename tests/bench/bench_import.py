@@ -14,11 +14,11 @@ from pathlib import Path
 from shared.runtime.clock import SystemClock
 from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
-from tests.lab.backup_cell import succeeded
-from tests.lab.boot_disk import make_boot_disk
-from tests.lab.import_cell import WEB, ImportCell, import_cell
+from tests.lab.guests.boot_disk import make_boot_disk
+from tests.lab.guests.obeying_guest import ObeyingGuest
 from tests.lab.link import wait_until
-from tests.lab.obeying_guest import ObeyingGuest
+from tests.lab.scenarios.backup_cell import succeeded
+from tests.lab.scenarios.import_cell import WEB, ImportCell, import_cell
 
 ROUNDS = 3
 DATA_AT_BYTES, DATA_BYTES, PIECE_BYTES = 64 * MIB, GIB, 64 * MIB

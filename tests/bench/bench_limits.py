@@ -18,7 +18,7 @@ from shared.parts.cluster_settings import RequestLimits
 from tests.bench.bench_login import log_in
 from tests.bench.bootstrap import upper_bound
 from tests.bench.result import BenchResult, figure
-from tests.bench.served_apps import (
+from tests.bench.rigs.served_apps import (
     VMS,
     access_log,
     large_cell,

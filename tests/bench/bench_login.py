@@ -37,9 +37,9 @@ from shared.runtime.clock import SystemClock
 from shared.runtime.codec import to_json
 from shared.runtime.executor import ThreadOffload
 from tests.bench.bootstrap import lower_bound
-from tests.bench.previous_api import previous_app
 from tests.bench.result import BenchResult, at_most, figure
-from tests.bench.served_apps import (
+from tests.bench.rigs.previous_api import previous_app
+from tests.bench.rigs.served_apps import (
     VMS,
     access_log,
     large_cell,

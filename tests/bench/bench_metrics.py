@@ -29,7 +29,7 @@ from shared.messages.samples import Sample
 from shared.runtime.codec import pack, unpack
 from shared.runtime.executor import ThreadOffload, inline
 from tests.bench.result import BenchResult, at_most, figure
-from tests.bench.served_apps import access_log, load_client, send, serving, write_certificate
+from tests.bench.rigs.served_apps import access_log, load_client, send, serving, write_certificate
 from tests.running_vms import running_vm
 from tests.worlds.api.world import BORN, World
 

@@ -32,9 +32,9 @@ from shared.model import BootSpec, NicSpec, VmSpec
 from tests.bench.bootstrap import upper_bound
 from tests.bench.result import BenchResult, figure
 from tests.lab.api import LabApi
-from tests.lab.byte_relay import ByteRelay
 from tests.lab.cluster import Lab, LabPlan
-from tests.lab.virsh_migration import VirshMigration
+from tests.lab.scenarios.byte_relay import ByteRelay
+from tests.lab.scenarios.virsh_migration import VirshMigration
 
 COUPLES = 6
 PAIRS_PER_COUPLE = 5

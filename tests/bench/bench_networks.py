@@ -23,14 +23,14 @@ from functools import partial
 
 from msgspec import Struct
 
-from tests.bench import ovn_rows
 from tests.bench.result import BenchResult, at_most, figure
-from tests.lab import ovn_faults
+from tests.bench.rigs import ovn_rows
 from tests.lab.cluster import Lab
+from tests.lab.faults import ovn_faults
+from tests.lab.guests.talking_guest import Talk, talking
 from tests.lab.layout import GUEST_SUBNET
-from tests.lab.ovn_cell import CHANGES_WAIT_MAX_S, NETWORK, PLAN, SUBNET, OvnCell, guest
+from tests.lab.scenarios.ovn_cell import CHANGES_WAIT_MAX_S, NETWORK, PLAN, SUBNET, OvnCell, guest
 from tests.lab.story import NewVm
-from tests.lab.talking_guest import Talk, talking
 
 PERIOD_S = 0.02
 COUPLES = 3

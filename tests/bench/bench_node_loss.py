@@ -24,7 +24,7 @@ from msgspec import Struct
 
 from tests.bench.result import BenchResult, at_most, figure, none, percentile
 from tests.lab.cluster import LabPlan
-from tests.lab.loss_cell import (
+from tests.lab.scenarios.loss_cell import (
     LossCell,
     crash,
     crash_beside_a_person,

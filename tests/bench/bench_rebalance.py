@@ -24,8 +24,8 @@ from controlplane.scheduler.balance.recheck import why_dropped
 from shared.journals.rebalancing import MOVES_MAX, MovePurpose, PlannedMove
 from shared.model import Vm
 from shared.parts.node_power import NodeLoss
-from tests.bench import rebalance_empty_node, rebalance_replay
 from tests.bench.result import BenchResult, at_most, figure, none
+from tests.bench.rigs import rebalance_empty_node, rebalance_replay
 from tests.worlds.scheduler.balance_cases import (
     cannot_lose,
     carried_out,

@@ -23,7 +23,7 @@ from controlplane.store.space import StoreHealth
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from shared.messages.samples import Sample
 from tests.bench.result import BenchResult, at_most, figure
-from tests.bench.served_apps import large_cell
+from tests.bench.rigs.served_apps import large_cell
 from tests.worlds.api.world import World
 
 HELD_MAX_MS = 20.0

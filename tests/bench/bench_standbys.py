@@ -22,17 +22,17 @@ from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
-from tests.bench.steady_writer import kept_share, start_writing, stop_writing, written
+from tests.bench.rigs.steady_writer import kept_share, start_writing, stop_writing, written
 from tests.lab.api import LabApi
-from tests.lab.audit import virsh
-from tests.lab.backup_cell import succeeded
 from tests.lab.cluster import Lab, LabPlan
+from tests.lab.guests.obeying_guest import ObeyingGuest, obeying_vm
 from tests.lab.link import wait_until
 from tests.lab.nodes import LightNode
 from tests.lab.novacron import Novacron
-from tests.lab.obeying_guest import ObeyingGuest, obeying_vm
+from tests.lab.observers.audit import virsh
 from tests.lab.processes import send
-from tests.lab.standby_vm import files_on
+from tests.lab.scenarios.backup_cell import succeeded
+from tests.lab.scenarios.standby_vm import files_on
 
 NAME = "protected"
 DATA_BYTES = 2 * GIB

@@ -20,8 +20,8 @@ import msgspec
 from controlplane.features.alerts.rules import RULE_BY_NAME
 from standalone.ports import free_ports
 from tests.bench.result import BenchResult, at_most, figure, none
-from tests.bench.telemetry_cell import NODES, write_authority
-from tests.bench.telemetry_replica import Usage
+from tests.bench.rigs.telemetry_cell import NODES, write_authority
+from tests.bench.rigs.telemetry_replica import Usage
 from tests.lab.link import wait_until
 
 SENDERS = 4
@@ -41,7 +41,7 @@ def run() -> list[BenchResult]:
         for part in range(SENDERS):
             first, last = part * NODES // SENDERS, (part + 1) * NODES // SENDERS - 1
             arguments = (str(directory), f"127.0.0.1:{port}", str(first), str(last))
-            stack.enter_context(_Process("tests.bench.telemetry_agents", *arguments))
+            stack.enter_context(_Process("tests.bench.rigs.telemetry_agents", *arguments))
         replica.wait_for_all()
         results = _at_work(replica)
         replica.kill()
@@ -105,7 +105,7 @@ class _Process:
 
 class _Replica(_Process):
     def __init__(self, directory: Path, port: int) -> None:
-        super().__init__("tests.bench.telemetry_replica", str(directory), str(port))
+        super().__init__("tests.bench.rigs.telemetry_replica", str(directory), str(port))
         assert self.said() == "serving\n", "it has started"
 
     def __enter__(self) -> _Replica:

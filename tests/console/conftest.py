@@ -17,9 +17,9 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.console.browser import HEADLESS_SHELL, Faults, chromium, log_in
-from tests.console.sample_cell import fill
-from tests.console.sample_ledger import age
-from tests.console.sample_providers import add_providers, add_signing_key
+from tests.console.samples.cell import fill
+from tests.console.samples.ledger import age
+from tests.console.samples.providers import add_providers, add_signing_key
 from tests.console.served_world import ServedWorld, furnished, key_pin_of
 from tests.lab.own_network import own_network
 from tests.worlds.api.world import World

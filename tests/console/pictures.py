@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from tests.console.browser import chromium, log_in, settle
-from tests.console.sample_ledger import fill_with_past
-from tests.console.sample_webhooks import add_webhooks
+from tests.console.samples.ledger import fill_with_past
+from tests.console.samples.webhooks import add_webhooks
 from tests.console.served_world import served_world
 from tests.source_tree import ROOT
 

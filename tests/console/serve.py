@@ -17,7 +17,7 @@ from pathlib import Path
 
 from controlplane.api.console_pages import ConsolePages
 from controlplane.console import files
-from tests.console.sample_webhooks import fill_with_receivers
+from tests.console.samples.webhooks import fill_with_receivers
 from tests.console.served_world import ServedWorld, served_world
 from tests.console.simulated_site import keep_moving, prepare_imports, simulated_site
 

@@ -30,8 +30,8 @@ from shared.runtime.codec import pack
 from shared.text.units import GIB
 from shared.version import VERSION
 from standalone.ports import free_ports
-from tests.bench.served_apps import write_certificate
-from tests.console.sample_consoles import open_sample
+from tests.bench.rigs.served_apps import write_certificate
+from tests.console.samples.consoles import open_sample
 from tests.worlds.api.tenant_world import make_user
 from tests.worlds.api.world import REPLICA, SECRET, SteppedClock, World
 

@@ -17,7 +17,7 @@ from playwright.sync_api import Error, Page
 
 from shared.records.identity import Role
 from tests.console.browser import Faults, chromium, log_in, settle
-from tests.console.sample_webhooks import fill_with_receivers
+from tests.console.samples.webhooks import fill_with_receivers
 from tests.console.served_world import ServedWorld, served_world
 from tests.console.simulated_site import SimulatedSite, prepare_imports, simulated_site
 

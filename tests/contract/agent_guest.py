@@ -16,7 +16,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tests.lab.guest_image import INITRD_NAME, KERNEL_NAME, ensure_guest_artefacts
+from tests.lab.guests.guest_image import INITRD_NAME, KERNEL_NAME, ensure_guest_artefacts
 
 AGENT_CMDLINE = "rdinit=/agent-init nova.agent"
 PACKAGE = "qemu-guest-agent"

@@ -21,7 +21,7 @@ from shared.runtime.clock import SystemClock
 from shared.runtime.ids import domain_uuid
 from tests.contract.hypervisor_worlds import libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess
-from tests.lab.guest_image import QUICK_BOOT
+from tests.lab.guests.guest_image import QUICK_BOOT
 from tests.worlds.agent.agent_world import Node
 from tests.worlds.core.world import desired
 

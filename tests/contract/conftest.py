@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from tests.contract import debian_root as debian
-from tests.contract.etcd_process import EtcdCluster, newer_etcd
-from tests.contract.store_worlds import (
+from tests.contract.store.etcd_process import EtcdCluster, newer_etcd
+from tests.contract.store.store_worlds import (
     World,
     etcd_world,
     long_one,

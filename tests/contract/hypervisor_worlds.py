@@ -21,7 +21,7 @@ from agent.simulated.node import SimulatedNodeState
 from shared.parts.virtualization import KvmCause, KvmFinding
 from shared.runtime.clock import SystemClock
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess
-from tests.lab.guest_image import ensure_guest_artefacts
+from tests.lab.guests.guest_image import ensure_guest_artefacts
 
 FOREIGN_UUID = "0f0f0f0f-1111-4222-8333-444444444444"
 _CONNECT_LIMIT_S = 30

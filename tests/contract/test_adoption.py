@@ -21,7 +21,7 @@ from shared.errors import (
 from shared.messages.foreign_domains import ForeignDomain
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
-from tests.contract.disk_files import qemu_img
+from tests.contract.disks.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import (
     FOREIGN_UUID,
     LibvirtWorld,

@@ -10,8 +10,8 @@ from controlplane.store import etcd_pb2, keys
 from controlplane.store.port import Committed, Put
 from controlplane.store.repair import free_space
 from shared.errors import StoreCorrupt, StoreFull
-from tests.contract.etcd_process import EtcdCluster
-from tests.contract.store_worlds import RELEASES, Release, World, etcd_world, raise_alarm
+from tests.contract.store.etcd_process import EtcdCluster
+from tests.contract.store.store_worlds import RELEASES, Release, World, etcd_world, raise_alarm
 
 pytestmark = pytest.mark.etcd
 

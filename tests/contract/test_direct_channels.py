@@ -17,7 +17,7 @@ from controlplane.sessions.peer_grpc import PeerDialler
 from controlplane.store.etcd_grpc import GrpcMember
 from shared.transport.grpc_channel import CHANNEL_OPTIONS
 from shared.transport.tls import TlsMaterial
-from tests.contract.certificates import certificates
+from tests.contract.store.certificates import certificates
 
 LIMIT_S = 10.0
 

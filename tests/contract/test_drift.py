@@ -18,7 +18,7 @@ from shared.model import DiskSpec, ObservedPower, VmSpec
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.contract.agent_on_libvirt import ROOT, SPEC, VM, LibvirtNode, agent_on
-from tests.contract.disk_files import qemu_img
+from tests.contract.disks.disk_files import qemu_img
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess, libvirt_process
 from tests.worlds.contract.hypervisor import until
 

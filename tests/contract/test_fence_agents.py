@@ -19,9 +19,9 @@ from controlplane.power.port import PowerFailed
 from shared.model import Node
 from shared.parts.node_power import PowerDevice
 from tests.contract import limited_sockets, power_devices
-from tests.contract.certificates import certificates
 from tests.contract.power_devices import PASSWORD, SYSTEM, USER, ipmi_controller, redfish_controller
 from tests.contract.power_strip import power_strip
+from tests.contract.store.certificates import certificates
 from tests.worlds.samples.power import RING, node_with
 
 pytestmark = pytest.mark.skipif(

@@ -18,11 +18,11 @@ from shared.model import BootSpec, DiskSpec, NicSpec
 from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
 from shared.parts.spec_parts import HOT_PLUG_PORTS, Cdrom, Firmware, Watchdog
 from shared.text.units import MIB
-from tests.contract.disk_files import qemu_img
+from tests.contract.disks.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import LibvirtWorld
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
-from tests.contract.migration_worlds import LibvirtMigrationWorld
-from tests.lab.guest_image import KERNEL_NAME, ensure_guest_artefacts
+from tests.contract.migration.migration_worlds import LibvirtMigrationWorld
+from tests.lab.guests.guest_image import KERNEL_NAME, ensure_guest_artefacts
 from tests.worlds.contract.hypervisor import (
     NAME,
     console,

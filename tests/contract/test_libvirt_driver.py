@@ -24,7 +24,7 @@ from shared.errors import HypervisorError, HypervisorUnavailable, PoolSilent
 from shared.model import ObservedPower
 from shared.parts.cpu_models import EMULATED_LEVELS, QEMU64
 from shared.parts.virtualization import EMULATION, KvmCause
-from tests.contract.hung_files import files_hang
+from tests.contract.disks.hung_files import files_hang
 from tests.contract.hypervisor_worlds import LibvirtWorld, libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.worlds.contract.hypervisor import (

@@ -11,7 +11,7 @@ from agent.session.grpc import Dialler
 from controlplane.sessions.grpc_server import AgentServer
 from shared.messages.protocol import NotLeader, TermAccepted
 from shared.transport.tls import ProcessRole
-from tests.bench.telemetry_cell import CELL, Certificates, write_authority
+from tests.bench.rigs.telemetry_cell import CELL, Certificates, write_authority
 
 # By default gRPC takes no more than 3,000 that wait.
 STREAMS = 4000

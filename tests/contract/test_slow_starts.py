@@ -20,7 +20,7 @@ from shared.parts.guest_requests import GuestRequest, RequestKind
 from tests.contract import hypervisor_worlds
 from tests.contract.agent_on_libvirt import VM, LibvirtNode, agent_on
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.lab.guest_image import ensure_guest_artefacts
+from tests.lab.guests.guest_image import ensure_guest_artefacts
 from tests.worlds.contract.hypervisor import until
 
 pytestmark = pytest.mark.libvirt

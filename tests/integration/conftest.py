@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.integration.replica_api import Api
 from tests.integration.replica_process import Cell, ReplicaProcess
 from tests.integration.world import LONG_LEASE, World, new_world

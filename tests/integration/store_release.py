@@ -33,7 +33,7 @@ from shared.parts.ovn import OvnFacts
 from shared.records.history_entries import AuditRecord
 from shared.runtime.executor import inline
 from shared.version import VERSION
-from tests.contract.standby_sample import store_standby
+from tests.contract.disks.standby_sample import store_standby
 from tests.integration.file_samples import store_files
 from tests.integration.replica_api import BASE, Api, until
 from tests.integration.replica_process import Settings, free_ports

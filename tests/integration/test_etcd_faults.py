@@ -9,8 +9,8 @@ import pytest
 
 from shared.errors import OutcomeUnknown
 from shared.model import VmPhase
-from tests.contract.etcd_process import EtcdCluster
-from tests.contract.store_worlds import SLOW_ON, Release
+from tests.contract.store.etcd_process import EtcdCluster
+from tests.contract.store.store_worlds import SLOW_ON, Release
 from tests.integration.replica_api import Refused, until
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.storm import Storm

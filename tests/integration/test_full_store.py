@@ -14,7 +14,7 @@ from controlplane.store.etcd_grpc import GrpcMember
 from controlplane.store.etcd_rpc import DeleteOp, PutOp, Txn, prefix_end
 from shared.errors import OutcomeUnknown, StoreFull
 from shared.model import Problem, VmPhase
-from tests.contract.store_worlds import CALL_S, SLOW_ON, Release
+from tests.contract.store.store_worlds import CALL_S, SLOW_ON, Release
 from tests.integration.replica_api import Api, Refused, until
 from tests.integration.replica_process import ReplicaProcess
 from tests.integration.simulated_agent import WitnessNode

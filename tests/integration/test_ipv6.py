@@ -10,7 +10,7 @@ import tomli_w
 
 from controlplane.services.schemas.node_views import NewJoinTokenView
 from shared.messages.protocol import Welcome
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.integration.joining_node import JoiningNode
 from tests.integration.replica_api import Api
 from tests.integration.replica_process import Cell, ReplicaProcess

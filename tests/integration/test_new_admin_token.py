@@ -11,7 +11,7 @@ import pytest
 
 from controlplane.services.schemas.audit_views import AuditList
 from controlplane.services.schemas.cluster_views import ClusterView
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.integration.replica_api import Api
 from tests.integration.replica_process import ROOT, Cell, ReplicaProcess
 

@@ -11,7 +11,7 @@ from controlplane.services.schemas.views import VmView
 from controlplane.store.etcd_pool import EtcdStore, connect
 from shared.derived.vm_properties import volume_name
 from shared.model import NodeState, VmPhase
-from tests.contract.etcd_process import DEBIAN, EtcdCluster
+from tests.contract.store.etcd_process import DEBIAN, EtcdCluster
 from tests.integration.replica_api import Api, until
 from tests.integration.replica_process import Cell, ReplicaProcess, Settings
 from tests.integration.simulated_agent import WitnessNode, simulated_agent

@@ -32,7 +32,7 @@ from tests.lab.api import LabApi
 from tests.lab.capabilities import restore_capabilities
 from tests.lab.configs import CELL_DIR, Replica
 from tests.lab.etcd import Member
-from tests.lab.guest_image import ensure_guest_artefacts
+from tests.lab.guests.guest_image import ensure_guest_artefacts
 from tests.lab.layout import LabError
 from tests.lab.link import SupervisorLink
 from tests.lab.machine import Say

@@ -13,7 +13,7 @@ from standalone.first_template import make_first_template
 from tests.lab import layout, signals
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab, LabPlan
-from tests.lab.debian_guest import BOOT_LIMIT_S, make_debian_vm
+from tests.lab.guests.debian_guest import BOOT_LIMIT_S, make_debian_vm
 from tests.lab.layout import KEPT_LOG_DIR, LabError
 from tests.lab.novacron import Novacron
 from tests.lab.state import LabState, login_lines

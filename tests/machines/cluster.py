@@ -19,7 +19,7 @@ from controlplane.cli.core.context import ClientContext
 from shared.text.units import MIB
 from tests.lab.api import LabApi
 from tests.lab.commands import run
-from tests.lab.full_node import SHARED_POOL
+from tests.lab.containers.full_node import SHARED_POOL
 from tests.lab.layout import REPOSITORY, STATE_DIR, LabError
 from tests.lab.novacron import NOVACRON
 from tests.machines.debian_root import ensure_debian

@@ -11,7 +11,7 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from tests.lab.full_root import LOCK_PACKAGES
+from tests.lab.containers.full_root import LOCK_PACKAGES
 from tests.lab.layout import REPOSITORY, LabError
 from tests.machine_cache import cached
 

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from tests.lab import network, runtime
 from tests.lab.commands import run
-from tests.lab.full_node import KEY_FILE
+from tests.lab.containers.full_node import KEY_FILE
 from tests.lab.layout import BRIDGE, LOG_DIR, STATE_DIR, VETH_PREFIX, LabError
 from tests.lab.link import SupervisorLink
 from tests.lab.remote_shell import ssh_options

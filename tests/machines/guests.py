@@ -11,9 +11,9 @@ from typing import Any
 
 from controlplane.cli.answers.vm import VmView
 from tests.contract.agent_guest import AGENT_CMDLINE
-from tests.lab.guest_image import INITRD_NAME, KERNEL_NAME, QUICK_BOOT
+from tests.lab.guests.guest_image import INITRD_NAME, KERNEL_NAME, QUICK_BOOT
+from tests.lab.guests.numbered_blocks import require_all
 from tests.lab.layout import LabError
-from tests.lab.numbered_blocks import require_all
 from tests.machines.emulator import POLL_S, Machine, wait_for
 
 # The first MiBs of a disk: those of the image, and then those that `write` fills.

@@ -15,13 +15,13 @@ from pathlib import Path
 
 from shared.version import VERSION
 from tests.contract import agent_guest
-from tests.lab import guest_image
 from tests.lab.commands import run
-from tests.lab.full_node import FullNode
-from tests.lab.full_root import build_archives_in
+from tests.lab.containers.full_node import FullNode
+from tests.lab.containers.full_root import build_archives_in
+from tests.lab.containers.site import Site
+from tests.lab.guests import guest_image
 from tests.lab.layout import REPOSITORY
 from tests.lab.remote_shell import make_key
-from tests.lab.site import Site
 from tests.machine_cache import cached
 from tests.machines.debian_root import ENTER_ROOT, run_confined
 from tests.machines.emulator import (

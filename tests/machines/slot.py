@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.lab import machine, network
-from tests.lab.full_node import KEY_FILE
+from tests.lab.containers.full_node import KEY_FILE
 from tests.lab.layout import SHARED_POOL_DIR, STATE_DIR
 from tests.lab.link import SupervisorLink
 from tests.lab.own_network import network_of, own_network

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.debian_image import USER, ensure_debian_image
+from tests.lab.guests.debian_image import USER, ensure_debian_image
 from tests.lab.novacron import NOVACRON
 from tests.lab.remote_shell import make_key
 from tests.machines.cluster import Cluster, operator_environment

@@ -11,7 +11,7 @@ import yaml
 
 from controlplane.features.alerts.rules import RULE_BY_NAME
 from standalone.ports import free_ports
-from tests.bench.served_apps import write_certificate
+from tests.bench.rigs.served_apps import write_certificate
 from tests.monitoring.processes import alertmanager, play_configuration
 from tests.monitoring.webhook import Webhook
 

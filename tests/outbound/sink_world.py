@@ -29,7 +29,7 @@ from shared.records.event_sinks import STREAM_BYTES, STREAM_DAYS, EventSink, Sin
 from shared.records.webhooks import Position, Positions
 from shared.runtime.executor import inline
 from tests.outbound.sink_servers import PASSWORD, USER, Nats, Server
-from tests.sim.encryptor import PlainEncryptor
+from tests.sim.components.encryptor import PlainEncryptor
 from tests.worlds.core import world
 from tests.worlds.core.world import BORN, CELL, CoreWorld
 

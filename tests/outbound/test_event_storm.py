@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from controlplane.services.schemas.cluster_views import ClusterView
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.integration.replica_api import BASE, Api, Lost, until
 from tests.integration.replica_process import Cell, ReplicaProcess, Settings, free_ports
 from tests.integration.world import SHORT_LEASE

@@ -22,7 +22,7 @@ from shared.records.event_sinks import STREAM_BYTES
 from shared.records.webhooks import GAP
 from tests.outbound.sink_servers import PAGE, PASSWORD, USER, Nats
 from tests.outbound.sink_world import STREAM, Lease, SinkWorld, trouble_of, wait_for
-from tests.sim.encryptor import PlainEncryptor
+from tests.sim.components.encryptor import PlainEncryptor
 from tests.worlds.core.world import BORN
 
 pytestmark = pytest.mark.etcd  # as all tests that need Debian's servers

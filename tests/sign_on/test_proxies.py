@@ -20,7 +20,7 @@ from websockets.typing import Origin, Subprotocol
 
 from controlplane.api.auth import CONSOLE_HEADER
 from shared.text.units import MIB
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.integration.console_client import ConsoleClient, console, ticket_for
 from tests.integration.replica_api import BASE, WAIT_LIMIT_S, Api, until
 from tests.integration.replica_process import Cell, ReplicaProcess, free_ports

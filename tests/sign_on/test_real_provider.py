@@ -18,7 +18,7 @@ from controlplane.cli.main import run
 from shared.transport import client_tls
 from tests.console.browser import chromium
 from tests.console.served_world import pin
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.integration.replica_process import Cell, ReplicaProcess, free_ports
 from tests.integration.world import SHORT_LEASE
 from tests.lab.link import wait_until

@@ -17,9 +17,9 @@ from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.registry import SAGAS
 from shared.model import Operation
-from tests.sim.events import Committed, SimEvent
-from tests.sim.replay import Replay
-from tests.sim.workload import Workload
+from tests.sim.observers.events import Committed, SimEvent
+from tests.sim.observers.replay import Replay
+from tests.sim.workloads.vms import Workload
 
 # A saga waits for an election or for a slot before it comes where it is wanted.
 WAIT_LIMIT_S = 15.0

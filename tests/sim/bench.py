@@ -17,9 +17,9 @@ from shared.derived.states import VmAction
 from shared.journals.migration import MigrationStage
 from shared.model import SCHEMA_LEVEL, BootSpec, DiskSpec, OperationState, Power, VmSpec
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
-from tests.sim.events import SimEvent
+from tests.sim.components.process import adopt_by_context
 from tests.sim.invariants import Judge, everything_settles
-from tests.sim.process import adopt_by_context
+from tests.sim.observers.events import SimEvent
 from tests.sim.virtual_loop import run_virtual
 
 

@@ -12,9 +12,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from tests.sim.aim import TARGETS
+from tests.sim.components.process import current
 from tests.sim.faults.injector import Pair
 from tests.sim.faults.kinds import FAULTS
-from tests.sim.process import current
 from tests.sim.runs import Ran, Total, ran_as, run_all
 from tests.sim.simulation import simulate
 from tests.sim.virtual_loop import true_time_s

@@ -43,12 +43,12 @@ from shared.derived.states import OPERATION_ENDS, VmAction
 from shared.errors import NotFound, NovacronError, OutcomeUnknown, StateConflict, Unavailable
 from shared.model import DEFAULT_TENANT, NodeState, VmSpec
 from tests.sim.cluster import ADMIN, SimCluster
-from tests.sim.events import Acknowledged, DeleteAsked, SaidOff, ToldGone, Viewed
-from tests.sim.node import SimNode
+from tests.sim.components.node import SimNode
+from tests.sim.components.process import current
+from tests.sim.components.replica import SimReplica
+from tests.sim.observers.events import Acknowledged, DeleteAsked, SaidOff, ToldGone, Viewed
+from tests.sim.observers.replay import Replay
 from tests.sim.previous_processes import serve_use_case
-from tests.sim.process import current
-from tests.sim.replay import Replay
-from tests.sim.replica import SimReplica
 
 # How long a client goes on trying, and how long it follows what was accepted.
 PATIENCE_S = 30.0

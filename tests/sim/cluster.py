@@ -42,17 +42,17 @@ from shared.parts.virtualization import KVM
 from shared.records.images import IMAGE_METHOD, ImageAnswer, ImageRequest
 from shared.runtime.clock import Clock
 from shared.runtime.ids import new_cell
-from tests.sim.clocks import BIRTH, HostClock
-from tests.sim.commits import committed
-from tests.sim.etcd import Commit, EtcdHosts
-from tests.sim.events import SimEvent
-from tests.sim.network import Kinds, Network, NetworkSettings
-from tests.sim.node import SHARED_POOL, SimNode
-from tests.sim.power import PowerDevices
-from tests.sim.replica import SimReplica
+from tests.sim.components.clocks import BIRTH, HostClock
+from tests.sim.components.etcd import Commit, EtcdHosts
+from tests.sim.components.network import Kinds, Network, NetworkSettings
+from tests.sim.components.node import SHARED_POOL, SimNode
+from tests.sim.components.power import PowerDevices
+from tests.sim.components.replica import SimReplica
+from tests.sim.components.web import Web
+from tests.sim.observers.commits import committed
+from tests.sim.observers.events import SimEvent
 from tests.sim.trace import Trace
 from tests.sim.virtual_loop import VirtualLoop, true_time_s
-from tests.sim.web import Web
 
 log = logging.getLogger(__name__)
 

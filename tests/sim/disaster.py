@@ -18,9 +18,9 @@ from controlplane.store.etcd_pool import EtcdStore
 from shared.records.ledger import seconds_of
 from shared.runtime.ids import IdSource
 from tests.sim.bench import ADMIN, Bench
-from tests.sim.etcd_link import EtcdLink
-from tests.sim.events import DeleteAsked, RecordsLost
-from tests.sim.process import Process
+from tests.sim.components.etcd_link import EtcdLink
+from tests.sim.components.process import Process
+from tests.sim.observers.events import DeleteAsked, RecordsLost
 
 
 class Disaster:

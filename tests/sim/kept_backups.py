@@ -9,7 +9,7 @@ from shared.derived.vm_properties import written_files
 from shared.model import Record, Vm
 from shared.parts.attachments import PoolFile
 from tests.sim.cluster import SimCluster
-from tests.sim.node import SimNode
+from tests.sim.components.node import SimNode
 from tests.worlds.core.archived import TARGET, VAULT, archive
 
 Blocks = dict[int, int]

@@ -19,14 +19,14 @@ from shared.model import BootSpec, NicSpec, Node, OperationState, Vm, VmSpec
 from shared.parts.ovn import OvnState
 from shared.runtime.tasks import until_one_ends
 from tests.sim.bench import ADMIN, Bench
-from tests.sim.events import SimEvent
+from tests.sim.components.node import SimNode
+from tests.sim.components.process import adopt_by_context
+from tests.sim.components.replica import SimReplica
 from tests.sim.invariants import Violation
-from tests.sim.node import SimNode
-from tests.sim.overlay_witness import OverlayWitness, nics_of
-from tests.sim.overlays import APP
-from tests.sim.process import adopt_by_context
-from tests.sim.replica import SimReplica
+from tests.sim.observers.events import SimEvent
+from tests.sim.observers.overlay_witness import OverlayWitness, nics_of
 from tests.sim.virtual_loop import run_virtual
+from tests.sim.workloads.overlays import APP
 
 PING_S = 0.1
 # From a fault of the leader until changes work again.

@@ -27,18 +27,18 @@ from shared.messages.telemetry import TELEMETRY_METHOD
 from shared.records.images import IMAGE_METHOD
 from shared.runtime.executor import Offload, inline
 from tests.previous_release import VERSION
-from tests.sim.encryptor import PlainEncryptor
-from tests.sim.etcd_link import EtcdLink
-from tests.sim.network import Serve, Stream
-from tests.sim.peer_port import PeersOfProcess
-from tests.sim.power import PowerOfProcess
+from tests.sim.components.encryptor import PlainEncryptor
+from tests.sim.components.etcd_link import EtcdLink
+from tests.sim.components.network import Serve, Stream
+from tests.sim.components.peer_port import PeersOfProcess
+from tests.sim.components.power import PowerOfProcess
+from tests.sim.components.process import Process
+from tests.sim.components.vault_port import VaultsOfProcess
 from tests.sim.previous import Translated, load, to_previous
-from tests.sim.process import Process
-from tests.sim.vault_port import VaultsOfProcess
 
 if TYPE_CHECKING:
     from tests.sim.cluster import SimCluster
-    from tests.sim.replica import SimReplica
+    from tests.sim.components.replica import SimReplica
 
 
 def make_replica(

@@ -16,8 +16,8 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from tests.sim.components.replica import leaves
 from tests.sim.faults.injector import Pair
-from tests.sim.replica import leaves
 from tests.sim.simulation import Outcome, simulate
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from controlplane.registry import SAGAS
 from controlplane.sagas.context import Act, Done, Outcome, Step, StepContext, StepFailed
 from shared.derived.problems import problem
-from tests.sim.process import outside
+from tests.sim.components.process import outside
 from tests.sim.saga_world import Disturb, SagaWorld
 
 # What disturbs a step: each makes another action (or undo) of one.

@@ -12,8 +12,8 @@ from controlplane.features.imports.schemas import (
 )
 from controlplane.features.imports.services.imports import copy_vm, roll_back, start_import
 from controlplane.features.imports.services.sources import create_import_source
-from tests.sim.backups import TARGETS, add_vault
 from tests.sim.cluster import ADMIN
+from tests.sim.workloads.backups import TARGETS, add_vault
 
 if TYPE_CHECKING:
     from tests.sim.saga_world import SagaWorld

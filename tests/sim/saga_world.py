@@ -15,10 +15,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.clone.clones import CLONE
+from controlplane.commands.disk.disk_moves import MOVE_DISK
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_trial import POWER_TEST
-from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.features.backups.commands.backups import BACKUP
 from controlplane.features.backups.commands.restores import RESTORE, RESTORE_VOLUME
@@ -67,17 +67,17 @@ from shared.model import (
 )
 from shared.records.history_entries import FinishedOperation
 from tests.sim import saga_imports
-from tests.sim.backups import TARGETS, add_vault
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
-from tests.sim.events import Committed, SaidOff, SimEvent
-from tests.sim.import_witness import ImportWitness
+from tests.sim.components.node import SHARED_POOL
+from tests.sim.components.power import GivePower
+from tests.sim.components.process import adopt_by_context
+from tests.sim.components.replica import SimReplica
 from tests.sim.invariants import Judge, Violation, everything_settles
 from tests.sim.kept_backups import keep_backup, write
-from tests.sim.node import SHARED_POOL
-from tests.sim.power import GivePower
-from tests.sim.process import adopt_by_context
-from tests.sim.replica import SimReplica
+from tests.sim.observers.events import Committed, SaidOff, SimEvent
+from tests.sim.observers.import_witness import ImportWitness
 from tests.sim.virtual_loop import run_virtual
+from tests.sim.workloads.backups import TARGETS, add_vault
 
 OPEN = CordonOrder()
 # Longer than any time limit of a step, with an election in between.

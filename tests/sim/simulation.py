@@ -17,17 +17,12 @@ from controlplane.store.etcd_members import Limits
 from shared.model import SCHEMA_LEVEL, Operation
 from shared.runtime.tasks import until_one_ends
 from tests.sim.aim import Aim
-from tests.sim.backups import Backups
-from tests.sim.books import DiskTrouble, audit, before_midnight
-from tests.sim.clones import Clones
 from tests.sim.cluster import ClusterSettings, SimCluster
-from tests.sim.disk_moves import DiskMoves, MovedDisks
-from tests.sim.events import Died, SimEvent
+from tests.sim.components.images import add_image
+from tests.sim.components.process import adopt_by_context
 from tests.sim.faults.healing import heal
 from tests.sim.faults.injector import Faults, Pair
 from tests.sim.faults.kinds import FAULTS, FAULTS_OF_MOVES
-from tests.sim.images import add_image
-from tests.sim.imports import Imports
 from tests.sim.invariants import (
     INVARIANTS,
     Check,
@@ -38,22 +33,27 @@ from tests.sim.invariants import (
 )
 from tests.sim.invariants.ledger import LEDGER_CHECKS
 from tests.sim.invariants.settled import acknowledged_is_kept
-from tests.sim.losses import Losses, LossSettings
-from tests.sim.next_sizes import NextSizes
-from tests.sim.overlays import Overlays
-from tests.sim.process import adopt_by_context
-from tests.sim.rebalances import VMS_MAX, Rebalances
-from tests.sim.restarts import Restarts
-from tests.sim.sign_ons import SignOns
-from tests.sim.sizes import sizes
-from tests.sim.standbys import Standbys
-from tests.sim.stopped_moves import StoppedMoves
-from tests.sim.teams import Teams, TeamSettings, recounts
+from tests.sim.observers.events import Died, SimEvent
+from tests.sim.observers.sizes import sizes
 from tests.sim.trace import Tell, Trace
-from tests.sim.upgrade import EVERY, Upgrade, first_level
 from tests.sim.virtual_loop import run_virtual
-from tests.sim.webhooks import Webhooks
-from tests.sim.workload import Workload
+from tests.sim.workloads.backups import Backups
+from tests.sim.workloads.clones import Clones
+from tests.sim.workloads.disk_moves import DiskMoves, MovedDisks
+from tests.sim.workloads.imports import Imports
+from tests.sim.workloads.ledger import DiskTrouble, audit, before_midnight
+from tests.sim.workloads.losses import Losses, LossSettings
+from tests.sim.workloads.next_sizes import NextSizes
+from tests.sim.workloads.overlays import Overlays
+from tests.sim.workloads.rebalances import VMS_MAX, Rebalances
+from tests.sim.workloads.restarts import Restarts
+from tests.sim.workloads.sign_ons import SignOns
+from tests.sim.workloads.standbys import Standbys
+from tests.sim.workloads.stopped_moves import StoppedMoves
+from tests.sim.workloads.teams import Teams, TeamSettings, recounts
+from tests.sim.workloads.upgrade import EVERY, Upgrade, first_level
+from tests.sim.workloads.vms import Workload
+from tests.sim.workloads.webhooks import Webhooks
 
 # Renewals, heartbeats and looks take most of a quiet cluster's work. They come less often than in
 # production; what they must outlast is as much longer.

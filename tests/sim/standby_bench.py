@@ -16,11 +16,11 @@ from shared.model import DiskSpec, OperationState, Vm
 from shared.parts.attachments import PoolFile
 from shared.records.standbys import StandbyCopy, StandbySeries
 from tests.sim.bench import ADMIN, Bench
-from tests.sim.events import SimEvent
-from tests.sim.node import SimNode
-from tests.sim.process import adopt_by_context
-from tests.sim.standbys import CopyWitness, Moment, read_states
+from tests.sim.components.node import SimNode
+from tests.sim.components.process import adopt_by_context
+from tests.sim.observers.events import SimEvent
 from tests.sim.virtual_loop import run_virtual
+from tests.sim.workloads.standbys import CopyWitness, Moment, read_states
 from tests.worlds.sim.node_loss import lose
 
 EVERY_S = 30

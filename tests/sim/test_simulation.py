@@ -15,7 +15,7 @@ from tests.sim.faults.injector import Pair
 from tests.sim.faults.kinds import FAULTS
 from tests.sim.planted import BUSY, PLANTED, PlantedBug, find
 from tests.sim.simulation import simulate
-from tests.sim.upgrade import EVERY
+from tests.sim.workloads.upgrade import EVERY
 
 ROOT = Path(__file__).parents[2]
 # In parts, so that a failure comes early and a shard takes some of them.

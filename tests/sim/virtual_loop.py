@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any, NoReturn, Protocol, TypeVar, TypeVarTuple, Unpack, cast
 
-from tests.sim.clocks import HostClock
+from tests.sim.components.clocks import HostClock
 
 T = TypeVar("T")
 Arguments = TypeVarTuple("Arguments")

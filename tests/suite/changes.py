@@ -5,7 +5,7 @@ A test module concerns a changed file if
 1. it is that file, or imports it, directly or through other modules below `tests/`. For product
    code only a direct import counts: nearly every test reaches all of it through some helper;
 2. its path has a word of the file's name or folders: `controlplane/sagas/migrate.py` selects
-   `tests/system/test_migration_faults.py` and `tests/sim/test_sagas.py`; or
+   `tests/system/migration/test_migration_faults.py` and `tests/sim/test_sagas.py`; or
 3. `BY_PATH` says so.
 
 If these select nothing for a Python module, its importers count as changed instead. `ALWAYS` runs

@@ -23,8 +23,8 @@ REAL_PATHS = {
         "tests/system/test_node_loss.py"
         "::test_a_silent_node_is_switched_off_and_its_vms_run_elsewhere"
     ),
-    "backup and restore": "tests/system/test_backups.py",
-    "OVN": "tests/system/test_overlays.py",
+    "backup and restore": "tests/system/features/test_backups.py",
+    "OVN": "tests/system/features/test_overlays.py",
     "Chromium": "tests/system/test_web_console.py",
     "a webhook receiver": "tests/outbound/test_webhook_transport.py",
 }
@@ -37,10 +37,10 @@ _PLANTED_BUGS = (
 SIMULATION_SLICE = (
     "tests/sim/test_simulation.py::test_random_clusters_keep_every_invariant[0]",
     *(f"tests/sim/test_simulation.py::test_a_planted_bug_is_found[{bug}]" for bug in _PLANTED_BUGS),
-    "tests/sim/test_migration.py",
-    "tests/sim/test_fencing.py",
-    "tests/sim/test_operator_storm.py",
-    "tests/sim/test_webhooks.py",
+    "tests/sim/migration/test_migration.py",
+    "tests/sim/core/test_fencing.py",
+    "tests/sim/core/test_operator_storm.py",
+    "tests/sim/features/test_webhooks.py",
 )
 
 # The stories on full machines belong to no other suite. Each takes minutes, and has its own limits.

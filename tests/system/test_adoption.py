@@ -12,12 +12,12 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 
-from tests.lab.audit import virsh
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
 from tests.lab.layout import GUEST_BRIDGE, NODE_ARTEFACT_DIR, LabError
 from tests.lab.nodes import POOLS, LightNode
 from tests.lab.novacron import Novacron
+from tests.lab.observers.audit import virsh
 
 pytestmark = pytest.mark.lab
 

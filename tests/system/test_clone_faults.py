@@ -21,15 +21,15 @@ from controlplane.commands.clone.clones import CLONE
 from shared.model import Operation
 from shared.text.units import MIB
 from tests.lab import network
-from tests.lab.backup_cell import succeeded
-from tests.lab.clone_cell import END_LIMIT_S, NAME, Original
 from tests.lab.cluster import Lab, LabPlan
-from tests.lab.fault_injection import REPLICA, qemu_pid
+from tests.lab.faults.fault_injection import REPLICA, qemu_pid
 from tests.lab.link import wait_until
 from tests.lab.nodes import LightNode
 from tests.lab.novacron import Novacron
+from tests.lab.observers.step_watch import StepWatch
+from tests.lab.scenarios.backup_cell import succeeded
+from tests.lab.scenarios.clone_cell import END_LIMIT_S, NAME, Original
 from tests.lab.state import agent_program, anchor_program, libvirtd_program
-from tests.lab.step_watch import StepWatch
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

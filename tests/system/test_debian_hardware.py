@@ -8,7 +8,7 @@ import pytest
 
 from tests.lab import layout
 from tests.lab.cluster import Lab, LabPlan
-from tests.lab.debian_guest import BOOT_LIMIT_S, NAME, make_debian_vm
+from tests.lab.guests.debian_guest import BOOT_LIMIT_S, NAME, make_debian_vm
 from tests.lab.novacron import Novacron
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]

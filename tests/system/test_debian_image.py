@@ -12,15 +12,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.audit import virsh
-from tests.lab.byte_relay import ByteRelay
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
-from tests.lab.debian_image import USER, ensure_debian_image
+from tests.lab.guests.debian_image import USER, ensure_debian_image
 from tests.lab.layout import GUEST_BRIDGE, GUEST_SUBNET, PREFIX_LENGTH
 from tests.lab.nodes import POOLS, LightNode
+from tests.lab.observers.audit import virsh
 from tests.lab.remote_shell import RemoteShell, make_key
-from tests.lab.virsh_migration import VirshMigration
+from tests.lab.scenarios.byte_relay import ByteRelay
+from tests.lab.scenarios.virsh_migration import VirshMigration
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

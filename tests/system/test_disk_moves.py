@@ -17,25 +17,25 @@ import pytest
 
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
-from controlplane.commands.vm.disk_moves import MOVE_DISK
+from controlplane.commands.disk.disk_moves import MOVE_DISK
 from shared.derived.vm_properties import change_of_file
 from shared.model import DiskSpec, Operation
 from shared.parts.spec_parts import DiskSource
 from shared.records.backups import BackupMode
 from shared.text.units import GIB, MIB
 from tests.lab import network
-from tests.lab.audit import virsh
-from tests.lab.backup_cell import BackupCell, backup_cell, succeeded
 from tests.lab.commands import run
-from tests.lab.fault_injection import REPLICA, qemu_pid
+from tests.lab.faults.fault_injection import REPLICA, qemu_pid
+from tests.lab.guests.numbered_blocks import blocks_in, require_all
+from tests.lab.guests.obeying_guest import DISK, checksum_of, obeying_vm
 from tests.lab.layout import replica_address
 from tests.lab.link import wait_until
-from tests.lab.moving_disk import FAST, FAST_DIR, MovingDisk, add_pool
 from tests.lab.novacron import Novacron
-from tests.lab.numbered_blocks import blocks_in, require_all
-from tests.lab.obeying_guest import DISK, checksum_of, obeying_vm
+from tests.lab.observers.audit import virsh
+from tests.lab.observers.step_watch import StepWatch
+from tests.lab.scenarios.backup_cell import BackupCell, backup_cell, succeeded
+from tests.lab.scenarios.moving_disk import FAST, FAST_DIR, MovingDisk, add_pool
 from tests.lab.state import agent_program, anchor_program, libvirtd_program
-from tests.lab.step_watch import StepWatch
 from tests.worlds.system.backup_faults import SETTLE_LIMIT_S, until_ended
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.failover import FAULTS, Fault, done_to, writers_that_lost
-from tests.lab.failover_cell import FailoverCell
+from tests.lab.faults.failover import FAULTS, Fault, done_to, writers_that_lost
+from tests.lab.scenarios.failover_cell import FailoverCell
 
 pytestmark = pytest.mark.lab
 

@@ -20,10 +20,10 @@ from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.wait import has_ended
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.link import wait_until
+from tests.lab.observers.witness import Witness, counts_up
+from tests.lab.scenarios.trial import CMDLINE, Asked, Trial, new_vm
 from tests.lab.state import anchor_program
 from tests.lab.story import NewVm
-from tests.lab.trial import CMDLINE, Asked, Trial, new_vm
-from tests.lab.witness import Witness, counts_up
 
 pytestmark = pytest.mark.lab
 

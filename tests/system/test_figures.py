@@ -26,17 +26,17 @@ from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
 from tests.lab.api import LabApi
-from tests.lab.audit import virsh
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
 from tests.lab.layout import GUEST_BRIDGE, LabError
 from tests.lab.link import wait_until
 from tests.lab.network import GUEST_UPLINK
 from tests.lab.nodes import LightNode
+from tests.lab.observers.audit import virsh
+from tests.lab.observers.witness import Witness
+from tests.lab.scenarios.trial import Trial
 from tests.lab.state import anchor_program
 from tests.lab.story import NewVm
-from tests.lab.trial import Trial
-from tests.lab.witness import Witness
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

@@ -17,7 +17,7 @@ import msgspec
 import pytest
 
 from tests.lab.cluster import Lab, LabPlan
-from tests.lab.debian_guest import ADDRESS, BOOT_LIMIT_S, NAME, make_debian_vm
+from tests.lab.guests.debian_guest import ADDRESS, BOOT_LIMIT_S, NAME, make_debian_vm
 from tests.lab.link import wait_until
 from tests.lab.novacron import Novacron
 from tests.lab.remote_shell import CONNECT_LIMIT_S, RemoteShell

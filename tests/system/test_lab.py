@@ -13,7 +13,7 @@ import pytest
 from tests.lab import network
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import attempt, run
-from tests.lab.guest_image import INITRD_NAME, KERNEL_NAME
+from tests.lab.guests.guest_image import INITRD_NAME, KERNEL_NAME
 from tests.lab.layout import (
     AGENT_UID,
     GUEST_SUBNET,

@@ -13,8 +13,8 @@ import pytest
 
 from tests.lab import network
 from tests.lab.cluster import LabPlan
-from tests.lab.loss_cell import LossCell
-from tests.lab.losses import SHARED, create_on, with_disks
+from tests.lab.faults.losses import SHARED, create_on, with_disks
+from tests.lab.scenarios.loss_cell import LossCell
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 

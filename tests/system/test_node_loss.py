@@ -21,9 +21,7 @@ from controlplane.cli.vm.state import node_of
 from shared.parts.spec_parts import Firmware
 from tests.lab import network
 from tests.lab.cluster import LabPlan
-from tests.lab.layout import LabError
-from tests.lab.loss_cell import LossCell
-from tests.lab.losses import (
+from tests.lab.faults.losses import (
     LOCAL,
     SHARED,
     create_on,
@@ -32,9 +30,11 @@ from tests.lab.losses import (
     wait_silent,
     with_disks,
 )
+from tests.lab.layout import LabError
 from tests.lab.power import controller_program
 from tests.lab.processes import send
-from tests.lab.standby_vm import StandbyVm
+from tests.lab.scenarios.loss_cell import LossCell
+from tests.lab.scenarios.standby_vm import StandbyVm
 from tests.lab.state import agent_program
 
 pytestmark = pytest.mark.lab

@@ -10,13 +10,13 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.lab.audit import virsh
 from tests.lab.cluster import Lab, LabPlan
+from tests.lab.guests.obeying_guest import MEMORY_MIB, ObeyingGuest, obeying_vm
 from tests.lab.link import wait_until
 from tests.lab.novacron import Novacron
-from tests.lab.obeying_guest import MEMORY_MIB, ObeyingGuest, obeying_vm
-from tests.lab.trial import SETTLE_LIMIT_S, Trial
-from tests.lab.witness import Witness
+from tests.lab.observers.audit import virsh
+from tests.lab.observers.witness import Witness
+from tests.lab.scenarios.trial import SETTLE_LIMIT_S, Trial
 
 pytestmark = pytest.mark.lab
 

@@ -13,11 +13,11 @@ import pytest
 from controlplane.cli.answers.cluster import ClusterView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
-from tests.lab import disaster
 from tests.lab.cluster import LabPlan
+from tests.lab.faults import disaster
 from tests.lab.layout import LabError
-from tests.lab.migration_cell import MigrationCell, complaints, speaking_vm
 from tests.lab.novacron import Novacron
+from tests.lab.scenarios.migration_cell import MigrationCell, complaints, speaking_vm
 
 pytestmark = pytest.mark.lab
 

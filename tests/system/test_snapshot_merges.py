@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from shared.text.units import MIB
-from tests.lab.backup_cell import succeeded
-from tests.lab.clone_cell import DISKS, END_LIMIT_S, NAME, Original
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.link import wait_until
 from tests.lab.novacron import Novacron
+from tests.lab.scenarios.backup_cell import succeeded
+from tests.lab.scenarios.clone_cell import DISKS, END_LIMIT_S, NAME, Original
 
 pytestmark = pytest.mark.lab
 

@@ -29,10 +29,10 @@ from tests.lab.layout import (
     REPLICA_UID,
 )
 from tests.lab.nodes import POOLS
+from tests.lab.observers.witness import Witness
 from tests.lab.runtime import python, unprivileged
+from tests.lab.scenarios.trial import Trial, new_vm
 from tests.lab.state import agent_program, anchor_program
-from tests.lab.trial import Trial, new_vm
-from tests.lab.witness import Witness
 
 pytestmark = pytest.mark.lab
 

@@ -26,7 +26,7 @@ from tests.console.served_world import pin
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab, LabPlan, serves
 from tests.lab.configs import CELL_DIR, Replica
-from tests.lab.guest_image import ensure_guest_artefacts
+from tests.lab.guests.guest_image import ensure_guest_artefacts
 from tests.lab.link import wait_until
 from tests.lab.novacron import Novacron
 from tests.lab.own_network import own_network

@@ -1,6 +1,6 @@
 """Says what a VM's figures mean: idle, too small or too large, and which size would be right.
 
-The rules for CPUs were measured on 499 real VMs (``tests/bench/right_sizes.py``). The 95th
+The rules for CPUs were measured on 499 real VMs (``tests/bench/rigs/right_sizes.py``). The 95th
 percentile instead of the busiest quarter hour left every third VM short of CPU.
 """
 

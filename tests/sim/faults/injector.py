@@ -16,7 +16,7 @@ from tests.sim.aim import Aim
 from tests.sim.cluster import SimCluster
 from tests.sim.faults.kinds import ALL_PAIRS
 from tests.sim.faults.scene import Fault, Scene
-from tests.sim.replay import Replay
+from tests.sim.observers.replay import Replay
 
 # (kind of fault, kind of operation and its phase)
 Pair = tuple[str, str]

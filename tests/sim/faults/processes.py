@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
+from tests.sim.components.node import SimNode
+from tests.sim.components.process import Process
+from tests.sim.components.replica import SimReplica
 from tests.sim.faults.scene import Scene
-from tests.sim.node import SimNode
-from tests.sim.process import Process
-from tests.sim.replica import SimReplica
 
 # How many effects a process that dies "somewhere" still has; or how many steps, each from one await
 # to the next.

@@ -12,11 +12,11 @@ from typing import Any
 
 from shared.derived.vm_properties import nodes_of
 from tests.sim.cluster import SimCluster
-from tests.sim.etcd import Member
-from tests.sim.network import Link
-from tests.sim.node import SimNode
-from tests.sim.replay import Replay
-from tests.sim.replica import SimReplica
+from tests.sim.components.etcd import Member
+from tests.sim.components.network import Link
+from tests.sim.components.node import SimNode
+from tests.sim.components.replica import SimReplica
+from tests.sim.observers.replay import Replay
 
 # How many of the faults of one node come to one that has something to do.
 BUSY_SHARE = 0.6

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.sim.clocks import RATES
+from tests.sim.components.clocks import RATES
 from tests.sim.faults.scene import Scene
 
 # An hour is more than most times that the product measures by dates. A whole day would have keys

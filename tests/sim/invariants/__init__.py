@@ -53,7 +53,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from tests.sim.events import Committed, SimEvent
 from tests.sim.invariants import (
     backups,
     clones,
@@ -71,7 +70,8 @@ from tests.sim.invariants import (
     teams,
 )
 from tests.sim.invariants.settled import Found, everything_settles, replicas_agree
-from tests.sim.replay import Replay
+from tests.sim.observers.events import Committed, SimEvent
+from tests.sim.observers.replay import Replay
 
 __all__ = ["INVARIANTS", "Found", "Judge", "Violation", "everything_settles", "replicas_agree"]
 

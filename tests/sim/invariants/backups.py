@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shared.model import Vm
-from tests.sim.events import Committed, SimEvent, WrongBackup
-from tests.sim.replay import Replay
+from tests.sim.observers.events import Committed, SimEvent, WrongBackup
+from tests.sim.observers.replay import Replay
 
 
 def backup_is_the_disk(before: Replay, event: SimEvent) -> Iterator[str]:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.sim.events import SimEvent, WrongClone
-from tests.sim.replay import Replay
+from tests.sim.observers.events import SimEvent, WrongClone
+from tests.sim.observers.replay import Replay
 
 
 def clone_is_its_original(before: Replay, event: SimEvent) -> Iterator[str]:

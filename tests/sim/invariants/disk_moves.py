@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.sim.events import LostWrites, SimEvent
-from tests.sim.replay import Replay
+from tests.sim.observers.events import LostWrites, SimEvent
+from tests.sim.observers.replay import Replay
 
 
 def moved_disk_keeps_its_data(before: Replay, event: SimEvent) -> Iterator[str]:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from agent.hypervisor.standbys import CAPTURE_PREFIX
 from shared.derived.vm_properties import all_files, may_have_disks, names_volume, switches_pool
 from shared.model import Vm
-from tests.sim.events import (
+from tests.sim.observers.events import (
     Committed,
     Ended,
     Erased,
@@ -21,7 +21,7 @@ from tests.sim.events import (
     Started,
     StillRuns,
 )
-from tests.sim.replay import Replay
+from tests.sim.observers.replay import Replay
 
 # An agent that sees a guest come back holds it at once; a call to libvirt may take 8 s.
 HELD_WITHIN_S = 10.0

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.sim.events import SimEvent
-from tests.sim.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
-from tests.sim.replay import Replay
+from tests.sim.observers.events import SimEvent
+from tests.sim.observers.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
+from tests.sim.observers.replay import Replay
 
 
 def never_both_guests(before: Replay, event: SimEvent) -> Iterator[str]:

@@ -11,7 +11,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.ledger.day_file import decoded
 from controlplane.features.ledger.times import LedgerTimes
 from shared.records.ledger import DAY_S, Day, day_of, days_from, start_of
-from tests.sim.holding_replay import Had, HoldingReplay, Seconds, had_of
+from tests.sim.observers.holding_replay import Had, HoldingReplay, Seconds, had_of
 
 
 class Book(Struct, frozen=True, kw_only=True):

@@ -13,8 +13,8 @@ from shared.journals.fencing import FenceJournal
 from shared.model import Node, NodeState, Operation, Vm
 from shared.parts.node_power import NodeLossSettings, ended_boot
 from shared.records.history_entries import Event
-from tests.sim.events import Committed, SimEvent
-from tests.sim.replay import Replay
+from tests.sim.observers.events import Committed, SimEvent
+from tests.sim.observers.replay import Replay
 
 WAS_NOT_OFF = "node.was_not_off"
 SETTINGS = NodeLossSettings()

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from shared.journals.migration import MigrationClaim, MigrationStage
 from shared.model import AttemptState, Vm
 from shared.parts.node_power import ended_boot
-from tests.sim.events import Committed, Ended, SetOut, SimEvent, WrongArrival
-from tests.sim.replay import Replay
+from tests.sim.observers.events import Committed, Ended, SetOut, SimEvent, WrongArrival
+from tests.sim.observers.replay import Replay
 
 
 def moves_are_begun_once(before: Replay, event: SimEvent) -> Iterator[str]:

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 from shared.model import AttemptState, Power, Vm
 from shared.records.history_entries import AuditRecord
-from tests.sim.events import Committed, SimEvent
-from tests.sim.replay import Replay, attempt_is_open
+from tests.sim.observers.events import Committed, SimEvent
+from tests.sim.observers.replay import Replay, attempt_is_open
 
 
 def record_has_the_size_of_the_guest(before: Replay, event: SimEvent) -> Iterator[str]:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tests.sim.events import SimEvent
-from tests.sim.overlay_events import EarlyTransfer, StrayPacket, StrayPort
-from tests.sim.replay import Replay
+from tests.sim.observers.events import SimEvent
+from tests.sim.observers.overlay_events import EarlyTransfer, StrayPacket, StrayPort
+from tests.sim.observers.replay import Replay
 
 
 def packets_stay_in_their_network(before: Replay, event: SimEvent) -> Iterator[str]:

@@ -15,9 +15,9 @@ from shared.journals.rebalancing import REBALANCE, TOO_BUSY, RebalanceJournal
 from shared.model import Cluster, NodeState, Operation, OperationState, Power, Record, Vm
 from shared.parts.rebalance_settings import RebalanceSettings
 from shared.parts.virtualization import KVM
-from tests.sim.events import Committed, SimEvent
 from tests.sim.invariants.records import overrun
-from tests.sim.replay import Replay, attempt_is_open
+from tests.sim.observers.events import Committed, SimEvent
+from tests.sim.observers.replay import Replay, attempt_is_open
 
 AFTER_A_LOSS = timedelta(minutes=15)
 REST = timedelta(days=1)

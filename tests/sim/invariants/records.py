@@ -16,8 +16,16 @@ from shared.records.backups import BackupSeries
 from shared.records.history_entries import AuditRecord, FinishedOperation
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import Session
-from tests.sim.events import Acknowledged, Committed, Died, Measured, SimEvent, ToldGone, Viewed
-from tests.sim.replay import Replay, attempt_is_open
+from tests.sim.observers.events import (
+    Acknowledged,
+    Committed,
+    Died,
+    Measured,
+    SimEvent,
+    ToldGone,
+    Viewed,
+)
+from tests.sim.observers.replay import Replay, attempt_is_open
 
 # Of these every request is an operation of its own.
 OWN_KINDS = frozenset({CREATE, DELETE, MIGRATE, DRAIN, "vm.shutdown", "vm.reboot", "vm.reset"})

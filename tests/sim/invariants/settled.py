@@ -27,7 +27,7 @@ from shared.journals.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Power, Vm
 from shared.parts.node_power import ended_boot
 from shared.records.standbys import copy_file
-from tests.sim.replay import Replay, attempt_is_open
+from tests.sim.observers.replay import Replay, attempt_is_open
 
 
 class Found(Struct, frozen=True, kw_only=True):

@@ -10,10 +10,10 @@ from shared.parts.cluster_settings import SignOnSettings
 from shared.records.identity import LoginLink, ServiceAccount, Session, User
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from tests.sign_on.own_provider import LOCKED_AFTER
-from tests.sim.events import Committed, SimEvent
 from tests.sim.invariants.teams import REFUSED_AFTER_S
-from tests.sim.replay import Replay
-from tests.sim.sign_on_replay import Acted, Entered, Guessed, TurnedAway
+from tests.sim.observers.events import Committed, SimEvent
+from tests.sim.observers.replay import Replay
+from tests.sim.observers.sign_on_replay import Acted, Entered, Guessed, TurnedAway
 
 
 def ended_sign_ons_are_refused(before: Replay, event: SimEvent) -> Iterator[str]:

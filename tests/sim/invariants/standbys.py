@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from shared.model import NodeState, Power, Vm
-from tests.sim.events import Committed, Erased, ShownCurrent, SimEvent, WrongCopy
 from tests.sim.invariants.records import overrun
-from tests.sim.replay import Replay, attempt_is_open
+from tests.sim.observers.events import Committed, Erased, ShownCurrent, SimEvent, WrongCopy
+from tests.sim.observers.replay import Replay, attempt_is_open
 
 
 def copy_is_the_disk(before: Replay, event: SimEvent) -> Iterator[str]:

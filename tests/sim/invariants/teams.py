@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.store.freshness import LIMIT_S
-from tests.sim.clocks import RATES
-from tests.sim.events import Admitted, Committed, Counted, Shown, SimEvent, Viewed
-from tests.sim.replay import Replay
-from tests.sim.team_replay import Right
+from tests.sim.components.clocks import RATES
+from tests.sim.observers.events import Admitted, Committed, Counted, Shown, SimEvent, Viewed
+from tests.sim.observers.replay import Replay
+from tests.sim.observers.team_replay import Right
 
 # A replica measures the limit by its own clock, which may be slow.
 REFUSED_AFTER_S = LIMIT_S / min(RATES)

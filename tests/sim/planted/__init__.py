@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from tests.sim.components.power import DeviceFault
 from tests.sim.invariants import (
     Check,
     backups,
@@ -31,7 +32,6 @@ from tests.sim.invariants import (
     teams,
 )
 from tests.sim.invariants.ledger import ledger_is_what_was_committed
-from tests.sim.losses import LossSettings
 from tests.sim.planted import (
     agents,
     cloning,
@@ -49,9 +49,9 @@ from tests.sim.planted import (
     tenants,
 )
 from tests.sim.planted.stopped_moves import copies_are_not_flushed, old_files_go_before_the_commit
-from tests.sim.power import DeviceFault
 from tests.sim.simulation import SimulationSettings, simulate
-from tests.sim.teams import TeamSettings
+from tests.sim.workloads.losses import LossSettings
+from tests.sim.workloads.teams import TeamSettings
 
 NO_TEAMS = TeamSettings(tenants=0)
 # Most bugs need no lost node and no second tenant, and are found sooner without.

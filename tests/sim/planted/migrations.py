@@ -18,7 +18,7 @@ from controlplane.sessions.desired import desired_of
 from shared.journals.migration import EndState, MigrationClaim, MigrationStage
 from shared.messages.protocol import Desired, Intent, MigrationReport, MigrationRole
 from shared.model import Node, Operation, Term, Vm
-from tests.sim.agent_ports import ProcessHypervisor
+from tests.sim.components.agent_ports import ProcessHypervisor
 
 _E = EndState
 

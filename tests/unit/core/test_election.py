@@ -18,7 +18,7 @@ from controlplane.store.port import Store
 from shared.errors import LeadershipLost, OutcomeUnknown, ReleaseTooNew, ReleaseTooOld
 from shared.records.coordination import LeaderKey
 from shared.runtime.codec import pack, unpack
-from tests.contract.store_worlds import ModelCluster, World, model_world
+from tests.contract.store.store_worlds import ModelCluster, World, model_world
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.core.election import LoopClock
 from tests.worlds.core.world import BORN

@@ -7,8 +7,8 @@ import math
 
 from controlplane.telemetry.stalls import POLL_S, watch_stalls
 from tests.bench.bench_failover import GATES, percentile
-from tests.lab.failover import FAULTS, errors_of, longest_gap_s, stalls_between
-from tests.lab.failover_cell import Line
+from tests.lab.faults.failover import FAULTS, errors_of, longest_gap_s, stalls_between
+from tests.lab.scenarios.failover_cell import Line
 
 LINES = [
     Line(0, 1, 9.0, 9.9, 200, ""),

@@ -15,8 +15,9 @@ import pytest
 import yaml
 
 from tests.contract import libvirt_process as contract
-from tests.lab import nodes, site
+from tests.lab import nodes
 from tests.lab.cluster import LabPlan
+from tests.lab.containers import site
 from tests.lab.layout import NODE_QEMU_PKI_DIR
 from tests.source_tree import files, text
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import httpx2
 
 from tests.bench.bench_login import log_in
-from tests.bench.previous_api import previous_app
+from tests.bench.rigs.previous_api import previous_app
 from tests.running_vms import running_vm
 from tests.worlds.api.world import BORN, World
 

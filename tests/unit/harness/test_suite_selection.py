@@ -33,10 +33,13 @@ def test_target_contains_its_cases_but_no_test_with_a_longer_name():
 
 
 def test_budget_takes_the_default_suite_then_the_concerned_modules_then_all_others():
-    concerned = {"tests/system/test_site.py", "tests/unit/core/commands/resources/test_flavors.py"}
+    concerned = {
+        "tests/system/deployment/test_site.py",
+        "tests/unit/core/commands/resources/test_flavors.py",
+    }
     default, first, others = selection.budget_stages(MODULES, concerned, "commit")
     assert default == selection.default_suite(MODULES)
-    assert first == ["tests/system/test_site.py"]
+    assert first == ["tests/system/deployment/test_site.py"]
     assert sorted(name for name in (*default, *first, *others) if "::" not in name) == MODULES
 
 
@@ -113,7 +116,10 @@ def test_changed_file_selects_by_import_name_or_path(tmp_path, changed, expected
 
 def test_migration_saga_selects_real_migrations_but_no_webhooks():
     found = changes.concerned_modules(ROOT, ["controlplane/sagas/migrate.py"], MODULES)
-    assert {"tests/system/test_migration_faults.py", "tests/sim/test_migration.py"} <= set(found)
+    assert {
+        "tests/system/migration/test_migration_faults.py",
+        "tests/sim/migration/test_migration.py",
+    } <= set(found)
     assert {"tests/sim/test_simulation.py", "tests/test_tidy.py"} <= set(found)
     assert [module for module in found if "webhook" in module] == []
 

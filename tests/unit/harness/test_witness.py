@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.lab.witness import Account, Guest, Look, Witness, boots, counts_up
+from tests.lab.observers.witness import Account, Guest, Look, Witness, boots, counts_up
 
 FIRST = Guest(pid=11, started=100, name="vm-a", uuid="u-a")
 SECOND = Guest(pid=12, started=200, name="vm-a", uuid="u-a")

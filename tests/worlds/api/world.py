@@ -66,8 +66,8 @@ from shared.runtime.executor import inline
 from shared.runtime.ids import IdSource
 from shared.version import VERSION
 from tests.sign_on.own_provider import OwnProvider
-from tests.sim.image_disk import ImageDisk
-from tests.sim.web import Web
+from tests.sim.components.image_disk import ImageDisk
+from tests.sim.components.web import Web
 from tests.worlds.core.lone_replica import NO_TICKETS, own_reads
 
 Result = TypeVar("Result")

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/console/test_create.py``."""
+"""Shares the fixtures of ``tests/console/core/test_create.py``."""
 
 from __future__ import annotations
 

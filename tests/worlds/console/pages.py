@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/console/test_pages.py``."""
+"""Shares the fixtures of ``tests/console/core/test_pages.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/console/test_survives.py``."""
+"""Shares the fixtures of ``tests/console/core/test_survives.py``."""
 
 from __future__ import annotations
 

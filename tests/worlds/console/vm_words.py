@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/console/test_vm_words.py``."""
+"""Shares the fixtures of ``tests/console/core/test_vm_words.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_guest_backups.py``."""
+"""Shares the fixtures of ``tests/contract/disks/test_guest_backups.py``."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from agent.hypervisor.disk_plan import WantedDisk
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver
 from shared.model import DiskSpec
+from tests.contract.disks.open_disks import DiskAccess, LibvirtAccess, SimulatedAccess
 from tests.contract.hypervisor_worlds import (
     LibvirtWorld,
     SimulatedWorld,
@@ -21,7 +22,6 @@ from tests.contract.hypervisor_worlds import (
     libvirt_settings,
 )
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.contract.open_disks import DiskAccess, LibvirtAccess, SimulatedAccess
 from tests.worlds.contract.guest_disks import ROOT
 from tests.worlds.contract.hypervisor import NAME, definition, remove_all, run_guest
 

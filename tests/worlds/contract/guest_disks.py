@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_guest_disks.py``."""
+"""Shares the fixtures of ``tests/contract/disks/test_guest_disks.py``."""
 
 from __future__ import annotations
 

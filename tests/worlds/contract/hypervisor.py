@@ -22,7 +22,7 @@ from tests.contract.hypervisor_worlds import (
     libvirt_settings,
 )
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
-from tests.lab.guest_image import QUICK_BOOT
+from tests.lab.guests.guest_image import QUICK_BOOT
 
 NAME = "vm-abcdef00000000000000000001"
 # An emulated guest on a busy machine: its agent answered after 10 to 32 s where about five programs

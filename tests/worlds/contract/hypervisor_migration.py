@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_hypervisor_migration.py``."""
+"""Shares the fixtures of ``tests/contract/migration/test_hypervisor_migration.py``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from agent.hypervisor.port import DomainDefinition, Hypervisor, Transfer
 from shared.errors import HypervisorUnavailable
 from shared.journals.migration import EndState
 from shared.model import DiskSpec, ObservedPower
-from tests.contract.migration_worlds import (
+from tests.contract.migration.migration_worlds import (
     MigrationWorld,
     SimulatedMigrationWorld,
     libvirt_migration_world,

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_libvirt_migration.py``."""
+"""Shares the fixtures of ``tests/contract/migration/test_libvirt_migration.py``."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from tests.contract.hypervisor_worlds import LibvirtWorld
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
-from tests.contract.migration_worlds import LibvirtMigrationWorld, libvirt_migration_world
+from tests.contract.migration.migration_worlds import LibvirtMigrationWorld, libvirt_migration_world
 from tests.worlds.contract.hypervisor import NAME, remove_all
 from tests.worlds.contract.hypervisor_migration import until_connected
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_moved_files.py``."""
+"""Shares the fixtures of ``tests/contract/disks/test_moved_files.py``."""
 
 from __future__ import annotations
 

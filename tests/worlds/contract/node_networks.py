@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_node_networks.py``."""
+"""Shares the fixtures of ``tests/contract/networks/test_node_networks.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_overlay_nics.py``."""
+"""Shares the fixtures of ``tests/contract/networks/test_overlay_nics.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_standby_disks.py``."""
+"""Shares the fixtures of ``tests/contract/disks/test_standby_disks.py``."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from agent.hypervisor.standbys import CAPTURE_PREFIX, CaptureSource
 from shared.messages.standby_orders import CapturedDisk
 from shared.parts.attachments import PoolFile
+from tests.contract.disks.open_disks import written_blocks
 from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld
-from tests.contract.open_disks import written_blocks
 from tests.worlds.contract.guest_backups import DISK, Node
 from tests.worlds.contract.hypervisor import NAME
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/contract/test_store.py``."""
+"""Shares the fixtures of ``tests/contract/store/test_store.py``."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from controlplane.store.port import (
     WatchBatch,
 )
 from shared.errors import OutcomeUnknown, StoreUnavailable
-from tests.contract.store_worlds import (
+from tests.contract.store.store_worlds import (
     CALL_S,
     POLL_S,
 )

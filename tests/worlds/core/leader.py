@@ -27,7 +27,7 @@ from controlplane.telemetry.windows import Windows
 from shared.model import ApiKey, Cluster
 from shared.runtime.executor import inline
 from shared.runtime.ids import IdSource
-from tests.contract.store_worlds import World, model_world
+from tests.contract.store.store_worlds import World, model_world
 from tests.worlds.core.election import LoopClock
 from tests.worlds.core.lone_replica import own_reads
 from tests.worlds.core.world import BORN, USER, spec

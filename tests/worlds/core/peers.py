@@ -27,7 +27,7 @@ from shared.messages.queries import Query
 from shared.records.history_entries import Event
 from shared.runtime.executor import inline
 from shared.transport.tls import Identity, ProcessRole
-from tests.sim.image_disk import ImageDisk
+from tests.sim.components.image_disk import ImageDisk
 from tests.worlds.core.world import BORN, CELL, CoreWorld, HandClock
 
 

@@ -14,7 +14,7 @@ from shared.model import Cluster, Record
 from shared.records.coordination import Applied
 from shared.records.history_entries import HistoryEntry
 from shared.runtime.codec import pack
-from tests.contract.store_worlds import World, model_world
+from tests.contract.store.store_worlds import World, model_world
 from tests.worlds.core.world import BORN, CELL, CoreWorld
 
 CLUSTER = Cluster(id="cluster-1", cell=CELL, epoch=1, created_at=BORN)

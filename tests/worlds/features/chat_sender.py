@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from controlplane.features.webhooks.secrets import secret_of, with_secret
 from shared.records.webhooks import POSITIONS, Form, Positions, Webhook
-from tests.sim.encryptor import PlainEncryptor
+from tests.sim.components.encryptor import PlainEncryptor
 from tests.worlds.core.world import USER
 from tests.worlds.features.webhook_sender import HOOK, Do, World, now_s
 

@@ -20,7 +20,7 @@ from shared.errors import StoreUnavailable
 from shared.model import Cluster
 from shared.records.webhooks import Backlog, Position, Webhook
 from shared.runtime.executor import inline
-from tests.sim.encryptor import PlainEncryptor
+from tests.sim.components.encryptor import PlainEncryptor
 from tests.worlds.core.world import BORN, CELL, USER, CoreWorld
 
 HOOK = "webhook-1"

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/integration/test_cli_teams.py``."""
+"""Shares the fixtures of ``tests/integration/api/test_cli_teams.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/integration/test_consoles.py``."""
+"""Shares the fixtures of ``tests/integration/api/test_consoles.py``."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import tomli_w
 from msgspec import Struct
 
-from tests.contract.etcd_process import EtcdCluster
+from tests.contract.store.etcd_process import EtcdCluster
 from tests.integration.replica_process import ROOT
 from tests.integration.world import SHORT_LEASE, World
 

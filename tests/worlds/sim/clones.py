@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_clones.py``."""
+"""Shares the fixtures of ``tests/sim/core/test_clones.py``."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction
 from shared.model import DiskSpec, OperationState, Vm
 from tests.sim.bench import ADMIN, Bench
+from tests.sim.components.node import SHARED_POOL, SimNode
 from tests.sim.kept_backups import contents, write
-from tests.sim.node import SHARED_POOL, SimNode
 
 NAME, KERNEL = "web-1", "tiny-kernel"
 DISKS = (DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=1, pool=SHARED_POOL))

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_cluster.py``."""
+"""Shares the fixtures of ``tests/sim/harness/test_cluster.py``."""
 
 from __future__ import annotations
 

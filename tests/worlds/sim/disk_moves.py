@@ -1,10 +1,10 @@
-"""Shares the fixtures of ``tests/sim/test_disk_moves.py``."""
+"""Shares the fixtures of ``tests/sim/core/test_disk_moves.py``."""
 
 from __future__ import annotations
 
+from controlplane.commands.disk.disks import AttachVolume, DetachVolume
+from controlplane.commands.disk.snapshots import RevertVm, TakeSnapshot
 from controlplane.commands.transaction import Author
-from controlplane.commands.vm.disks import AttachVolume, DetachVolume
-from controlplane.commands.vm.snapshots import RevertVm, TakeSnapshot
 from controlplane.services.operation_starts import start_operation
 from controlplane.services.schemas.plan_views import PlannedVm
 from controlplane.services.schemas.views import OperationView
@@ -13,8 +13,8 @@ from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction
 from shared.model import DiskSpec, OperationState, Vm
 from tests.sim.bench import ADMIN, Bench
+from tests.sim.components.node import SimNode
 from tests.sim.kept_backups import contents, write
-from tests.sim.node import SimNode
 from tests.worlds.sim.node_loss import node_of
 
 NAME, LOCAL = "web-1", "default"

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_drain.py``."""
+"""Shares the fixtures of ``tests/sim/migration/test_drain.py``."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from controlplane.services.schemas.views import OperationView
 from shared.errors import HypervisorError
 from shared.journals.migration import DrainJournal
 from tests.sim.bench import ADMIN, Bench
-from tests.sim.node import SimNode
+from tests.sim.components.node import SimNode
 
 # Longer than all tries and back-offs of a drain, and far from its deadline of a day.
 END_LIMIT_S = 900.0

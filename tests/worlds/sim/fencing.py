@@ -1,11 +1,11 @@
-"""Shares the fixtures of ``tests/sim/test_fencing.py``."""
+"""Shares the fixtures of ``tests/sim/core/test_fencing.py``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
 from tests.sim.bench import Bench
-from tests.sim.power import GivePower
+from tests.sim.components.power import GivePower
 
 # From a node's death until its VM runs elsewhere.
 BACK_LIMIT_S = 60.0

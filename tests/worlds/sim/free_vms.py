@@ -1,9 +1,9 @@
-"""Shares the fixtures of ``tests/sim/test_free_vms.py``."""
+"""Shares the fixtures of ``tests/sim/core/test_free_vms.py``."""
 
 from __future__ import annotations
 
 from tests.sim.bench import Bench
-from tests.sim.node import SimNode
+from tests.sim.components.node import SimNode
 
 
 def cut_off(bench: Bench, node: SimNode) -> None:

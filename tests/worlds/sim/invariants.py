@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_invariants.py``."""
+"""Shares the fixtures of ``tests/sim/harness/test_invariants.py``."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from shared.model import (
 from shared.parts.inventory import CpuFacts, Inventory, VersionFacts
 from shared.records.coordination import LeaderKey
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation
-from tests.sim.events import Committed, SimEvent
+from tests.sim.observers.events import Committed, SimEvent
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)
 ATTEMPT = Attempt(

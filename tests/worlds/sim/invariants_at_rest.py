@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_invariants_at_rest.py``."""
+"""Shares the fixtures of ``tests/sim/harness/test_invariants_at_rest.py``."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from shared.model import AttemptState, ObservedPower
 from tests.sim.invariants import Found
-from tests.sim.replay import Replay
+from tests.sim.observers.replay import Replay
 from tests.worlds.sim.invariants import ATTEMPT, NODE, VM, commit
 
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_late_start.py``."""
+"""Shares the fixtures of ``tests/sim/core/test_late_start.py``."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 from agent.simulated.driver import SimulatedDriver
-from tests.sim.agent_ports import SLOW_S
-from tests.sim.libvirtd import Libvirtd
+from tests.sim.components.agent_ports import SLOW_S
+from tests.sim.components.libvirtd import Libvirtd
 
 Result = TypeVar("Result")
 

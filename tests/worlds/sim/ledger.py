@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_ledger.py``."""
+"""Shares the fixtures of ``tests/sim/features/test_ledger.py``."""
 
 from __future__ import annotations
 
@@ -13,14 +13,14 @@ from shared.model import SCHEMA_LEVEL
 from shared.records.ledger import ONE_DAY, Day, seconds_of, start_of
 from shared.records.ledger_head import LedgerHead
 from tests.sim.bench import ADMIN, Bench
-from tests.sim.books import audit, days_at
-from tests.sim.clocks import BIRTH
+from tests.sim.components.clocks import BIRTH
+from tests.sim.components.process import adopt_by_context
+from tests.sim.components.replica import SimReplica
 from tests.sim.disaster import Disaster
-from tests.sim.events import Committed, SimEvent
-from tests.sim.process import adopt_by_context
-from tests.sim.replica import SimReplica
+from tests.sim.observers.events import Committed, SimEvent
 from tests.sim.simulation import ELECTION, SESSIONS, STORE
 from tests.sim.virtual_loop import run_virtual
+from tests.sim.workloads.ledger import audit, days_at
 from tests.worlds.sim.node_loss import SHARED
 
 FIRST = BIRTH.date()

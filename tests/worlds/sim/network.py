@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_network.py``."""
+"""Shares the fixtures of ``tests/sim/harness/test_network.py``."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from collections.abc import Awaitable, Callable
 
 from shared.messages.protocol import SESSION_METHOD
 from tests.sim.cluster import METHODS
-from tests.sim.network import Network, Stream
-from tests.sim.process import Process, adopt_by_context
+from tests.sim.components.network import Network, Stream
+from tests.sim.components.process import Process, adopt_by_context
 from tests.sim.trace import Trace
 from tests.sim.virtual_loop import run_virtual
 

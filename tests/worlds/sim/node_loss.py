@@ -1,12 +1,12 @@
-"""Shares the fixtures of ``tests/sim/test_node_loss.py``."""
+"""Shares the fixtures of ``tests/sim/core/test_node_loss.py``."""
 
 from __future__ import annotations
 
 from controlplane.services.node.nodes import confirm_off
 from shared.model import DiskSpec, NodeState
 from tests.sim.bench import ADMIN, Bench
-from tests.sim.events import SaidOff
-from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.components.node import SHARED_POOL, SimNode
+from tests.sim.observers.events import SaidOff
 
 # From a person's word until a VM runs elsewhere.
 RESTART_LIMIT_S = 10.0

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_own_reboot.py``."""
+"""Shares the fixtures of ``tests/sim/core/test_own_reboot.py``."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from shared.model import DiskSpec, OperationState, Vm, VmPhase
 from shared.parts.spec_parts import HaSpec
 from shared.records.history_entries import Event
 from tests.sim.bench import ADMIN, Bench, run
-from tests.sim.events import Committed, SimEvent
-from tests.sim.node import SHARED_POOL, SimNode
+from tests.sim.components.node import SHARED_POOL, SimNode
+from tests.sim.observers.events import Committed, SimEvent
 
 OLD_MIB, NEW_MIB = 512, 768
 SOON_S = 5.0

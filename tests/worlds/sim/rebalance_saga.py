@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_rebalance_saga.py``."""
+"""Shares the fixtures of ``tests/sim/features/test_rebalance_saga.py``."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_restore_storm.py``."""
+"""Shares the fixtures of ``tests/sim/core/test_restore_storm.py``."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from msgspec.structs import replace
 from shared.derived.states import vm_phase
 from shared.model import Vm, VmPhase
 from tests.sim.bench import Bench
-from tests.sim.books import audit
 from tests.sim.cluster import ClusterSettings, SimCluster
+from tests.sim.components.node import SimNode
+from tests.sim.components.process import adopt_by_context
 from tests.sim.disaster import Disaster
-from tests.sim.events import SimEvent
 from tests.sim.invariants import Violation, everything_settles
-from tests.sim.node import SimNode
-from tests.sim.process import adopt_by_context
+from tests.sim.observers.events import SimEvent
 from tests.sim.virtual_loop import run_virtual
-from tests.sim.workload import Workload
+from tests.sim.workloads.ledger import audit
+from tests.sim.workloads.vms import Workload
 
 # For so long users work before etcd is lost, at most; in every other seed midnight comes then.
 USED_S = 120

@@ -1,11 +1,11 @@
-"""Shares the fixtures of ``tests/sim/test_standby_seams.py``."""
+"""Shares the fixtures of ``tests/sim/features/test_standby_seams.py``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from tests.sim.node import SimNode
+from tests.sim.components.node import SimNode
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/sim/test_standby_starts.py``."""
+"""Shares the fixtures of ``tests/sim/features/test_standby_starts.py``."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from controlplane.services.vm.volumes import (
 )
 from shared.model import DiskSpec
 from tests.sim.bench import ADMIN
-from tests.sim.node import SHARED_POOL
+from tests.sim.components.node import SHARED_POOL
 from tests.sim.standby_bench import LOCAL, StandbyBench
 
 MIXED = (*LOCAL, DiskSpec(name="data", size_gib=1, pool=SHARED_POOL))

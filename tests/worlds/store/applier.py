@@ -19,7 +19,7 @@ from controlplane.store.port import CommitGuard, Store
 from shared.errors import StateConflict
 from shared.model import ApiKey, Term
 from shared.runtime.ids import IdSource
-from tests.contract.store_worlds import ModelCluster, World, model_world
+from tests.contract.store.store_worlds import ModelCluster, World, model_world
 from tests.worlds.core.world import BORN, LEADER, CoreWorld
 
 R = TypeVar("R")

@@ -16,7 +16,7 @@ from shared.model import ApiKey, Cluster
 from shared.records.coordination import Replica
 from shared.records.history_entries import Event
 from shared.runtime.codec import pack
-from tests.contract.store_worlds import ModelCluster, World, model_world
+from tests.contract.store.store_worlds import ModelCluster, World, model_world
 from tests.worlds.core.world import BORN
 
 # Longer than any heartbeat or back-off of the watch, in virtual seconds.

@@ -1,4 +1,4 @@
-"""Shares the fixtures of ``tests/system/test_backup_faults.py``."""
+"""Shares the fixtures of ``tests/system/features/test_backup_faults.py``."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.wait import has_ended
 from shared.text.units import MIB
-from tests.lab.backup_cell import BackupCell, backup_cell
 from tests.lab.link import wait_until
+from tests.lab.scenarios.backup_cell import BackupCell, backup_cell
 
 NAME = "web"
 # Reconnections take up to 30 s, and a saga waits for them.

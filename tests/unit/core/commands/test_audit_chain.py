@@ -31,7 +31,7 @@ from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
 from shared.runtime.codec import pack, unpack
 from shared.runtime.ids import IdSource
-from tests.contract.store_worlds import model_world
+from tests.contract.store.store_worlds import model_world
 from tests.worlds.commands.audit_chain import Records, chain, record
 from tests.worlds.core.world import BORN, CELL, HandClock
 

@@ -27,7 +27,7 @@ from shared.errors import (
 from shared.records.images import Image, ImageFormat
 from shared.runtime.executor import inline
 from shared.text.units import GIB, KIB, MIB
-from tests.sim.image_disk import ImageDisk
+from tests.sim.components.image_disk import ImageDisk
 from tests.worlds.core.world import BORN
 
 SEGMENT = 256 * KIB

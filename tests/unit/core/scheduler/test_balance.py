@@ -27,7 +27,7 @@ from shared.journals.rebalancing import (
 from shared.model import Condition, Node, Vm
 from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import MigrationSpec
-from tests.bench.rebalance_empty_node import nearly_full, plain_search, prices_of, score
+from tests.bench.rigs.rebalance_empty_node import nearly_full, plain_search, prices_of, score
 from tests.worlds.scheduler.balance import EVEN, destinations, many, move, node, staying, vm
 from tests.worlds.scheduler.balance_cases import (
     NOW,

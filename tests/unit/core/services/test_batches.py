@@ -23,7 +23,7 @@ from shared.model import Power, Term
 from shared.records.coordination import Applied
 from shared.records.identity import Role, Tenant
 from shared.runtime.codec import pack
-from tests.contract.store_worlds import model_world
+from tests.contract.store.store_worlds import model_world
 from tests.worlds.api.tenant_world import make_user, token_of
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 

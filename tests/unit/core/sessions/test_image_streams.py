@@ -24,7 +24,7 @@ from shared.records.images import (
 )
 from shared.runtime.executor import inline
 from shared.text.units import MIB
-from tests.sim.image_disk import ImageDisk
+from tests.sim.components.image_disk import ImageDisk
 from tests.worlds.core.world import CoreWorld
 
 ORIGINS = (

@@ -17,7 +17,7 @@ from controlplane.store.model_etcd import ModelEtcd
 from controlplane.store.model_member import ModelMember
 from controlplane.store.port import Committed, NotCommitted, Put, WatchBatch
 from shared.errors import Compacted, OutcomeUnknown, StoreUnavailable
-from tests.contract.store_worlds import CALL_S, ModelCluster, Switches, World, model_world
+from tests.contract.store.store_worlds import CALL_S, ModelCluster, Switches, World, model_world
 
 VM = f"{keys.STATE}vms/one"
 BRIEF = Limits(attempt_s=0.1, total_s=0.4)

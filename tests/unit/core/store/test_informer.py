@@ -19,7 +19,7 @@ from controlplane.store.port import (
 )
 from shared.model import ApiKey, Cluster
 from shared.runtime.codec import pack
-from tests.contract.store_worlds import model_world
+from tests.contract.store.store_worlds import model_world
 from tests.worlds.core.world import BORN
 from tests.worlds.store.informer_world import (
     A_WHILE_S,

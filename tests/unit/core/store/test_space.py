@@ -14,7 +14,7 @@ from controlplane.store.port import CommitGuard, Committed, Delete, MemberStatus
 from controlplane.store.space import SCARCE_SHARE, StoreSpace
 from shared.errors import StateConflict, StoreCorrupt, StoreFull, StoreUnavailable
 from shared.records.history_entries import AuditRecord, Event
-from tests.contract.store_worlds import ModelCluster, World, model_world
+from tests.contract.store.store_worlds import ModelCluster, World, model_world
 from tests.worlds.api.world import World as ApiWorld
 from tests.worlds.api.world import new_vm
 from tests.worlds.cli.fake_api import Cli, FakeApi, problem

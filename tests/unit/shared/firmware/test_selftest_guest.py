@@ -1,4 +1,4 @@
-"""Tests the guest of self-tests; ``tests/system/test_selftest.py`` runs it."""
+"""Tests the guest of self-tests; ``tests/system/features/test_selftest.py`` runs it."""
 
 from __future__ import annotations
 

@@ -21,7 +21,7 @@ from agent.libvirt.storage.layers import Layer, PoolPlace
 from agent.libvirt.xml.domain_files import FileName, files_of_domain
 from shared.errors import PoolAtWork
 from shared.parts.attachments import PoolFile
-from tests.contract.disk_files import qemu_img
+from tests.contract.disks.disk_files import qemu_img
 
 ROOT = PoolFile(pool="default", name="root.qcow2")
 OVER = PoolFile(pool="default", name="over.qcow2")

@@ -1,0 +1,1 @@
+"""Commands for the disks and snapshots of VMs."""

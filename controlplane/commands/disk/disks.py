@@ -1,0 +1,431 @@
+"""Changes a VM's disks during its lifetime: grow, attach, detach, CDs.
+
+The record holds the desired disks and the number of the change. The VM's node applies it, whether
+the guest runs or not, and reports the number. A change that fails is rolled back: the record
+returns to the earlier disks, and the node restores those. There is one change at a time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.disk.moved_disks import with_made_move, with_refused_move
+from controlplane.commands.operations import (
+    ATTACH,
+    DETACH,
+    EJECT_CD,
+    GROW_DISK,
+    INSERT_CD,
+    free_volumes,
+    open_operation,
+    put_vm,
+    record_done,
+)
+from controlplane.commands.shared_objects import Records
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
+from controlplane.commands.vm.vm_allocation import cdrom_of, holder_name
+from shared.derived.vm_properties import (
+    all_files,
+    backup_tie,
+    data_elsewhere,
+    disks_change,
+    migration_of,
+    present_origins,
+    reverts_disks,
+    with_volume_files,
+)
+from shared.errors import FieldError, NameTaken, NotFound, StateConflict, ValidationFailed
+from shared.messages.protocol import VmReport
+from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Vm
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.spec_parts import CDROMS_MAX, Cdrom
+from shared.records.volumes import Volume
+
+# As many disks as a spec may have.
+DISKS_MAX = 16
+
+
+class GrowDisk(Struct, frozen=True, kw_only=True, tag="grow_disk"):
+    """Returns the operation's id. Raises NotFound, ValidationFailed, StateConflict.
+
+    The guest grows its own file system: cloud-init does so at the next boot.
+    """
+
+    vm_id: str
+    disk: str
+    size_gib: int
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        vm = changeable(transaction, self.vm_id)
+        disk = disk_of(vm, self.disk)
+        if self.size_gib <= disk.size_gib:
+            message = f"must be larger than the present {disk.size_gib} GiB: disks cannot shrink"
+            raise ValidationFailed((FieldError("/size_gib", "too_small", message),))
+        grown = replace(disk, size_gib=self.size_gib)
+        disks = tuple(grown if each is disk else each for each in vm.spec.disks)
+        resize_volumes(transaction, (grown,))
+        return change_disks(transaction, vm, GROW_DISK, self.by, disks, vm.disks)
+
+
+class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
+    """Returns the operation's id. Raises NotFound, NameTaken, StateConflict."""
+
+    vm_id: str
+    volume_id: str
+    disk: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        vm = changeable(transaction, self.vm_id)
+        volume = transaction.find(Volume, self.volume_id)
+        if volume is None or volume.deleting:
+            raise NotFound(f"there is no volume {self.volume_id}")
+        if volume.restore:
+            raise StateConflict(
+                f"{volume.restore} still restores volume {volume.name!r}: wait for that"
+            )
+        if volume.salvage is not None and volume.salvage.tops:
+            raise StateConflict(
+                f"the node of volume {volume.name!r} was lost, and has not returned with it yet"
+            )
+        if volume.vm is not None:
+            holder = holder_name(transaction, volume.tenant, volume.vm)
+            raise StateConflict(
+                f"volume {volume.name!r} is already attached to {holder}: detach it first "
+                f"(novacron volume detach {volume.name})"
+            )
+        if any(disk.name == self.disk for disk in vm.spec.disks):
+            raise NameTaken(f"{vm.name!r} already has a disk {self.disk!r}")
+        if len(vm.spec.disks) >= DISKS_MAX:
+            raise StateConflict(f"{vm.name!r} has {DISKS_MAX} disks, the maximum")
+        if not reaches(transaction, vm, volume):
+            # Members of a tenant see no nodes, so this names none.
+            remedy = "an administrator can migrate it there"
+            raise StateConflict(
+                f"{vm.name!r} is not on the node of volume {volume.name!r}: "
+                f"{'start it first' if vm.status.node is None else remedy}"
+            )
+        disk = DiskSpec(
+            name=self.disk, size_gib=volume.size_gib, pool=volume.pool, volume=volume.id
+        )
+        # No new file of the volume may reuse the name of an earlier one, in any VM.
+        state = replace(vm.disks, change=max(vm.disks.change, volume.change))
+        vm = replace(vm, disks=state)
+        if volume.files:
+            attached_files = DiskFiles(disk=disk.name, files=volume.files)
+            # The VM may have had another disk of this name, or this one with other data.
+            state = replace(with_invalid_bitmaps(state), files=(*state.files, attached_files))
+        attached = replace(volume, vm=vm.id, disk=disk.name, updated_at=transaction.now)
+        transaction.put(attached)
+        return change_disks(transaction, vm, ATTACH, self.by, (*vm.spec.disks, disk), state)
+
+
+class DetachVolume(Struct, frozen=True, kw_only=True, tag="detach_volume"):
+    """Returns the operation's id. Raises NotFound, StateConflict.
+
+    The volume is free once the node has removed it from the guest.
+    """
+
+    volume_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        volume = transaction.resource(Volume, self.volume_id)
+        if volume.vm is None:
+            raise StateConflict(f"volume {volume.name!r} is not attached to a VM")
+        vm = changeable(transaction, volume.vm)
+        holding = [s.name for s in vm.disks.snapshots if _has(s.files, volume.disk)]
+        if holding:
+            raise StateConflict(
+                f"snapshot {holding[0]!r} of {vm.name!r} contains volume {volume.name!r}: delete "
+                "the snapshot first"
+            )
+        left = without_disk(vm, volume.disk)
+        return change_disks(transaction, vm, DETACH, self.by, left.spec.disks, left.disks)
+
+
+class InsertCd(Struct, frozen=True, kw_only=True, tag="insert_cd"):
+    """Inserts an image into a VM's first empty CD drive; a stopped VM gets a drive if it has none.
+
+    Returns the operation's id. Raises NotFound, ValidationFailed, StateConflict.
+    """
+
+    vm_id: str
+    image: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        vm = changeable(transaction, self.vm_id)
+        require_level(transaction, HARDWARE_LEVEL, "a CD drive")
+        faults: list[FieldError] = []
+        filled = cdrom_of(transaction, vm.tenant, self.image, "/image", faults)
+        if faults:
+            raise ValidationFailed(tuple(faults))
+        drives = list(vm.spec.cdroms)
+        if filled in drives:
+            raise StateConflict(f"{vm.name!r} already has {filled.image!r} in a CD drive")
+        empty = next((n for n, each in enumerate(drives) if each.pinned is None), None)
+        if empty is not None:
+            drives[empty] = filled
+        elif len(drives) >= CDROMS_MAX:
+            raise StateConflict(f"{vm.name!r} has {CDROMS_MAX} CD drives, all full: eject a CD")
+        elif is_running(vm):
+            raise StateConflict(
+                f"{vm.name!r} has no empty CD drive, and can get one only while it is stopped: "
+                f"eject a CD, or stop the VM first (novacron vm shutdown {vm.name})"
+            )
+        else:
+            drives.append(filled)
+        return change_disks(
+            transaction, vm, INSERT_CD, self.by, vm.spec.disks, vm.disks, cdroms=tuple(drives)
+        )
+
+
+class EjectCd(Struct, frozen=True, kw_only=True, tag="eject_cd"):
+    """Ejects an image from a VM's CD drives, or all images; the drives stay.
+
+    Returns the operation's id. Raises NotFound, StateConflict.
+    """
+
+    vm_id: str
+    image: str | None
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        vm = changeable(transaction, self.vm_id)
+        wanted = [
+            each
+            for each in vm.spec.cdroms
+            if each.pinned and self.image in (None, each.image, each.pinned)
+        ]
+        if not wanted:
+            what = "CD" if self.image is None else f"CD {self.image!r}"
+            raise StateConflict(f"{vm.name!r} has no {what} in a CD drive")
+        drives = tuple(Cdrom() if each in wanted else each for each in vm.spec.cdroms)
+        return change_disks(
+            transaction, vm, EJECT_CD, self.by, vm.spec.disks, vm.disks, cdroms=drives
+        )
+
+
+def changeable(transaction: Transaction, vm_id: str) -> Vm:
+    """Return a VM after checking that its disks may be changed. Raises NotFound, StateConflict."""
+    require_level(transaction, IMAGES_LEVEL, "a change of a VM's disks")
+    vm = transaction.vm(vm_id)
+    check_changeable(transaction, vm)
+    return vm
+
+
+def check_changeable(transaction: Transaction, vm: Vm) -> None:
+    """Raise StateConflict unless a VM's disks may be changed."""
+    if vm.deleting:
+        raise StateConflict(f"{vm.name!r} is being deleted")
+    if vm.adoption is not None:
+        raise StateConflict(
+            f"NovaCron cannot change the disks of {vm.name!r}, because it was adopted: change "
+            f"them with virsh on its node (domain {vm.domain_name!r})"
+        )
+    if why := data_elsewhere(vm):
+        raise StateConflict(f"the disks of {vm.name!r} cannot be changed now: {why}")
+    if migration_of(vm) is not None:
+        raise StateConflict(f"{vm.name!r} is being migrated: wait until the migration has ended")
+    # A node that is away for long may have nothing left but the VM's definition.
+    if at := [left.node for left in vm.status.leftovers if left.disks or not left.empty]:
+        names = ", ".join(sorted(transaction.node(node_id).name for node_id in at))
+        raise StateConflict(f"{vm.name!r} has left {names}, which has yet to clean up: wait for it")
+    if tie := backup_tie(vm):
+        raise StateConflict(f"the disks of {vm.name!r} cannot be changed now: {tie}")
+    if disks_change(vm) and vm.status.node is not None:
+        raise StateConflict(
+            f"the disks of {vm.name!r} are being changed: wait until that has ended"
+        )
+
+
+def change_disks(
+    transaction: Transaction,
+    vm: Vm,
+    kind: str,
+    by: Author,
+    disks: tuple[DiskSpec, ...],
+    state: DiskState,
+    *,
+    cdroms: tuple[Cdrom, ...] | None = None,
+    uefi_variables: bytes | None = None,
+) -> str:
+    """Write a VM's new desired disks, and return the operation that ends once they are applied.
+
+    ``uefi_variables`` are those that belong to these disks; None leaves the VM's.
+    """
+    number = vm.disks.change + 1
+    spec = replace(vm.spec, disks=disks, cdroms=vm.spec.cdroms if cdroms is None else cdroms)
+    changed = replace(vm, spec=spec, disks=replace(state, change=number))
+    transaction.audit(kind, vm.id, by, vm.tenant)
+    transaction.event(f"{kind}_requested", vm.id, by, tenant=vm.tenant)
+    before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
+    if uefi_variables:
+        before = replace(before, uefi_variables=vm.uefi_variables)
+        changed = replace(changed, uefi_variables=uefi_variables, uefi_restored=True)
+    if vm.status.node is None:
+        # No file exists yet that would have to change.
+        operation_id = record_done(transaction, kind, vm, by)
+        free_volumes(transaction, vm, retained=disks)
+        put_vm(transaction, changed)
+        return operation_id
+    operation_id = open_operation(transaction, kind, vm, by, number)
+    put_vm(transaction, replace(changed, disks_before=before))
+    return operation_id
+
+
+def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
+    """Return a VM after its node's report on a change of its disks: applied or refused."""
+    if not disks_change(vm) or report.disk_change != vm.disks.change:
+        return vm
+    if (move := vm.disks.move) is not None and move.switching:
+        if report.disk_fault is not None:
+            return with_refused_move(vm)
+        vm = with_made_move(transaction, vm, move)
+    if report.disk_fault is None:
+        free_volumes(transaction, vm, retained=vm.spec.disks)
+        # Disks that read from a vault do so until the change by which they are copied.
+        before = None if vm.disks_before is None else vm.disks_before.state
+        lazy = vm.disks.lazy if before is None or before.lazy != vm.disks.lazy else ()
+        return replace(
+            vm,
+            disks=replace(vm.disks, discarded=(), files=with_volume_files(vm), lazy=lazy),
+            disks_before=None,
+            origins=present_origins(vm),
+            status=replace(vm.status, disk_change=report.disk_change),
+        )
+    if vm.disks_before is None:
+        return vm  # There are no earlier disks to return to: the node tries again.
+    if reverts_disks(vm):
+        refused = vm.disks_before.refused
+        if refused is None or not report.disks_went_on:
+            return vm
+        resize_volumes(transaction, vm.disks_before.disks)
+        return _with_refused_change(vm, refused)
+    return _rolled_back(transaction, vm, vm.disks_before)
+
+
+def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
+    """Return a VM with its earlier disks; files created for the refused change are discarded.
+
+    A volume whose attaching was refused is free once the node has deleted the files created for it.
+    """
+    wanted = {each.name: each for each in before.disks}
+    new_files = _all_files(vm) - _files_in(vm, before.disks, before.state)
+    for disk in vm.spec.disks:
+        volume = None if disk.volume is None else transaction.find(Volume, disk.volume)
+        if volume is not None and disk.name not in wanted:
+            new_files -= {PoolFile(pool=volume.pool, name=name) for name in volume.files}
+    resize_volumes(transaction, before.disks)
+    discarded = (*before.state.discarded, *sorted(new_files, key=_pool_and_name))
+    state = replace(before.state, change=vm.disks.change + 1, discarded=discarded)
+    if before.uefi_variables is not None:
+        vm = replace(vm, uefi_variables=before.uefi_variables)
+    return replace(
+        vm,
+        spec=replace(vm.spec, disks=before.disks, cdroms=before.cdroms),
+        disks=state,
+        disks_before=DisksBefore(
+            disks=vm.spec.disks, state=state, refused=vm.disks, cdroms=vm.spec.cdroms
+        ),
+    )
+
+
+def _with_refused_change(vm: Vm, refused: DiskState) -> Vm:
+    """Return a VM that keeps a refused change, because its guest writes to those files."""
+    assert vm.disks_before is not None, "only what is taken back can go on"
+    changed = replace(
+        vm,
+        spec=replace(vm.spec, disks=vm.disks_before.disks, cdroms=vm.disks_before.cdroms),
+        disks=replace(refused, change=vm.disks.change + 1),
+        disks_before=None,
+    )
+    return replace(changed, disks=replace(changed.disks, files=with_volume_files(changed)))
+
+
+def with_invalid_bitmaps(state: DiskState) -> DiskState:
+    """Return the state for a change after which the disks' dirty bitmaps cannot be trusted."""
+    return replace(state, rewound=state.change + 1, misleading=None)
+
+
+def resize_volumes(transaction: Transaction, disks: Iterable[DiskSpec]) -> None:
+    """Give the records of attached volumes the sizes that their disks have."""
+    for disk in disks:
+        volume = None if disk.volume is None else transaction.find(Volume, disk.volume)
+        if volume is not None and volume.size_gib != disk.size_gib:
+            transaction.put(replace(volume, size_gib=disk.size_gib, updated_at=transaction.now))
+
+
+def without_disk(vm: Vm, name: str) -> Vm:
+    """Return a VM without a disk and without the record of its files."""
+    disks = tuple(disk for disk in vm.spec.disks if disk.name != name)
+    files = tuple(each for each in vm.disks.files if each.disk != name)
+    return replace(vm, spec=replace(vm.spec, disks=disks), disks=replace(vm.disks, files=files))
+
+
+def discard_unused_files(vm: Vm, state: DiskState) -> DiskState:
+    """Return the state with files that neither a disk nor a snapshot uses marked as discarded."""
+    gone = sorted(_all_files(vm) - _files_in(vm, vm.spec.disks, state), key=_pool_and_name)
+    return replace(state, discarded=(*state.discarded, *gone))
+
+
+def files_merged(vm: Vm, merged: tuple[PoolFile, ...]) -> Vm:
+    """Return a VM without its merged files in its disks and snapshots."""
+    gone = {file.name for file in merged}
+    if not gone or vm.disks_before is not None:
+        return vm  # The node reports them again until they are in no record.
+    snapshots = tuple(
+        replace(snapshot, files=_without(snapshot.files, gone)) for snapshot in vm.disks.snapshots
+    )
+    files = _without(vm.disks.files, gone)
+    return replace(vm, disks=replace(vm.disks, files=files, snapshots=snapshots))
+
+
+def _without(files: tuple[DiskFiles, ...], gone: set[str]) -> tuple[DiskFiles, ...]:
+    return tuple(
+        replace(each, files=tuple(name for name in each.files if name not in gone))
+        for each in files
+    )
+
+
+def reaches(records: Records, vm: Vm, volume: Volume) -> bool:
+    """Return whether the VM's node can reach the volume's files, if there are any."""
+    if volume.node in (None, vm.status.node):
+        return True
+    node = records.find(Node, volume.node or "")
+    pools = () if node is None or node.inventory is None else node.inventory.pools
+    return any(pool.name == volume.pool and pool.shared for pool in pools)
+
+
+def is_running(vm: Vm) -> bool:
+    return vm.status.attempt is not None and vm.status.attempt.state is AttemptState.RUNNING
+
+
+def _pool_and_name(file: PoolFile) -> tuple[str, str]:
+    return file.pool, file.name
+
+
+def _all_files(vm: Vm) -> set[PoolFile]:
+    return all_files(vm.id, vm.spec, vm.disks)
+
+
+def _files_in(vm: Vm, disks: tuple[DiskSpec, ...], state: DiskState) -> set[PoolFile]:
+    return all_files(vm.id, replace(vm.spec, disks=disks), state)
+
+
+def disk_of(vm: Vm, name: str) -> DiskSpec:
+    """Return a VM's disk by its name. Raises NotFound."""
+    for disk in vm.spec.disks:
+        if disk.name == name:
+            return disk
+    raise NotFound(f"{vm.name!r} has no disk {name!r}")
+
+
+def _has(files: tuple[DiskFiles, ...], disk: str) -> bool:
+    return any(each.disk == disk for each in files)

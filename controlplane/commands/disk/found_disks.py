@@ -1,0 +1,109 @@
+"""Updates a restored VM's disks from the files that its running guest uses.
+
+The backup does not contain the snapshots and volumes created after it; the guest writes to them.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.disk.disks import without_disk
+from controlplane.commands.operations import free_volumes, put_vm
+from controlplane.commands.transaction import Transaction
+from shared.derived.vm_properties import (
+    disk_of_file,
+    files_of,
+    first_file,
+    follows_backup,
+    is_inherited,
+    switches_pool,
+)
+from shared.model import DiskSpec, Vm
+from shared.parts.attachments import DiskFiles
+from shared.records.volumes import Volume
+
+# The files of each disk; the guest writes to the last.
+Found = tuple[tuple[str, ...], ...]
+
+
+def follow_guest(transaction: Transaction, vm: Vm, found: Found) -> Vm:
+    """Return a VM with the disks in its record that its guest uses."""
+    vm = _with_files(transaction, _in_pools_of_copies(transaction, vm, found), found)
+    for files in found:
+        volume = transaction.find(Volume, disk_of_file(files[-1])) if files else None
+        if volume is not None and all(disk.volume != volume.id for disk in vm.spec.disks):
+            vm = _with_volume(transaction, vm, volume, files)
+    return vm
+
+
+def _in_pools_of_copies(transaction: Transaction, vm: Vm, found: Found) -> Vm:
+    """Return a VM with the pools of its standby's copies, if it has started from one since."""
+    recorded = {name for each in vm.disks.files for name in each.files}
+    lowest = [files[0] for files in found if files and files[0] not in recorded]
+    pools = {
+        (disk.name, disk.volume): disk.pool
+        for series in transaction.standby_series_of(vm.id)
+        if any(name.startswith(f"{series.id}.") for name in lowest)
+        for disk in series.disks
+    }
+    disks = tuple(replace(d, pool=pools.get((d.name, d.volume), d.pool)) for d in vm.spec.disks)
+    if disks == vm.spec.disks:
+        return vm
+    for disk in disks:
+        volume = transaction.find(Volume, disk.volume or "")
+        if volume is not None and volume.pool != disk.pool:
+            transaction.put(replace(volume, pool=disk.pool, updated_at=transaction.now))
+    return replace(vm, spec=replace(vm.spec, disks=disks))
+
+
+def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:
+    """Take over the files of the VM's own disks.
+
+    Snapshots stay as recorded: the files of deleted ones are gone as well.
+    """
+    by_disk = {disk_of_file(files[-1]): files for files in found if files}
+    known = files_of(vm.id, vm.spec, vm.disks)
+    made_of = []
+    for disk, each in zip(vm.spec.disks, known, strict=True):
+        own = disk_of_file(first_file(vm.id, disk))
+        files = _own_files(by_disk.get(own, ()))
+        made_of.append(replace(each, files=files) if files else each)
+    follows = follows_backup(vm) or switches_pool(vm)
+    old = {file.name for file in vm.disks.discarded} if follows else set()
+    if any(files[-1] in old for files in by_disk.values()):
+        return vm  # Its disks still follow into other files, and that change goes on.
+    if tuple(made_of) == known:
+        return vm
+    # A change that was under way at the time of the backup is over.
+    free_volumes(transaction, vm, retained=vm.spec.disks)
+    lazy = () if old else vm.disks.lazy
+    state = replace(vm.disks, files=tuple(made_of), discarded=(), lazy=lazy)
+    if switches_pool(vm):
+        state = replace(state, move=None)
+    return replace(vm, disks=state, disks_before=None)
+
+
+def _own_files(chain: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the files of a backing chain that belong to its disk."""
+    return tuple(
+        name
+        for name in chain
+        if disk_of_file(name) == disk_of_file(chain[-1]) or is_inherited(name, chain[-1])
+    )
+
+
+def _with_volume(transaction: Transaction, vm: Vm, volume: Volume, files: tuple[str, ...]) -> Vm:
+    """Attach a volume that the guest uses, and detach it elsewhere: it has one writer."""
+    holder = None if volume.vm in (None, vm.id) else transaction.find(Vm, volume.vm or "")
+    if holder is not None:
+        put_vm(transaction, without_disk(holder, volume.disk))
+    used_names = {disk.name for disk in vm.spec.disks}
+    name = next(n for n in (volume.disk, volume.name, volume.id) if n and n not in used_names)
+    disk = DiskSpec(name=name, size_gib=volume.size_gib, pool=volume.pool, volume=volume.id)
+    own = _own_files(files)
+    recorded = (*vm.disks.files, DiskFiles(disk=name, files=own))
+    transaction.put(
+        replace(volume, vm=vm.id, disk=name, deleting=False, updated_at=transaction.now)
+    )
+    spec = replace(vm.spec, disks=(*vm.spec.disks, disk))
+    return replace(vm, spec=spec, disks=replace(vm.disks, files=recorded))

@@ -1,0 +1,162 @@
+"""Creates, deletes and reverts to snapshots, each as one numbered disk change (``disks.py``).
+
+A file that the guest no longer writes to stays unchanged while a snapshot needs it. So a snapshot
+is the list of its files, and a revert starts a new overlay over them. The node merges the files
+that no snapshot needs separately.
+"""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.disk.disks import (
+    change_disks,
+    changeable,
+    discard_unused_files,
+    is_running,
+    with_invalid_bitmaps,
+)
+from controlplane.commands.operations import (
+    DELETE_SNAPSHOT,
+    REVERT,
+    SNAPSHOT,
+)
+from controlplane.commands.transaction import Author, Transaction
+from shared.derived.vm_properties import (
+    files_of,
+    may_have_run,
+    next_file,
+)
+from shared.errors import NameTaken, NotFound, StateConflict
+from shared.model import AttemptState, Vm
+from shared.parts.attachments import DiskFiles, DiskState, VmSnapshot
+
+# Each is a file that every read of older data goes through.
+SNAPSHOTS_MAX = 32
+
+
+class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
+    """Returns the operation's id. Raises NotFound, NameTaken, StateConflict.
+
+    ``quiesced``: only with frozen file systems, which needs qemu-guest-agent in the guest.
+    """
+
+    vm_id: str
+    name: str
+    quiesced: bool
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        vm = changeable(transaction, self.vm_id)
+        if not vm.spec.disks:
+            raise StateConflict(f"{vm.name!r} has no disks")
+        if not may_have_run(vm):
+            raise StateConflict(
+                f"{vm.name!r} has never run, so its disks have no data for a snapshot"
+            )
+        if any(snapshot.name == self.name for snapshot in vm.disks.snapshots):
+            raise NameTaken(f"{vm.name!r} already has a snapshot {self.name!r}")
+        if len(vm.disks.snapshots) >= SNAPSHOTS_MAX:
+            raise StateConflict(
+                f"{vm.name!r} has {SNAPSHOTS_MAX} snapshots, the maximum: delete one first"
+            )
+        now = files_of(vm.id, vm.spec, vm.disks)
+        snapshot = VmSnapshot(
+            id=transaction.new_id("snapshot"),
+            name=self.name,
+            created_at=transaction.now,
+            files=now,
+            quiesced=self.quiesced,
+        )
+        state = replace(vm.disks, snapshots=(*vm.disks.snapshots, snapshot))
+        return change_disks(
+            transaction, vm, SNAPSHOT, self.by, vm.spec.disks, with_new_overlays(vm, state, now)
+        )
+
+
+class DeleteSnapshot(Struct, frozen=True, kw_only=True, tag="delete_snapshot"):
+    """Returns the operation's id. Raises NotFound, StateConflict.
+
+    The node merges files that only this snapshot needed, except the one that the guest writes to.
+    """
+
+    vm_id: str
+    snapshot_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        vm = changeable(transaction, self.vm_id)
+        state = without_snapshot(vm, snapshot_of(vm, self.snapshot_id))
+        return change_disks(transaction, vm, DELETE_SNAPSHOT, self.by, vm.spec.disks, state)
+
+
+class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
+    """Returns the operation's id. Raises NotFound; StateConflict unless the VM is stopped.
+
+    Data written since the snapshot is lost, unless another snapshot has it; the snapshot stays.
+    """
+
+    vm_id: str
+    snapshot_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        vm = changeable(transaction, self.vm_id)
+        snapshot = snapshot_of(vm, self.snapshot_id)
+        attempt = vm.status.attempt
+        if attempt is not None and attempt.state is not AttemptState.ENDED:
+            raise StateConflict(
+                f"{vm.name!r} is running, or may be: stop it first (novacron vm stop {vm.name})"
+            )
+        now = files_of(vm.id, vm.spec, vm.disks)
+        saved, present = ({each.disk for each in files} for files in (snapshot.files, now))
+        if saved != present and not (snapshot.replaced and saved < present):
+            raise StateConflict(
+                f"{vm.name!r} has other disks than when {snapshot.name!r} was taken: attach or "
+                "detach volumes until they match"
+            )
+        state = with_new_overlays(vm, with_invalid_bitmaps(vm.disks), snapshot.files)
+        # A restore of some disks has left the others alone.
+        left = tuple(each for each in now if each.disk not in saved)
+        state = discard_unused_files(vm, replace(state, files=(*state.files, *left)))
+        return change_disks(
+            transaction,
+            vm,
+            REVERT,
+            self.by,
+            vm.spec.disks,
+            state,
+            uefi_variables=snapshot.uefi_variables,
+        )
+
+
+def snapshot_of(vm: Vm, reference: str) -> VmSnapshot:
+    """Return a VM's snapshot by id or name. Raises NotFound."""
+    for snapshot in vm.disks.snapshots:
+        if reference in (snapshot.id, snapshot.name):
+            return snapshot
+    raise NotFound(f"{vm.name!r} has no snapshot {reference!r}")
+
+
+def without_snapshot(vm: Vm, snapshot: VmSnapshot) -> DiskState:
+    """Return the state of a VM's disks for the change that deletes a snapshot."""
+    left = tuple(each for each in vm.disks.snapshots if each is not snapshot)
+    state, now = replace(vm.disks, snapshots=left), files_of(vm.id, vm.spec, vm.disks)
+    tops = {each.files[-1] for each in snapshot.files}
+    tops -= {each.files[-1] for other in left for each in other.files}
+    if is_running(vm) and any(tops & {*each.files[-2:-1]} for each in now):
+        # The guest must stop writing to the file that will be merged into the snapshot's.
+        state = with_new_overlays(vm, state, now)
+    return discard_unused_files(vm, state)
+
+
+def with_new_overlays(vm: Vm, state: DiskState, below: tuple[DiskFiles, ...]) -> DiskState:
+    """Return the state in which each disk has a new overlay over the given files."""
+    disks = {disk.name: disk for disk in vm.spec.disks}
+    change = vm.disks.change + 1
+    files = tuple(
+        replace(each, files=(*each.files, next_file(vm.id, disks[each.disk], change)))
+        for each in below
+    )
+    return replace(state, files=files)

@@ -1,0 +1,1 @@
+"""Load generators, baselines and single measurements that the benchmarks are made of."""

@@ -1,0 +1,1 @@
+"""Tests the console's frame and the core's pages in Chromium."""

@@ -1,0 +1,1 @@
+"""Sample data for the pages of the console."""

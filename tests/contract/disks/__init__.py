@@ -1,0 +1,1 @@
+"""The contracts of disks and pools: the models against real libvirt and QEMU."""

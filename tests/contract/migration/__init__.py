@@ -1,0 +1,1 @@
+"""The contract of live migration: the model against two real libvirtds."""

@@ -1,0 +1,1 @@
+"""The contracts of networks: the models against real libvirt, Open vSwitch and OVN."""

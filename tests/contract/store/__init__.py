@@ -1,0 +1,1 @@
+"""The contract of the store: the model against real etcd."""

@@ -1,0 +1,1 @@
+"""Tests the API and the command line against real replicas."""

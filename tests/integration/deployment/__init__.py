@@ -1,0 +1,1 @@
+"""Tests the Ansible collection, upgrades, and the formats of earlier releases."""

@@ -1,0 +1,1 @@
+"""Full nodes: containers with systemd and sshd, which the playbooks install."""

@@ -1,0 +1,1 @@
+"""Builds guests for the lab, and runs commands and workloads in them."""

@@ -1,0 +1,1 @@
+"""Records what really runs in a lab, independently of the product."""

@@ -1,0 +1,1 @@
+"""Labs that are set up for one subject, with the steps that its tests share."""

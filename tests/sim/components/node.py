@@ -1,0 +1,294 @@
+"""A node in the simulation: what its disk and libvirtd keep, and its agents one after the other."""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from typing import TYPE_CHECKING
+
+from agent.app import Agent, AgentPorts, GuestPorts
+from agent.append_log import MemoryLog
+from agent.inventory import NodeFacts
+from agent.relay.reach import REACH_LIMIT_S
+from agent.session.session import LeaderChannel
+from agent.simulated.consoles import SimulatedConsoles
+from agent.simulated.driver import SimulatedDriver
+from agent.simulated.fabric import SimulatedRelays
+from agent.simulated.guest_agents import SimulatedGuestAgents
+from agent.simulated.node import SimulatedNodeState
+from agent.simulated.restores import SimulatedExports
+from agent.storage.image_fetch import ImagePorts, ImageStream
+from agent.storage.image_state import MemoryDownloadStates
+from agent.telemetry.sample_buffer import SampleBuffer
+from agent.telemetry.sampler import Sampler
+from agent.telemetry.uploader import SampleUploader, TelemetryChannel
+from shared.journals.fencing import Reached
+from shared.messages.consoles import CONSOLE_METHOD
+from shared.messages.protocol import SESSION_METHOD
+from shared.messages.samples import Sample
+from shared.messages.telemetry import TELEMETRY_METHOD
+from shared.model import ObservedPower
+from shared.records.images import IMAGE_METHOD, ImageRequest
+from shared.runtime.executor import inline
+from shared.version import VERSION
+from tests.sim.components.agent_ports import (
+    LibvirtdCalls,
+    LogOfProcess,
+    ProcessHypervisor,
+    RelaysOfProcess,
+)
+from tests.sim.components.backup_ports import ProcessBackups
+from tests.sim.components.disk_ports import ProcessDisks, ProcessRestores
+from tests.sim.components.image_ports import NotesOfProcess, ProcessImages
+from tests.sim.components.libvirtd import Libvirtd
+from tests.sim.components.node_ovn import NodeOvn
+from tests.sim.components.process import Process
+from tests.sim.components.standby_ports import ProcessStandbys
+from tests.sim.invariants import Found
+from tests.sim.observers.events import Died
+from tests.sim.previous_processes import make_agent
+
+if TYPE_CHECKING:
+    from tests.sim.cluster import SimCluster
+
+# One pool's name on every node, and the same files.
+SHARED_POOL = "shared"
+SAMPLE_PERIOD_S = 5.0
+BATCH_PERIOD_S = 10.0
+
+
+class SimNode:
+    """``is_previous``: its next agent is of the previous release.
+
+    ``slow_log_s``: how long a write to the agent's log takes, at least and at most. ``is_gone``:
+    its power never comes back. ``labels`` are those of its next agent."""
+
+    def __init__(self, cluster: SimCluster, name: str, replicas: tuple[str, ...]) -> None:
+        self._cluster = cluster
+        self._rng = cluster.part()
+        self._replicas = replicas
+        self._boots = 0
+        self._started = 0
+        self.name = name
+        self.state = SimulatedNodeState(cluster.facts(), cluster.fabric, name)
+        self.ovn = NodeOvn(cluster.ovn, self.state)
+        if cluster.settings.ovn:
+            self.ovn.install()
+        self.log = MemoryLog()
+        self.notes = MemoryDownloadStates()
+        self.slow_log_s: tuple[float, float] | None = None
+        self.process: Process | None = None
+        self.agent: Agent | None = None
+        self.is_previous = False
+        self.is_gone = False
+        self.labels: dict[str, str] = {}
+        self._main: asyncio.Task[None] | None = None
+        self.powered = True
+        self.libvirtd = self._boot()
+
+    def start_agent(self) -> None:
+        """Start a new agent on what disk and libvirtd have kept."""
+        assert self.process is None, "a node has one agent"
+        self._started += 1
+        self.state.miss_ends()
+        process = Process(
+            self.name, f"{self.name}.{self._started}", self._cluster.host_clock(self.name)
+        )
+        self._cluster.trace.note(f"start {process.incarnation} in {self.libvirtd.boot_id}")
+        self.process = process
+        self._main = process.spawn(self._run(process), process.incarnation)
+
+    def crash_agent(self, *, power_loss: bool = False) -> None:
+        """kill -9; guests go on."""
+        if self.process is None:
+            return
+        self._cluster.trace.note(f"kill {self.process.incarnation}")
+        process, self.process, self.agent = self.process, None, None
+        process.kill(power_loss=power_loss)
+
+    async def stop_agent(self) -> None:
+        if self._main is not None:
+            self._main.cancel()
+            await asyncio.wait({self._main})
+        self.crash_agent()
+
+    def lose_power(self) -> None:
+        """Cut the power: every process ends at once; files on disk survive."""
+        self._cluster.trace.note(f"{self.name} loses power")
+        self.powered = False
+        self.crash_agent(power_loss=True)
+        self.libvirtd.go_away()
+        for relay in self._cluster.fabric.relays.values():
+            if relay.destination == self.name or (relay.used and relay.source_node == self.name):
+                relay.end()
+        self.state.reboot()
+        self.ovn.lose_power()
+        # Nothing answers before the next boot, no migration's peer either.
+        self.state.libvirtd_dies()
+        self.libvirtd.end_boot()
+
+    def boot(self) -> None:
+        """Come up again, in a new boot, with nothing running; unless it is gone for ever."""
+        if self.is_gone:
+            return
+        self.powered = True
+        self.state.reboot()
+        self.ovn.boot()
+        self.libvirtd = self._boot()
+        self.start_agent()
+
+    def found(self) -> Found:
+        """Return the node's actual state."""
+        ours = {d.vm_id: d for d in self.state.domains.values() if d.vm_id is not None}
+        return Found(
+            node=self.name,
+            running={
+                vm: d.generation for vm, d in ours.items() if d.is_active() and not d.incoming
+            },
+            paused=tuple(vm for vm, d in ours.items() if d.power is ObservedPower.PAUSED),
+            defined={vm: d.generation for vm, d in ours.items()},
+            volumes=tuple(
+                name
+                for pool in self.state.pools
+                if pool != SHARED_POOL
+                for name in self.state.pools[pool]
+            ),
+            shared_volumes=tuple(self.state.pools[SHARED_POOL]),
+            over={name: below for (_, name), below in self.state.storage.over.items()},
+            is_gone=self.is_gone,
+        )
+
+    def _log_delay_s(self) -> float:
+        return 0.0 if self.slow_log_s is None else self._rng.uniform(*self.slow_log_s)
+
+    def _boot(self) -> Libvirtd:
+        self._boots += 1
+        return Libvirtd(
+            self.name,
+            f"boot-{self.name}-{self._boots}",
+            self.state,
+            SimulatedDriver(self.state, self._cluster.clock_of(self.name)),
+            self._cluster.part(),
+            self._cluster.observe,
+            self._cluster.settings.held_up_share,
+        )
+
+    async def _run(self, process: Process) -> None:
+        rng = random.Random(self._rng.getrandbits(64))
+        hypervisor = ProcessHypervisor(process, self.libvirtd)
+        log = LogOfProcess(self.log, process, self._log_delay_s)
+        cluster = self._cluster
+        relays = RelaysOfProcess(
+            self.name, process, SimulatedRelays(cluster.fabric, self.name), cluster.observe
+        )
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                agent = self.agent = self._make_agent(process, (hypervisor, relays, log), rng)
+                tasks.create_task(agent.run())
+                if cluster.settings.telemetry and not self.is_previous:
+                    self._measure(tasks, agent, hypervisor, rng)
+        except (asyncio.CancelledError, GeneratorExit):
+            raise
+        except BaseException as error:
+            self._cluster.observe(Died(process.incarnation, repr(error)))
+
+    def _make_agent(
+        self,
+        process: Process,
+        given: tuple[ProcessHypervisor, RelaysOfProcess, LogOfProcess],
+        rng: random.Random,
+    ) -> Agent:
+        cluster = self._cluster
+        hypervisor, relays, log = given
+        facts = NodeFacts(
+            name=self.name,
+            address=self.name,
+            relay_address=self.name,
+            labels=self.labels,
+            boot_id=self.libvirtd.boot_id,
+            incarnation=process.incarnation,
+            agent_version=VERSION,
+        )
+
+        async def dial(address: str) -> LeaderChannel:
+            return await cluster.network.dial(address, SESSION_METHOD)
+
+        ports = AgentPorts(
+            hypervisor=hypervisor,
+            relays=relays,
+            log=log,
+            offload=log.offload,
+            images=self._image_ports(process, rng),
+            disks=ProcessDisks(LibvirtdCalls(process, self.libvirtd)),
+            restores=ProcessRestores(LibvirtdCalls(process, self.libvirtd)),
+            exports=SimulatedExports(cluster.fabric, self.name),
+            dial=dial,
+            rng=rng,
+            guests=GuestPorts(
+                consoles=SimulatedConsoles(self.state),
+                agents=SimulatedGuestAgents(self.state),
+                dial=lambda address: cluster.network.dial(address, CONSOLE_METHOD),
+            ),
+            reach=self._reach,
+            backups=(
+                ProcessBackups(LibvirtdCalls(process, self.libvirtd))
+                if cluster.settings.backups
+                else None
+            ),
+            standbys=ProcessStandbys(LibvirtdCalls(process, self.libvirtd), self.state),
+        )
+        if self.is_previous:
+            return make_agent(cluster, facts, self._replicas, ports)
+        return Agent(facts, self._replicas, ports)
+
+    async def _reach(self, address: str) -> Reached:
+        """Try to reach another node; its kernel refuses what no agent accepts."""
+        if self._cluster.fabric.linked(self.name, address):
+            return Reached.REFUSES
+        await asyncio.sleep(REACH_LIMIT_S)
+        return Reached.NOTHING
+
+    def _image_ports(self, process: Process, rng: random.Random) -> ImagePorts:
+        async def dial(address: str, request: ImageRequest) -> ImageStream:
+            stream = await self._cluster.network.dial(address, IMAGE_METHOD)
+            await stream.send(request)
+            return stream
+
+        shared = frozenset(pool.name for pool in self.state.facts.pools if pool.shared)
+        return ImagePorts(
+            pool=ProcessImages(LibvirtdCalls(process, self.libvirtd), shared),
+            states=NotesOfProcess(self.notes, process),
+            dial=dial,
+            offload=inline,
+            rng=rng,
+        )
+
+    def _measure(
+        self,
+        tasks: asyncio.TaskGroup,
+        agent: Agent,
+        hypervisor: ProcessHypervisor,
+        rng: random.Random,
+    ) -> None:
+        cluster = self._cluster
+        clock = cluster.clock_of(self.name)
+        buffer = SampleBuffer(BATCH_PERIOD_S)
+
+        async def node_sample() -> Sample | None:
+            node_id = agent.node_id
+            at = clock.now().timestamp()
+            return None if node_id is None else Sample(object=node_id, at=at)
+
+        async def dial(address: str) -> TelemetryChannel:
+            return await cluster.network.dial(address, TELEMETRY_METHOD)
+
+        sampler = Sampler(
+            node_sample,
+            hypervisor.samples,
+            buffer,
+            sample_period_s=SAMPLE_PERIOD_S,
+            batch_period_s=BATCH_PERIOD_S,
+        )
+        telemetry = SampleUploader(self._replicas, dial, buffer, agent.telemetry_hello, clock, rng)
+        tasks.create_task(sampler.run())
+        tasks.create_task(telemetry.run())

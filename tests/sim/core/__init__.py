@@ -1,0 +1,1 @@
+"""Scenarios of VMs, disks and nodes in a simulated cluster."""

@@ -1,0 +1,1 @@
+"""Tests the simulation itself: its models, its invariants and its runner."""

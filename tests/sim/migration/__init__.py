@@ -1,0 +1,1 @@
+"""Scenarios of migrations and drains in a simulated cluster."""

@@ -1,0 +1,1 @@
+"""Records what happens in a run, independently of the product, for the invariants."""

@@ -1,0 +1,1 @@
+"""The random requests of users and operators, one module for each subject."""

@@ -1,0 +1,1 @@
+"""Tests installations and upgrades on real nodes."""

@@ -1,0 +1,1 @@
+"""Tests the features on real nodes."""

@@ -1,0 +1,1 @@
+"""Tests migrations and drains on real nodes."""

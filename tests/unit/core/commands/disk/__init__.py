@@ -1,0 +1,1 @@
+"""Tests the commands for disks and snapshots."""
