@@ -47,7 +47,7 @@ async def check_ovn(hypervisor: Hypervisor, desired: Desired, *, runs: bool) -> 
 def orders_of_cds(desired: Desired, *drives: Cdrom) -> dict[str, ImageOrder | None]:
     """Return the images in some CD drives, each with where to fetch it."""
     orders = {order.id: order for order in desired.images}
-    return {each.pinned: orders.get(each.pinned) for each in drives if each.pinned is not None}
+    return {drive.pinned: orders.get(drive.pinned) for drive in drives if drive.pinned is not None}
 
 
 async def put_seed(hypervisor: Hypervisor, desired: Desired) -> None:

@@ -204,14 +204,14 @@ def devices(
 
 def hugepages(pages: Iterable[HugePageFacts], mounted_mib: Collection[int]) -> Iterator[Finding]:
     """Check that QEMU can use the node's huge pages: libvirt looks for a hugetlbfs of each size."""
-    for each in pages:
-        subject = f"huge pages of {each.size_mib} MiB"
-        if each.size_mib in mounted_mib:
-            yield well(subject, f"{each.free} of {each.total} are free")
+    for page in pages:
+        subject = f"huge pages of {page.size_mib} MiB"
+        if page.size_mib in mounted_mib:
+            yield well(subject, f"{page.free} of {page.total} are free")
         else:
-            path = f"/dev/hugepages{each.size_mib}"
+            path = f"/dev/hugepages{page.size_mib}"
             remedy = (
-                f"mkdir {path}; mount -t hugetlbfs -o pagesize={each.size_mib}M none {path}; "
+                f"mkdir {path}; mount -t hugetlbfs -o pagesize={page.size_mib}M none {path}; "
                 "systemctl restart libvirtd; add the mount to /etc/fstab"
             )
             yield failed(

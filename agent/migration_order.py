@@ -89,7 +89,7 @@ async def files_here(
         if disk.name in order.copied:
             here = await hypervisor.volumes(file.pool)
             ours = files_of_disk(here, desired.vm_id, disk, file.name)
-            recorded = {name for each in chains if each.disk == disk.name for name in each.files}
+            recorded = {name for chain in chains if chain.disk == disk.name for name in chain.files}
             found += [(file.pool, name) for name in here if name in ours or name in recorded]
     return found
 

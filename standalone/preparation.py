@@ -124,7 +124,9 @@ def free_numbers() -> PortNumbers:
 
     def free(port: int, count: int = 1) -> int:
         choices = [port + more for more in PORT_OFFSETS]
-        return next((each for each in choices if not in_use(range(each, each + count))), port)
+        return next(
+            (choice for choice in choices if not in_use(range(choice, choice + count))), port
+        )
 
     return PortNumbers(
         api=free(usual.api),

@@ -145,10 +145,14 @@ def _remedy(use: str) -> str:
 
 def _by(port: int) -> str:
     """Return the process that listens on a port, if this user may see it."""
-    for each in psutil.net_connections("tcp"):
-        if each.status == psutil.CONN_LISTEN and each.laddr[1:] == (port,) and each.pid:
+    for connection in psutil.net_connections("tcp"):
+        if (
+            connection.status == psutil.CONN_LISTEN
+            and connection.laddr[1:] == (port,)
+            and connection.pid
+        ):
             try:
-                return f" by {psutil.Process(each.pid).name()} (process {each.pid})"
+                return f" by {psutil.Process(connection.pid).name()} (process {connection.pid})"
             except psutil.Error:
                 break
     return ""

@@ -277,7 +277,7 @@ class VaultService:
                 "do": "delete",
                 **access,
                 "vm": asked.vm,
-                "backups": [each for each in asked.backups if each not in in_use],
+                "backups": [backup for backup in asked.backups if backup not in in_use],
                 "min_age_days": self._min_age_days,
             }
         )
@@ -393,7 +393,7 @@ def _series(vm: str, entries: list[dict[str, Any]]) -> FoundSeries:
         vm=vm,
         vm_name=newest.get("vm_name") or vm,
         tenant=newest.get("tenant") or DEFAULT_TENANT,
-        backups=tuple(msgspec.convert(each["backup"], Backup) for each in entries),
+        backups=tuple(msgspec.convert(entry["backup"], Backup) for entry in entries),
     )
 
 

@@ -78,7 +78,7 @@ class DiskFetches:
 
     async def close(self) -> None:
         """Stop working; no copy outlives this."""
-        tasks = [each.task for each in self._fetches.values() if each.task is not None]
+        tasks = [fetch.task for fetch in self._fetches.values() if fetch.task is not None]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

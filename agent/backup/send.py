@@ -95,7 +95,7 @@ class DiskSendings:
 
     async def close(self) -> None:
         """Stop working; what is open stays open until the next agent's ``run``."""
-        tasks = [each.task for each in self._sendings.values() if each.task is not None]
+        tasks = [sending.task for sending in self._sendings.values() if sending.task is not None]
         tasks += self._endings.values()
         for task in tasks:
             task.cancel()

@@ -71,7 +71,7 @@ def _enrol(joining: Joining, fields: dict[str, str], identity: dict[str, object]
     try:
         return joining.ask(path, {**fields, **identity}, Issued, approval)
     except ValidationFailed as refusal:
-        if not any(each.pointer.removeprefix("/") in identity for each in refusal.errors):
+        if not any(error.pointer.removeprefix("/") in identity for error in refusal.errors):
             raise
     return joining.ask(path, fields, Issued, approval)
 

@@ -126,14 +126,14 @@ class FileOrders:
 
     async def close(self) -> None:
         """Stop working; no copy outlives this."""
-        tasks = [each.task for each in self._jobs.values()]
+        tasks = [job.task for job in self._jobs.values()]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
     def _reads_files_of(self, vm_id: str) -> bool:
         """Return whether this node or another may be reading files of a VM here."""
-        orders = (each.fetch.order for each in self._jobs.values() if not each.task.done())
+        orders = (job.fetch.order for job in self._jobs.values() if not job.task.done())
         return any(order.vm == vm_id and order.offer is None for order in orders) or any(
             vm == vm_id and self._offers.known(job_id) for job_id, vm in self._offered.items()
         )
@@ -144,7 +144,7 @@ class FileOrders:
             return FileJobState(stage=Stage.FAILED, problem=problem_of(ended))
         job = self._jobs.get(order.work)
         if job is None:
-            clear = partial(self._delete, order.vm, [each.copy for each in order.files])
+            clear = partial(self._delete, order.vm, [file.copy for file in order.files])
             job = self._jobs[order.work] = _FetchJob(FileFetch(order, clear))
             job.task = asyncio.create_task(self._run(job))
         job.fetch.order = order
@@ -232,8 +232,8 @@ class FileOrders:
         """Raise StateConflict if a file of somebody else has the name of a copy."""
         if self._fence.has_started_fetch(order.work):
             return
-        copies = {each.copy for each in order.files}
-        for pool in sorted({each.pool for each in copies}):
+        copies = {file.copy for file in order.files}
+        for pool in sorted({copy.pool for copy in copies}):
             for name in await self._hypervisor.volumes(pool):
                 if PoolFile(pool=pool, name=name) in copies:
                     raise StateConflict(
@@ -243,8 +243,8 @@ class FileOrders:
         await self._fence.begin_fetch(order.work)
 
     async def _have_images(self, order: FetchFiles) -> bool:
-        orders = {each.id: each for each in order.images}
-        needed = {each.image: orders.get(each.image) for each in order.files if each.image}
+        orders = {image.id: image for image in order.images}
+        needed = {file.image: orders.get(file.image) for file in order.files if file.image}
         # Not in the VM's name: each look at a VM that does not start ends its downloads.
         return not needed or await self._images.have(order.work, needed)
 

@@ -120,15 +120,15 @@ def _files(
     A recorded file that was merged just before the guest stopped is no longer among them.
     """
     pool_of = {disk.name: disk.pool for disk in desired.spec.disks}
-    images = {each.disk: each.image for each in desired.origins}
+    images = {origin.disk: origin.image for origin in desired.origins}
     chains = [*files_of(desired.vm_id, desired.spec, desired.disks)]
-    chains += [each for snapshot in desired.disks.snapshots for each in snapshot.files]
+    chains += [file for snapshot in desired.disks.snapshots for file in snapshot.files]
     for chain in chains:
         if chain.disk not in disks:
             continue
         pool = pool_of[chain.disk]
         # A start that nobody has heard of may have ended before it made the disks.
-        is_made = desired.has_run or any(each.disk == chain.disk for each in desired.disks.files)
+        is_made = desired.has_run or any(file.disk == chain.disk for file in desired.disks.files)
         if is_made or chain.files[-1] in pools[pool].sizes_bytes:
             yield from reversed(list(_down(pool, chain.files, images.get(chain.disk), pools[pool])))
 

@@ -16,7 +16,7 @@ from shared.messages.protocol import Desired
 def backing_files(desired: Desired, copied: Collection[str]) -> tuple[FileCopy, ...]:
     """Return the backing files of the disks ``copied`` and of their snapshots, lowest first."""
     pools = {disk.name: disk.pool for disk in desired.spec.disks}
-    images = {each.disk: each.image for each in desired.origins if not each.copied}
+    images = {origin.disk: origin.image for origin in desired.origins if not origin.copied}
     now = files_of(desired.vm_id, desired.spec, desired.disks)
     chains = [(each.disk, each.files[:-1]) for each in now]
     chains += [

@@ -116,7 +116,7 @@ class FileFetches:
 
     async def _have_images(self, desired: Desired, order: MigrationOrder) -> bool:
         """Return whether the backing chains' lowest images are here, else fetch them."""
-        orders = {each.id: each for each in desired.images}
+        orders = {image.id: image for image in desired.images}
         files = backing_files(desired, order.copied)
         needed = {file.image: orders.get(file.image) for file in files if file.image is not None}
         return await self.have_images(desired.vm_id, needed)

@@ -29,8 +29,8 @@ class ImageDisks:
         An image that cannot be fetched holds up no migration: the whole disk is copied then. So is
         one into a pool that other nodes share, since they may lack the image.
         """
-        orders = {each.id: each for each in desired.images}
-        own = {each.name for each in desired.spec.disks if each.pool not in self._pool.shared_pools}
+        orders = {image.id: image for image in desired.images}
+        own = {disk.name for disk in desired.spec.disks if disk.pool not in self._pool.shared_pools}
         found = {
             origin.disk: orders[origin.image]
             for origin in desired.origins

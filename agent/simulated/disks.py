@@ -158,7 +158,7 @@ class SimulatedDisks:
             chain = storage.chain(PoolFile(pool=pool, name=disk.files[-1]))
             if (lower, upper) not in pairwise(chain[:-1]):
                 raise HypervisorError(f"disk {disk.name!r} does not use {upper!r}")
-            running = (each for each in self._domains.values() if each.is_active())
+            running = (domain for domain in self._domains.values() if domain.is_active())
             if any(lower in storage.chain(f) for each in running for f in each.disks.values()):
                 raise DiskLocked(f"volume {lower!r} is locked by a guest")
             storage.pool(pool)[lower] = max(storage.pool(pool)[each] for each in (lower, upper))

@@ -173,7 +173,7 @@ class SimulatedFabric:
 
     def close_exports(self, address: str) -> None:
         """End all relays to vaults of a node, as a loss of its power does."""
-        for socket in [each for each in self.exports if each.startswith(f"{address}/")]:
+        for socket in [export for export in self.exports if export.startswith(f"{address}/")]:
             del self.exports[socket]
 
     def relay(self, uri: str, source: str) -> SimulatedRelay:

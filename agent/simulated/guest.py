@@ -120,7 +120,7 @@ class SimulatedDomain:
         # Until when QEMU writes its disks into files for a standby.
         self.captured_until: float | None = None
         self.nics: tuple[DefinedNic, ...] = ()
-        self.cdroms = [] if spec is None else [each.pinned for each in spec.cdroms]
+        self.cdroms = [] if spec is None else [cdrom.pinned for cdrom in spec.cdroms]
         self.power = ObservedPower.STOPPED
         self.virtualization = EMULATION
         self.autostart = False

@@ -98,7 +98,7 @@ class SimulatedStandbys:
             chain = storage.chain(PoolFile(pool=pool, name=over))
             if chain[-3:] != (lower, upper, over) or not {*chain} <= storage.pool(pool).keys():
                 raise HypervisorError(f"volume {upper!r} is not between {lower!r} and {over!r}")
-            running = (each for each in self._state.domains.values() if each.is_active())
+            running = (domain for domain in self._state.domains.values() if domain.is_active())
             if any(lower in storage.chain(f) for each in running for f in each.disks.values()):
                 raise HypervisorError(f"volume {lower!r} is locked by a guest")
             storage.pool(pool)[lower] = max(storage.pool(pool)[each] for each in (lower, upper))
@@ -169,7 +169,7 @@ class SimulatedStandbys:
         return files
 
     def _delete_all_but(self, files: Iterable[PoolFile], copies: Collection[str]) -> None:
-        keep = {checkpoint_of(each) for each in copies}
+        keep = {checkpoint_of(copy) for copy in copies}
         for file in files:
             checkpoints = self._state.storage.content(file.pool, file.name).checkpoints
             for name in checkpoints.keys() - keep:

@@ -65,7 +65,7 @@ class Jobs:
         return job.task.result()
 
     async def close(self) -> None:
-        tasks = [each.task for each in self._jobs.values()]
+        tasks = [job.task for job in self._jobs.values()]
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)

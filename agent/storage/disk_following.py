@@ -174,9 +174,9 @@ class DiskFollowing:
         """Return the disks that have not followed yet."""
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
         return tuple(
-            each
-            for each in followed_disks(wanted, desired.disks)
-            if not self.is_complete_name(desired.vm_id, each.new.name)
+            disk
+            for disk in followed_disks(wanted, desired.disks)
+            if not self.is_complete_name(desired.vm_id, disk.new.name)
         )
 
     async def _follow_running(self, desired: Desired, each: FollowedDisk) -> bool:

@@ -329,7 +329,7 @@ class DiskMoves:
     async def _attached(self, desired: Desired, move: DiskMove) -> AttachedDisk | None:
         """Return the moving disk of a running guest, unless that has left its old file."""
         disks = await self._disks.attached(desired.domain_name, desired.generation)
-        return next((each for each in disks if each.files[-1] == move.files[-1].original), None)
+        return next((disk for disk in disks if disk.files[-1] == move.files[-1].original), None)
 
     async def _delete(self, files: tuple[PoolFile, ...]) -> None:
         """Delete what earlier attempts have left of copies. Raises HypervisorError."""

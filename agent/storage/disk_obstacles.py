@@ -19,7 +19,7 @@ _LEASED = "Lockspace resource"
 
 
 def merged_by_others(files: tuple[tuple[str, ...], ...]) -> str:
-    names = ", ".join(each[-1] for each in files)
+    names = ", ".join(file[-1] for file in files)
     return (
         f"another tool has merged files of the VM's disks into {names}, which the guest wrote to "
         "last: the VM's record is updated within a minute, then this continues or can be retried"

@@ -168,7 +168,7 @@ class Disks:
         needed = orders_of_cds(desired, *desired.spec.cdroms)
         over: list[ImageDisk] = []
         copied: list[ImageDisk] = []
-        made_of = {each.disk: each for each in _files(desired)}
+        made_of = {file.disk: file for file in _files(desired)}
         for origin, spec in _disks_from_images(desired):
             facts = await self._pool.disk(spec.pool, made_of[spec.name].files[0])
             if desired.has_run or (facts is not None and not facts.unfinished):

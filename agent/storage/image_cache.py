@@ -219,7 +219,7 @@ class ImageCopies:
             log.warning("unused copies of images cannot be deleted now: %s", error)
 
     async def _delete_unused(self, unused_limit_s: float) -> None:
-        copies = [each for each in (await self._ports.pool.content()).copies if looks_like_id(each)]
+        copies = [copy for copy in (await self._ports.pool.content()).copies if looks_like_id(copy)]
         if not any(self._is_unused(image, unused_limit_s) for image in copies):
             return
         for image in await self._ports.pool.needed():

@@ -37,7 +37,7 @@ def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[
     lacking = {move.files[-1].original} | {source.below.get(name, "") for name in there}
     if lost := sorted(lacking.intersection(recorded).difference(there)):
         raise DiskMissing(f"pool {move.source!r} has no volume {lost[0]!r}")
-    images = {each.image for each in desired.origins if each.disk == move.disk}
+    images = {origin.image for origin in desired.origins if origin.disk == move.disk}
     planned = []
     for name in there:
         below = source.below.get(name)
@@ -61,11 +61,11 @@ def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[
 
 
 def originals_of(move: DiskMove) -> tuple[PoolFile, ...]:
-    return tuple(PoolFile(pool=move.source, name=each.original) for each in move.files)
+    return tuple(PoolFile(pool=move.source, name=file.original) for file in move.files)
 
 
 def copies_of(move: DiskMove) -> tuple[PoolFile, ...]:
-    return tuple(PoolFile(pool=move.pool, name=each.copy) for each in move.files)
+    return tuple(PoolFile(pool=move.pool, name=file.copy) for file in move.files)
 
 
 def missed_moves(desired: Desired, made: Iterable[DiskMove]) -> tuple[DiskMove, ...]:

@@ -192,7 +192,7 @@ def _success(route: Route) -> Schema:
     else:
         answers: list[type[Struct]] = [route.view, *([route.plan_view] if route.plans else [])]
         answers += [] if route.rows is None else [route.rows]
-        refs = [{"$ref": _VIEWS.format(name=_name(each))} for each in answers]
+        refs = [{"$ref": _VIEWS.format(name=_name(answer))} for answer in answers]
         # An empty list of rows is also one of whole objects.
         content = _json({"anyOf": refs} if len(refs) > 1 else refs[0])
         if route.several:

@@ -176,7 +176,11 @@ def _arguments(method: str, path: str, use_case: UseCase) -> dict[str, Any]:
     """
     hints = get_type_hints(_function(use_case))
     parameters = inspect.signature(use_case).parameters.values()
-    kinds = [hints[each.name] for each in parameters if each.kind is not each.KEYWORD_ONLY]
+    kinds = [
+        hints[parameter.name]
+        for parameter in parameters
+        if parameter.kind is not parameter.KEYWORD_ONLY
+    ]
     names = re.findall(r"{(\w+)}", path)
     sent = [kind for kind in kinds if kind is not str and kind not in _PARTS]
     body = sent.pop() if sent and method not in ("GET", "DELETE") else NoBody

@@ -226,7 +226,9 @@ class _RestorationBuilder:
                 has_run=may_have_run(vm),
                 rests_on="",
                 # The nodes' reports locate a VM that another tool had migrated, like any other.
-                conditions=tuple(each for each in status.conditions if each.type != ON_ITS_NODE),
+                conditions=tuple(
+                    condition for condition in status.conditions if condition.type != ON_ITS_NODE
+                ),
                 # A domain that is only watched is never started, so its location needs no proof.
                 unproven=None if is_watched(vm) else Unproven(nodes=nodes_of(vm)),
             ),

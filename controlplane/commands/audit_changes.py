@@ -113,7 +113,7 @@ def _add_differences(
 
 def _without(items: tuple[Any, ...], others: tuple[Any, ...]) -> tuple[Any, ...]:
     known = set(map(to_json, others))
-    return tuple(each for each in items if to_json(each) not in known)
+    return tuple(item for item in items if to_json(item) not in known)
 
 
 def _are_objects(before: Any, after: Any) -> bool:

@@ -57,7 +57,7 @@ def holding_of(vm: Vm) -> Holding:
         if disk.volume is None:
             disk_gib[disk.pool] = disk_gib.get(disk.pool, 0) + disk.size_gib
     # Without a snapshot that its users see, older files are NovaCron's own business.
-    has_snapshots = any(not each.temporary for each in vm.disks.snapshots)
+    has_snapshots = any(not snapshot.temporary for snapshot in vm.disks.snapshots)
     return Holding(
         id=vm.id,
         tenant=vm.tenant,

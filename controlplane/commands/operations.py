@@ -339,7 +339,7 @@ def _volumes_in(
     disks: tuple[DiskSpec, ...], state: DiskState
 ) -> Iterator[tuple[str, tuple[str, ...]]]:
     """Yield the attached volumes among some disks, each with its recorded files."""
-    files_of_disk = {each.disk: each.files for each in state.files}
+    files_of_disk = {file.disk: file.files for file in state.files}
     return (
         (disk.volume, files_of_disk.get(disk.name, ())) for disk in disks if disk.volume is not None
     )

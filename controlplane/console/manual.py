@@ -52,7 +52,7 @@ class Manual:
         """
         name = path.removeprefix(MANUAL_PATH).strip("/")
         candidates = (name, f"{name}{_PAGE}", f"{name}/{_INDEX}".lstrip("/"))
-        return next((each for each in candidates if each in self.names), None)
+        return next((candidate for candidate in candidates if candidate in self.names), None)
 
     def ready(self, path: str) -> ConsoleFile | None:
         """Return the file for a request's path, if it was read before under its full name."""
@@ -142,4 +142,4 @@ def _headings(tokens: Sequence[Token]) -> Iterator[int]:
 
 def _plain(token: Token) -> str:
     parts = token.children or ()
-    return "".join(each.content for each in parts if each.type in ("text", "code_inline"))
+    return "".join(part.content for part in parts if part.type in ("text", "code_inline"))

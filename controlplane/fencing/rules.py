@@ -226,7 +226,7 @@ def _leader_there(facts: MachineFacts) -> str:
 def _replica_there(facts: MachineFacts) -> str:
     for replica in facts.replicas:
         same_boot = bool(replica.boot_id) and replica.boot_id == facts.boot_id
-        if same_boot or any(same_machine(each, facts.address) for each in replica.addresses):
+        if same_boot or any(same_machine(address, facts.address) for address in replica.addresses):
             return f"the replica {replica.name} runs on its machine{_so_it_lives(facts.node)}"
     return ""
 
@@ -247,7 +247,7 @@ def _so_it_lives(node: str) -> str:
 
 def _quorum(facts: MachineFacts) -> str:
     """Guard a machine with a member that only the other members may still reach."""
-    others = [each for each in facts.members if not same_machine(each.address, facts.address)]
+    others = [member for member in facts.members if not same_machine(member.address, facts.address)]
     if len(others) == len(facts.members):
         return ""
     answering = sum(each.answers for each in others)

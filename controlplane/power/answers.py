@@ -17,7 +17,7 @@ from shared.parts.node_power import DeviceAnswer, NodePower, PowerDevice
 def answer_of(power: NodePower, device: PowerDevice) -> bool | None:
     """Return whether a device says "on" for its connected node; None if it has not answered yet."""
     name = identity(device)
-    return next((each.is_on for each in power.answers if each.device == name), None)
+    return next((answer.is_on for answer in power.answers if answer.device == name), None)
 
 
 def wrong_devices(power: NodePower) -> list[PowerDevice]:
@@ -30,14 +30,16 @@ def wrong_devices(power: NodePower) -> list[PowerDevice]:
 def names_of_off(power: NodePower | None, power_states: Mapping[str, bool]) -> str:
     """Return the names of the devices that have said "off", by what ``power_states`` has."""
     devices = () if power is None else power.devices
-    return ", ".join(name_of(each) for each in devices if power_states.get(identity(each)) is False)
+    return ", ".join(
+        name_of(device) for device in devices if power_states.get(identity(device)) is False
+    )
 
 
 def answers_after(
     power: NodePower, power_states: Mapping[str, bool], now: datetime
 ) -> tuple[DeviceAnswer, ...]:
     """Return the answers of a node's devices; ``power_states`` has new ones, by identity."""
-    known = {each.device: each for each in power.answers}
+    known = {answer.device: answer for answer in power.answers}
     for name, is_on in power_states.items():
         if name not in known or known[name].is_on is not is_on:
             known[name] = DeviceAnswer(device=name, is_on=is_on, since=now)

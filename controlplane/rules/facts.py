@@ -85,7 +85,11 @@ VM_FACTS: dict[str, Fact] = {
     ),
     "vm.spec.devices": Fact(
         _OBJECTS,
-        _of_vm(lambda vm: [{"name": each.name, "amount": each.amount} for each in vm.spec.devices]),
+        _of_vm(
+            lambda vm: [
+                {"name": device.name, "amount": device.amount} for device in vm.spec.devices
+            ]
+        ),
     ),
     "vm.spec.placement.node_labels": Fact(TEXTS, _of_vm(lambda vm: vm.spec.placement.node_labels)),
     "vm.spec.ha.restart": Fact("bool", _of_vm(lambda vm: vm.spec.ha.restart)),
@@ -112,7 +116,9 @@ NODE_FACTS: dict[str, Fact] = {
     ),
     "node.inventory.devices": Fact(
         _OBJECTS,
-        _reported(lambda has: [{"name": each.name, "count": each.count} for each in has.devices]),
+        _reported(
+            lambda has: [{"name": device.name, "count": device.count} for device in has.devices]
+        ),
     ),
     "node.inventory.networks": Fact("list<string>", _reported(lambda has: [*has.networks])),
     "node.inventory.virtualization": Fact("string", _reported(lambda has: has.virtualization)),

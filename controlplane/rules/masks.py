@@ -67,17 +67,17 @@ class PlacementRules:
             return request
         self._catch_up(self._inputs)
         seen = self._inputs.seen(vm)
-        masks = [each.mask(each.rule.of_vm(seen)) for each in self._rules]
-        masks = [each for each in masks if each.messages]
+        masks = [rule.mask(rule.rule.of_vm(seen)) for rule in self._rules]
+        masks = [mask for mask in masks if mask.messages]
         if len(masks) < 2:
             return replace(request, rules=masks[0] if masks else None)
-        numbers = tuple(each.number for each in masks)
+        numbers = tuple(mask.number for mask in masks)
         if numbers not in self._joined:
             if len(self._joined) >= MASKS_MAX:
                 self._joined.clear()
             # A node has the message of the first rule.
             messages = {
-                node: why for each in reversed(masks) for node, why in each.messages.items()
+                node: why for mask in reversed(masks) for node, why in mask.messages.items()
             }
             self._joined[numbers] = RuleMask(next(_numbers), messages)
         return replace(request, rules=self._joined[numbers])
@@ -88,30 +88,30 @@ class PlacementRules:
             return
         self._catch_up(self._inputs)
         seen = [self._inputs.seen(vm) for vm in vms]
-        for each in self._rules:
-            if not each.rule.reads_vm:
-                if message := each.refusal_everywhere(Facts()):
-                    yield BlockingRule(each.rule.record, (), message)
+        for rule in self._rules:
+            if not rule.rule.reads_vm:
+                if message := rule.refusal_everywhere(Facts()):
+                    yield BlockingRule(rule.rule.record, (), message)
                 continue
-            refused = [(vm, each.refusal_everywhere(each.rule.of_vm(vm))) for vm in seen]
+            refused = [(vm, rule.refusal_everywhere(rule.rule.of_vm(vm))) for vm in seen]
             if found := [(vm.vm, message) for vm, message in refused if message]:
-                yield BlockingRule(each.rule.record, tuple(vm for vm, _ in found), found[0][1])
+                yield BlockingRule(rule.rule.record, tuple(vm for vm, _ in found), found[0][1])
 
     def _catch_up(self, inputs: _Inputs) -> None:
         """Take over the rules and nodes that have changed since the last answer."""
         if inputs is self._known:
             return
-        if [each.rule.record for each in self._rules] != list(inputs.rules):
+        if [rule.rule.record for rule in self._rules] != list(inputs.rules):
             self._rules = tuple(_RuleOnNodes(CompiledRule(record)) for record in inputs.rules)
             self._nodes = {}
         nodes = {node.id: node for node in inputs.nodes}
         gone = self._nodes.keys() - nodes.keys()
         changed = [node for node in inputs.nodes if self._nodes.get(node.id) is not node]
-        for each in self._rules:
+        for rule in self._rules:
             for node_id in gone:
-                each.remove(node_id)
+                rule.remove(node_id)
             for node in changed:
-                each.put(node)
+                rule.put(node)
         self._nodes, self._known = nodes, inputs
 
 

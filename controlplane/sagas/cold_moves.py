@@ -65,8 +65,10 @@ async def choose_cold(context: StepContext, vm: Vm, source: Node, wanted: str | 
     request = cold_request(vm, source)
     decision = await context.parts.offload(lambda: plan(snapshot, rules.applied(vm, request)))
     decision = avoiding(decision, copy_nodes(context.state.standby_series_of(vm.id)))
-    candidates = [each for each in decision.candidates if wanted in (None, each.node)]
-    best = next((each.node for each in candidates if each.fits), None)
+    candidates = [
+        candidate for candidate in decision.candidates if wanted in (None, candidate.node)
+    ]
+    best = next((candidate.node for candidate in candidates if candidate.fits), None)
     if best is None:
         errors = tuple(_reasons(candidates))
         raise StepFailed(problem("unschedulable", f"no node can run {vm.name!r}", errors))

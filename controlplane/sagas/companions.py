@@ -58,12 +58,12 @@ def check_nobody_stays(context: StepContext, vm: Vm, candidates: Iterable[Candid
 
     The two can be moved again together.
     """
-    codes = {reason.code for each in candidates for reason in each.reasons}
-    followers = {each.id for each in _followers(context)}
+    codes = {reason.code for candidate in candidates for reason in candidate.reasons}
+    followers = {follower.id for follower in _followers(context)}
     stored = [
-        context.state.vms.get(each)
-        for each in _journal(context).companions
-        if each not in followers
+        context.state.vms.get(companion)
+        for companion in _journal(context).companions
+        if companion not in followers
     ]
     names = [each.record.name for each in stored if each is not None]
     if names and ReasonCode.AFFINITY in codes:
@@ -73,7 +73,7 @@ def check_nobody_stays(context: StepContext, vm: Vm, candidates: Iterable[Candid
 
 def _followers(context: StepContext) -> list[Vm]:
     """Return the companions that are still to leave their nodes, or are leaving them."""
-    stored = [context.state.vms.get(each) for each in _journal(context).companions]
+    stored = [context.state.vms.get(companion) for companion in _journal(context).companions]
     vms = [each.record for each in stored if each is not None]
     claims = [vm.status.migration for vm in vms]
     return [

@@ -59,9 +59,9 @@ def grouped(state: ClusterState, node: Node, vms: Iterable[Vm]) -> Grouped | Non
     if not any(vm.spec.placement.affinity or vm.spec.placement.anti_affinity for vm in vms):
         return None
     leaving = {
-        each.record.target
-        for each in state.operations.values()
-        if each.record.kind == DRAIN and not each.record.undoing
+        operation.record.target
+        for operation in state.operations.values()
+        if operation.record.kind == DRAIN and not operation.record.undoing
     }
     return Grouped(
         vms=[stored.record for stored in state.vms.values()],

@@ -126,7 +126,9 @@ def _waits_for(vm: Vm, node: Node) -> bool:
         return True
     # It has left this node, which may still run it: until that is known, it starts nowhere.
     is_over = attempt is None or attempt.state is AttemptState.ENDED
-    if is_over and any(each.node == node.id and not each.empty for each in vm.status.leftovers):
+    if is_over and any(
+        leftover.node == node.id and not leftover.empty for leftover in vm.status.leftovers
+    ):
         return True
     return vm.status.node == node.id and not loss_blocker(vm, node)
 

@@ -23,7 +23,7 @@ def unschedulable(vm: Vm, candidates: Sequence[Candidate]) -> Problem:
         for candidate in candidates
         for reason in candidate.reasons
     )
-    grouped = any(each.code == ReasonCode.AFFINITY for each in errors)
+    grouped = any(error.code == ReasonCode.AFFINITY for error in errors)
     hint = f" alone: {with_group_hint(vm)}" if grouped else ""
     return problem("unschedulable", f"no node can run {vm.name!r}{hint}", errors)
 

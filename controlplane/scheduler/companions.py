@@ -69,11 +69,11 @@ def place_companions(
     those in ``fixed`` never. The VM itself goes to the node ``wanted``, if any.
     """
     for movers in _who_moves(vm, company, leaving, fixed):
-        ids = {each.id for each in movers}
+        ids = {mover.id for mover in movers}
         staying = [each for each in company if each.id not in ids]
         requests = [
-            (each, ruled(each, move_request(each, nodes[each.status.node or ""])))
-            for each in movers
+            (mover, ruled(mover, move_request(mover, nodes[mover.status.node or ""])))
+            for mover in movers
         ]
         if places := place_together(planner, requests, wanted, staying):
             return places
@@ -125,9 +125,9 @@ def without_followers(snapshot: Snapshot, vm: Vm, followers: Iterable[Vm]) -> Sn
     they still are.
     """
     changed = snapshot.without(vm)
-    for each in followers:
-        claim = each.status.migration
-        loads = changed.remove(each)
+    for follower in followers:
+        claim = follower.status.migration
+        loads = changed.remove(follower)
         changed.add(without_groups(loads, but=None if claim is None else claim.destination))
     return changed
 
@@ -163,7 +163,7 @@ def _left_alone(planner: Planner, staying: Iterable[Vm]) -> list[_Lonely]:
             assert node is not None, "it was looked for"
             key = (vm.tenant, rule.group)
             near = [
-                each for each in planner.views if _is_near(each, [(frozenset({rule.label}), node)])
+                view for view in planner.views if _is_near(view, [(frozenset({rule.label}), node)])
             ]
             # It is a member itself.
             if rule.hard and sum(each.members(key) for each in near) < 2:

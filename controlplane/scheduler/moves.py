@@ -77,7 +77,7 @@ def standby_request(vm: Vm, lost: Node, node_id: str) -> PlacementRequest:
         keeps_reservation=False,
         disks_in=(),
         # The copies' files have other names than the disks that it has left there.
-        left_behind=tuple(each.node for each in vm.status.leftovers),
+        left_behind=tuple(leftover.node for leftover in vm.status.leftovers),
         move=Move(source=lost.id, cold=True),
     )
 

@@ -163,15 +163,15 @@ def empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         memory_limit_mib=int(usable_mib * settings.memory_overcommit),
         networks=frozenset(inventory.networks),
         bridges={bridge.name: bridge.vlans for bridge in inventory.bridges},
-        subnets=tuple(each for each in inventory.subnets if each.active),
+        subnets=tuple(subnet for subnet in inventory.subnets if subnet.active),
         artefacts=frozenset(inventory.artefacts),
         pools={
             pool.name: _pool_view(pool, node, inventory.pool_faults) for pool in inventory.pools
         },
         shared_pools=frozenset(pool.name for pool in inventory.pools if pool.shared),
         devices={
-            each.name: DeviceView(each.count * DEVICE, faults=each.faults)
-            for each in inventory.devices
+            device.name: DeviceView(device.count * DEVICE, faults=device.faults)
+            for device in inventory.devices
         },
         hugepages={
             each.size_mib: DeviceView(each.total * each.size_mib) for each in inventory.hugepages

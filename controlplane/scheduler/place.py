@@ -67,7 +67,7 @@ class Plan(Struct, frozen=True, kw_only=True):
 
     def for_tenant(self) -> Plan:
         """Return the plan without the nodes that are reserved for other tenants than the VM's."""
-        seen = tuple(each for each in self.candidates if not each.is_reserved)
+        seen = tuple(candidate for candidate in self.candidates if not candidate.is_reserved)
         if len(seen) == len(self.candidates):
             return self
         refusals = Counter(reason.code for each in seen for reason in each.reasons)

@@ -326,7 +326,10 @@ def still_holds(context: Context, principal: Principal, *permissions: Permission
     """Return whether a principal still has permissions in their scope, as ``still_allows``."""
     scope = principal.scope
     tenant = EVERY_TENANT if scope.every else scope.tenant
-    return all(still_allows(context, principal.credential, tenant, each) for each in permissions)
+    return all(
+        still_allows(context, principal.credential, tenant, permission)
+        for permission in permissions
+    )
 
 
 def _rights_of_session(state: ClusterState, session_id: str, tenant: str) -> Rights:
@@ -363,7 +366,7 @@ def _rights_of_root(state: ClusterState, key: ApiKey, tenant: str) -> Rights:
 def _rights_of_account(state: ClusterState, account: Account, wanted: str) -> Rights:
     roles = roles_of(state, account)
     in_cluster = IN_CLUSTER.get(roles[WHOLE_CLUSTER]) if WHOLE_CLUSTER in roles else None
-    mine = [each for each in roles if each == DEFAULT_TENANT or state.get(Tenant, each)]
+    mine = [role for role in roles if role == DEFAULT_TENANT or state.get(Tenant, role)]
     choices: tuple[str, ...] = ()
     if wanted:
         scope = _scope(state, wanted)

@@ -60,8 +60,8 @@ class Issue(Struct, frozen=True, kw_only=True):
 def findings_of(issues: Iterable[Issue]) -> tuple[FindingView, ...]:
     """Return the findings for some issues, the worst first."""
     reasons: dict[tuple[object, ...], list[Issue]] = defaultdict(list)
-    for each in issues:
-        reasons[each.verdict, each.code, each.kind, each.detail, each.remedy].append(each)
+    for issue in issues:
+        reasons[issue.verdict, issue.code, issue.kind, issue.detail, issue.remedy].append(issue)
     codes: dict[tuple[object, ...], list[list[Issue]]] = defaultdict(list)
     for (verdict, code, kind, *_), equal in reasons.items():
         codes[verdict, code, kind].append(equal)

@@ -126,7 +126,7 @@ class ObjectChanges:
             )
         for earlier, operation in self._changes(Operation):
             yield from (each.target for each in (earlier, operation) if each and each.kind == FENCE)
-        if any(each.revision > self._revision for each in self._state.clusters.values()):
+        if any(cluster.revision > self._revision for cluster in self._state.clusters.values()):
             yield from self._state.nodes
 
     def _is_unreachable(self, node_id: str) -> bool:
@@ -218,7 +218,7 @@ class ObjectChanges:
 
     def _providers(self) -> Iterator[str]:
         """Yield all if a tenant of their rules may be gone, or the public URL have changed."""
-        is_set = any(each.revision > self._revision for each in self._state.clusters.values())
+        is_set = any(cluster.revision > self._revision for cluster in self._state.clusters.values())
         if is_set or self._come_or_gone():
             yield from (each.record.id for each in self._state.all_of(IdentityProvider))
 

@@ -313,5 +313,5 @@ async def _ended_operations(context: Context, since: int, until: int) -> dict[st
             entries += page
             since = page[-1].seq
         entries += [history.get(seq) for seq in range(since + 1, until + 1)]
-    ended = (each.operation for each in entries if isinstance(each, FinishedOperation))
+    ended = (entry.operation for entry in entries if isinstance(entry, FinishedOperation))
     return {operation.id: operation for operation in ended}

@@ -69,9 +69,9 @@ class Refusals:
 
     def put_back(self, refusals: tuple[RefusedAttempts, ...]) -> None:
         """Count attempts again that could not be written."""
-        for each in refusals:
-            sender = Sender(each.by, each.account, each.tenant)
-            self.note(sender, each.route, each.reason, each.address, each.count)
+        for refusal in refusals:
+            sender = Sender(refusal.by, refusal.account, refusal.tenant)
+            self.note(sender, refusal.route, refusal.reason, refusal.address, refusal.count)
 
 
 def is_refusal(
@@ -87,5 +87,5 @@ def is_refusal(
     found = (state.get(kind, each) for each in objects for kind in LISTED)
     owners = (getattr(each.record, "tenant", sender.tenant) for each in found if each is not None)
     return any(owner != sender.tenant for owner in owners) or any(
-        state.named(Tenant, each) is not None for each in tenants
+        state.named(Tenant, tenant) is not None for tenant in tenants
     )

@@ -175,11 +175,11 @@ def object_ids(
     """
     state, tenant = context.state, principal.scope.tenant
     return tuple(
-        state.vm_id_by_name(tenant, each)
-        or (state.node_id_by_name(each) if principal.sees_cell else None)
-        or state.id_by_name(Image, each, tenant)
-        or (each if each.isascii() else _NOTHING)
-        for each in references
+        state.vm_id_by_name(tenant, reference)
+        or (state.node_id_by_name(reference) if principal.sees_cell else None)
+        or state.id_by_name(Image, reference, tenant)
+        or (reference if reference.isascii() else _NOTHING)
+        for reference in references
     )
 
 

@@ -83,7 +83,7 @@ def _desired_of(
     if claim is not None and claim.generation and claim.source == node.id:
         order = _order(vm, claim, MigrationRole.SOURCE, name_of)
         return _part(versioned, node, term, Intent.LEAVE, claim.source_generation, order)
-    here = [each for each in cleanups_of(vm) if each.node == node.id]
+    here = [cleanup for cleanup in cleanups_of(vm) if cleanup.node == node.id]
     if not here:
         return None
     # Newest first: older leftovers can be removed only after the newest domain is gone.

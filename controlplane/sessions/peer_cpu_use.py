@@ -69,9 +69,9 @@ class _Survey:
         self._week = week
         self._call = call
         self._addresses = {
-            each.name: each.agent_address
-            for each in replicas
-            if release_of(each.version) >= FIRST_RELEASE
+            replica.name: replica.agent_address
+            for replica in replicas
+            if release_of(replica.version) >= FIRST_RELEASE
         }
         self.answering = {me, *self._addresses}
 
@@ -171,10 +171,10 @@ class ClusterCpuUse:
         quarters = await self._offload(partial(busiest_quarters, totals))
         cpus = await self._cpus_at(survey, quarters, present) if quarters else {}
         # A replica that is away is not registered, but the others have noted when it was.
-        expected = {self._me, *(each.name for each in replicas)}
+        expected = {self._me, *(replica.name for replica in replicas)}
         expected.update(*(total.replicas for total in totals))
         return BusyMoments(
-            at=tuple(datetime.fromtimestamp(each * QUARTER_S, UTC) for each in quarters),
+            at=tuple(datetime.fromtimestamp(quarter * QUARTER_S, UTC) for quarter in quarters),
             cpus=cpus,
             unanswered=tuple(sorted(expected - survey.answering)),
         )

@@ -40,7 +40,7 @@ class ClusterVmDays:
         self._call = call
 
     async def __call__(self, vm_ids: Sequence[str]) -> GatheredRows:
-        addresses = {each.name: each.agent_address for each in self._replicas()}
+        addresses = {replica.name: replica.agent_address for replica in self._replicas()}
         answering = {self._me, *addresses}
         # A replica that is away is not registered, but the last week's totals name it.
         totals = await self._week.files.totals(self._week.present_quarter())

@@ -135,15 +135,15 @@ class GrpcMember:
 
     async def txn(self, request: Txn, deadline_s: float) -> TxnDone:
         message = pb.TxnRequest(
-            compare=[_compare(each) for each in request.compares],
+            compare=[_compare(compare) for compare in request.compares],
             success=[_op(each) for each in request.success],
             failure=[_op(each) for each in request.failure],
         )
         reply = await self._call(self._txn, message, deadline_s)
         reads = tuple(
-            _key_values(each.response_range.kvs)
-            for each in reply.responses
-            if each.HasField("response_range")
+            _key_values(response.response_range.kvs)
+            for response in reply.responses
+            if response.HasField("response_range")
         )
         return TxnDone(_header(reply), reply.succeeded, reads)
 
@@ -190,7 +190,9 @@ class GrpcMember:
 
     async def alarms(self, deadline_s: float) -> Alarms:
         reply = await self._call(self._alarm, pb.AlarmRequest(), deadline_s)
-        alarms = tuple(Alarm(each.memberID, pb.AlarmType.Name(each.alarm)) for each in reply.alarms)
+        alarms = tuple(
+            Alarm(alarm.memberID, pb.AlarmType.Name(alarm.alarm)) for alarm in reply.alarms
+        )
         return Alarms(_header(reply), alarms)
 
     async def disarm(self, alarm: Alarm, deadline_s: float) -> None:
@@ -295,7 +297,7 @@ class GrpcWatch:
     async def receive(self) -> WatchAnswer:
         while True:
             reply = await self._read()
-            events = [_event(each) for each in reply.events]
+            events = [_event(event) for event in reply.events]
             if reply.fragment:
                 self._fragments += events
                 continue

@@ -204,13 +204,13 @@ def known_revision(state: ClusterState, item: KeyValue) -> int:
 
 def _all_of(listing: Listing, items: tuple[KeyValue, ...]) -> Missing:
     """Return the changes that memory lacks, from a listing of everything."""
-    committed = (each.mod_revision for each in listing.items if keys.is_committed(each.key))
+    committed = (item.mod_revision for item in listing.items if keys.is_committed(item.key))
     return Missing(
         revision=listing.revision,
         committed=max(committed, default=0),
         marker_version=next(
-            (each.version for each in listing.items if each.key == keys.COMMIT_MARKER), 0
+            (item.version for item in listing.items if item.key == keys.COMMIT_MARKER), 0
         ),
         items=items,
-        listed=frozenset(each.key for each in listing.items),
+        listed=frozenset(item.key for item in listing.items),
     )

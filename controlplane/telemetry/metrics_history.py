@@ -167,7 +167,7 @@ class MetricsHistory:
         """
         if not self._has_read_all:
             raise Unavailable("this replica is still reading its history of usage")
-        return {each: rows for each in vm_ids if (rows := self._day_rows.get(each))}
+        return {vm_id: rows for vm_id in vm_ids if (rows := self._day_rows.get(vm_id))}
 
     async def points(self, object_id: str, since: float, period_min: int) -> Points:
         """Return an object's points since a time, up to its last sample, in order of time."""

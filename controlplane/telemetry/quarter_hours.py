@@ -57,7 +57,7 @@ class QuarterTotal(Struct, frozen=True, kw_only=True, gc=False):
 
 def keys_of(vm_ids: Iterable[str]) -> Keys:
     """Return the numbers that stand for VMs in rows."""
-    digests = (hashlib.blake2b(each.encode(), digest_size=8).digest() for each in vm_ids)
+    digests = (hashlib.blake2b(vm_id.encode(), digest_size=8).digest() for vm_id in vm_ids)
     return np.frombuffer(b"".join(digests), "<u8")
 
 

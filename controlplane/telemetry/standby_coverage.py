@@ -109,7 +109,9 @@ class StandbyWatch:
         if self._at is not None and self._at <= now < self._at + PERIOD:
             return self._rows
         standbys = [stored.record for stored in self._state.all_of(Standby)]
-        names = {each.id: (self._tenant_name(each.tenant), each.name) for each in standbys}
+        names = {
+            standby.id: (self._tenant_name(standby.tenant), standby.name) for standby in standbys
+        }
         overdue: dict[tuple[str, ...], float] = dict.fromkeys(names.values(), 0.0)
         for covered in await covered_vms(self._state, standbys, now):
             overdue[names[covered.standby.id]] += covered.is_overdue or covered.is_with_its_copies

@@ -88,7 +88,7 @@ def day_rows(quarters: Points, vcpus: int) -> bytes:
         np.where(available > 0, available, np.inf), starts
     )
     for name, columns in (("network_bytes", _NETWORK), ("disk_bytes", _DISK)):
-        moved = sum(quarters.means[order, each] for each in columns) * covered_s
+        moved = sum(quarters.means[order, column] for column in columns) * covered_s
         rows[name] = np.minimum(np.add.reduceat(moved, starts), _BYTES_MAX)
     return rows.tobytes()
 

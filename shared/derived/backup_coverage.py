@@ -35,7 +35,9 @@ def is_suspect(backup: Backup) -> bool:
 def newest_good(series: BackupSeries | None) -> Backup | None:
     """Return the newest backup that has all disks, and that no check has found bad."""
     backups = () if series is None else reversed(series.backups)
-    return next((each for each in backups if not (is_bad(each) or each.missing_disks)), None)
+    return next(
+        (backup for backup in backups if not (is_bad(backup) or backup.missing_disks)), None
+    )
 
 
 def is_overdue(plan: BackupPlan, vm: Vm, series: BackupSeries | None, now: datetime) -> bool:

@@ -14,10 +14,10 @@ def mergeable_pairs(state: DiskState, chain: tuple[str, ...]) -> Iterator[tuple[
 
     The last file of the chain, which the guest writes to, is never among them.
     """
-    tops = {each.files[-1] for snapshot in state.snapshots for each in snapshot.files}
+    tops = {file.files[-1] for snapshot in state.snapshots for file in snapshot.files}
     tops |= held_files(state)
-    chains = [each.files for each in state.files]
-    chains += [each.files for snapshot in state.snapshots for each in snapshot.files]
+    chains = [file.files for file in state.files]
+    chains += [file.files for snapshot in state.snapshots for file in snapshot.files]
     over: dict[str, set[str]] = {}
     for files in chains:
         for lower, upper in pairwise(files):
@@ -39,11 +39,11 @@ def mergeable_pairs(state: DiskState, chain: tuple[str, ...]) -> Iterator[tuple[
 def has_mergeable_files(state: DiskState) -> bool:
     """Return whether the record names files that the VM's node has yet to merge."""
     return any(
-        len(each.files) > 2 and any(mergeable_pairs(state, each.files)) for each in state.files
+        len(file.files) > 2 and any(mergeable_pairs(state, file.files)) for file in state.files
     )
 
 
 def held_files(state: DiskState) -> set[str]:
     """Return the files that a clone reads, and that no merge may change."""
-    held = (each for snapshot in state.snapshots if snapshot.temporary for each in snapshot.files)
+    held = (file for snapshot in state.snapshots if snapshot.temporary for file in snapshot.files)
     return {name for each in held for name in each.files}

@@ -46,14 +46,14 @@ def unchecked(subject: str, why: str, remedy: str) -> Finding:
 def worst(findings: Iterable[Finding]) -> Verdict:
     """Return the worst verdict; OK without findings."""
     order = tuple(Verdict)
-    return max((each.verdict for each in findings), key=order.index, default=Verdict.OK)
+    return max((finding.verdict for finding in findings), key=order.index, default=Verdict.OK)
 
 
 def lines(findings: Iterable[Finding]) -> list[str]:
     """Return findings as text for people."""
     text: list[str] = []
-    for each in findings:
-        text.append(f"{each.verdict:<8}{each.subject}: {each.detail}")
-        if each.remedy:
-            text.append(f"        {each.remedy}")
+    for finding in findings:
+        text.append(f"{finding.verdict:<8}{finding.subject}: {finding.detail}")
+        if finding.remedy:
+            text.append(f"        {finding.remedy}")
     return text

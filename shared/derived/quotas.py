@@ -67,7 +67,7 @@ def growth(before: Record | None, after: Record | None) -> Amounts:
 def _disk_amounts(disks: tuple[DiskSpec, ...], state: DiskState) -> tuple[int, int]:
     """Return the GiB of a VM's own disks, without volumes, and the number of its snapshots."""
     own_gib = sum(disk.size_gib for disk in disks if disk.volume is None)
-    return own_gib, sum(not each.temporary for each in state.snapshots)
+    return own_gib, sum(not snapshot.temporary for snapshot in state.snapshots)
 
 
 def added(first: Amounts, second: Amounts) -> Amounts:

@@ -31,7 +31,7 @@ def covers(standby: Standby, vm: Vm) -> bool:
 
 def standby_of(standbys: Iterable[Standby], vm: Vm) -> Standby | None:
     """Return the standby that counts for a VM: its own, else the most frequent, else the oldest."""
-    covering = (each for each in standbys if covers(each, vm))
+    covering = (standby for standby in standbys if covers(standby, vm))
     return min(covering, key=lambda each: (not each.vm, each.every_s, each.id), default=None)
 
 
@@ -161,7 +161,7 @@ def is_overdue(
         if lacks_nothing(copies[-1].copy, vm):
             return False
         since = max(since, _woken_at(vm, copies[-1].copy))
-    excused_s = sum(each.took_s for each in backups if each.at >= since)
+    excused_s = sum(backup.took_s for backup in backups if backup.at >= since)
     return now - since - timedelta(seconds=excused_s) > age_max(standby)
 
 

@@ -107,7 +107,7 @@ def disks_with_files(vm: Vm, node: Node) -> tuple[str, ...]:
     """Return the local disks whose files move with a VM at rest; the others are made anew."""
     attempt = vm.status.attempt
     is_unknown = attempt is not None and attempt.ended_at is None
-    recorded = {each.disk for each in vm.disks.files}
+    recorded = {file.disk for file in vm.disks.files}
     local = unshared_disks(vm, node)
     return tuple(name for name in local if may_have_run(vm) or is_unknown or name in recorded)
 

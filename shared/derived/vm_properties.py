@@ -170,7 +170,7 @@ def with_volume_files(vm: Vm) -> tuple[DiskFiles, ...]:
 
     A node may create a missing volume only if it is not listed here.
     """
-    recorded = {each.disk for each in vm.disks.files}
+    recorded = {file.disk for file in vm.disks.files}
     attached = {disk.name for disk in vm.spec.disks if disk.volume is not None}
     made_of = files_of(vm.id, vm.spec, vm.disks)
     return (*vm.disks.files, *(each for each in made_of if each.disk in attached - recorded))
@@ -184,7 +184,7 @@ def disks_change(vm: Vm) -> bool:
     if vm.disks_before is not None:
         return True
     attached = {disk.name for disk in vm.spec.disks if disk.volume is not None}
-    return bool(attached - {each.disk for each in vm.disks.files})
+    return bool(attached - {file.disk for file in vm.disks.files})
 
 
 def follows_backup(vm: Vm) -> bool:
@@ -257,18 +257,18 @@ def undeletable_data(vm: Vm) -> tuple[str, ...]:
 
 def cd_images(spec: VmSpec) -> tuple[str, ...]:
     """Return the ids of the images in a VM's CD drives."""
-    return tuple(each.pinned for each in spec.cdroms if each.pinned is not None)
+    return tuple(cdrom.pinned for cdrom in spec.cdroms if cdrom.pinned is not None)
 
 
 def present_origins(vm: Vm) -> tuple[DiskOrigin, ...]:
     """Return the origins of a VM's disks, without those of removed ones."""
     names = {disk.name for disk in vm.spec.disks}
-    return tuple(each for each in vm.origins if each.disk in names)
+    return tuple(origin for origin in vm.origins if origin.disk in names)
 
 
 def images_of(vm: Vm) -> tuple[str, ...]:
     """Return the ids of the images of a VM's disks and CD drives."""
-    return tuple(dict.fromkeys((*(each.image for each in vm.origins), *cd_images(vm.spec))))
+    return tuple(dict.fromkeys((*(origin.image for origin in vm.origins), *cd_images(vm.spec))))
 
 
 def nodes_of(vm: Vm) -> tuple[str, ...]:
@@ -394,7 +394,7 @@ def moves_by_file(state: DiskState, copied: Collection[str]) -> bool:
 
     Snapshots need that. Otherwise all that the guest sees of a disk is copied into one file.
     """
-    return any(each.disk in copied for snapshot in state.snapshots for each in snapshot.files)
+    return any(file.disk in copied for snapshot in state.snapshots for file in snapshot.files)
 
 
 def over_images(vm: Vm, copied: Collection[str]) -> tuple[str, ...]:
@@ -402,15 +402,17 @@ def over_images(vm: Vm, copied: Collection[str]) -> tuple[str, ...]:
 
     A disk with several files, which no snapshot needs, becomes one file instead.
     """
-    single = all(len(each.files) == 1 for each in vm.disks.files if each.disk in copied)
+    single = all(len(file.files) == 1 for file in vm.disks.files if file.disk in copied)
     if moves_by_file(vm.disks, copied) or not single:
         return ()
-    return tuple(each.disk for each in vm.origins if each.disk in copied and not each.copied)
+    return tuple(
+        origin.disk for origin in vm.origins if origin.disk in copied and not origin.copied
+    )
 
 
 def files_of(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[DiskFiles, ...]:
     """Return the files of each disk of a VM, in the order of the spec."""
-    recorded = {each.disk: each for each in state.files}
+    recorded = {file.disk: file for file in state.files}
     return tuple(
         recorded.get(disk.name) or DiskFiles(disk=disk.name, files=(first_file(vm_id, disk),))
         for disk in spec.disks
@@ -429,12 +431,12 @@ def all_files(vm_id: str, spec: VmSpec, state: DiskState) -> set[PoolFile]:
     """Return every file of a VM's disks and their snapshots."""
     pools = {disk.name: disk.pool for disk in spec.disks}
     chains = [*files_of(vm_id, spec, state)]
-    chains += [each for snapshot in state.snapshots for each in snapshot.files]
+    chains += [file for snapshot in state.snapshots for file in snapshot.files]
     return {
-        PoolFile(pool=pools[each.disk], name=name)
-        for each in chains
-        if each.disk in pools
-        for name in each.files
+        PoolFile(pool=pools[chain.disk], name=name)
+        for chain in chains
+        if chain.disk in pools
+        for name in chain.files
     }
 
 
@@ -442,9 +444,11 @@ def files_with_snapshots(vm_id: str, spec: VmSpec, state: DiskState, disk: str) 
     """Return the files of a disk and of its snapshots, each after its backing file; the guest
     writes to the last.
     """
-    chains = [each for snapshot in state.snapshots for each in snapshot.files]
+    chains = [file for snapshot in state.snapshots for file in snapshot.files]
     chains += files_of(vm_id, spec, state)
-    return tuple(dict.fromkeys(name for each in chains if each.disk == disk for name in each.files))
+    return tuple(
+        dict.fromkeys(name for chain in chains if chain.disk == disk for name in chain.files)
+    )
 
 
 def own_files(vm_id: str, spec: VmSpec, state: DiskState) -> set[PoolFile]:

@@ -38,7 +38,7 @@ class DiskMove(Struct, frozen=True, kw_only=True, gc=False):
     @property
     def names(self) -> dict[str, str]:
         """The names of the copies, by those of the originals."""
-        return {each.original: each.copy for each in self.files}
+        return {file.original: file.copy for file in self.files}
 
 
 class DiskMoveJournal(Struct, frozen=True, kw_only=True, tag="move_disk", gc=False):

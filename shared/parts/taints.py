@@ -54,7 +54,7 @@ def not_tolerated(
 
     An effect of a later release counts as a refusal.
     """
-    tolerated = {(each.key, each.value) for each in tolerations}
+    tolerated = {(toleration.key, toleration.value) for toleration in tolerations}
     return [
         taint
         for taint in taints

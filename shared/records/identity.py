@@ -107,7 +107,7 @@ class User(Account, frozen=True, kw_only=True):
     logins: tuple[ProviderLogin, ...] = ()
 
     def login_at(self, provider_id: str) -> ProviderLogin | None:
-        return next((each for each in self.logins if each.provider == provider_id), None)
+        return next((login for login in self.logins if login.provider == provider_id), None)
 
     @property
     def second_factor(self) -> Totp | None:

@@ -116,4 +116,4 @@ def _why_size_outdated(premise: Premise, vm: Vm) -> str:
 
 
 def _snapshot_ids(vm: Vm) -> tuple[str, ...]:
-    return tuple(each.id for each in vm.disks.snapshots if not each.temporary)
+    return tuple(snapshot.id for snapshot in vm.disks.snapshots if not snapshot.temporary)

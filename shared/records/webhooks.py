@@ -118,7 +118,7 @@ class Backlog(Record, frozen=True, kw_only=True):
 
     @property
     def refused(self) -> int:
-        return sum(each.tries > 0 for each in self.retries)
+        return sum(retry.tries > 0 for retry in self.retries)
 
 
 class DeadLetters(Record, frozen=True, kw_only=True):

@@ -15,7 +15,7 @@ async def until_one_ends(*coroutines: AnyCoroutine) -> None:
 
     Re-raises the first failure; a cancellation from outside ends all.
     """
-    tasks = [asyncio.ensure_future(each) for each in coroutines]
+    tasks = [asyncio.ensure_future(coroutine) for coroutine in coroutines]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
     finally:

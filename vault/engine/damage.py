@@ -77,7 +77,7 @@ def lost_parts(opened: Opened, item: Any) -> int:
     chunks = [chunk.id for chunk in saved_chunks(item)]
     replaced = set(chunks) - {chunk.id for chunk in item.chunks}
     suspects = replaced | damaged_chunks(opened.repository).intersection(chunks)
-    lost = {each for each in suspects if not are_good(opened, [each])}
+    lost = {suspect for suspect in suspects if not are_good(opened, [suspect])}
     return sum(each in lost for each in chunks)
 
 

@@ -30,7 +30,10 @@ def execute(order: Order, descriptors: list[int], channel: Channel) -> None:
     """Carry out an order and report its result. Raises what goes wrong."""
     place = Place(order["url"])
     if order["do"] == "extract":
-        _reply(channel, extract(place, order, [os.fdopen(each, "wb") for each in descriptors]))
+        _reply(
+            channel,
+            extract(place, order, [os.fdopen(descriptor, "wb") for descriptor in descriptors]),
+        )
         return
     if order["do"] == "save":
         inbox = Inbox(order["disks"])

@@ -336,8 +336,8 @@ def _remove_dead_lock(path: Path) -> None:
         idle_s = time.time() - exclusive.stat().st_mtime
     except FileNotFoundError:
         return
-    if all(each == settings.holder for each in holders) or (
-        all(each.startswith(HOLDER_PREFIX) for each in holders) and idle_s > IDLE_TIMEOUT_S
+    if all(holder == settings.holder for holder in holders) or (
+        all(holder.startswith(HOLDER_PREFIX) for holder in holders) and idle_s > IDLE_TIMEOUT_S
     ):
         for each in exclusive.iterdir():
             each.unlink()

@@ -70,7 +70,7 @@ def survey(place: Place) -> Mapping[str, Any]:
     """Return the entries of all backups, by VM, and the names of the target's own files."""
     require(place)
     with reading(place, TARGET) as opened:
-        files = [list(each) for each in _files(opened)]
+        files = [list(file) for file in _files(opened)]
     found = {}
     for vm in vms(place):
         with contextlib.suppress(Repository.DoesNotExist):
@@ -97,7 +97,7 @@ def vms(place: Place) -> list[str]:
         with reading(place, TARGET) as opened:
             return [name for kind, name in _names(opened) if kind == _VM]
     directories = (each for each in Path(place.url).iterdir() if (each / "config").is_file())
-    names = sorted(each.name for each in directories if each.name != TARGET)
+    names = sorted(directory.name for directory in directories if directory.name != TARGET)
     return [name for name in names if not name.startswith(DELETED_PREFIX)]
 
 

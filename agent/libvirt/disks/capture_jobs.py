@@ -50,4 +50,6 @@ def backup_job(domain: libvirt.virDomain) -> etree._Element | None:
 def is_captured(domain: libvirt.virDomain) -> bool:
     root = backup_job(domain)
     targets = () if root is None else root.iterfind("./disks/disk/target")
-    return any(PurePath(each.get("file", "")).name.startswith(CAPTURE_PREFIX) for each in targets)
+    return any(
+        PurePath(target.get("file", "")).name.startswith(CAPTURE_PREFIX) for target in targets
+    )

@@ -79,14 +79,14 @@ class LibvirtStandbys:
     async def begin_capture(self, source: CaptureSource, files: tuple[CapturedDisk, ...]) -> None:
         disks = await self._on(source, partial(backups.find_disks, wanted=source.disks))
         paths = {}
-        for each in files:
-            pool, name = each.file.pool, each.file.name
-            size_bytes = disks[each.disk].size_bytes
+        for file in files:
+            pool, name = file.file.pool, file.file.name
+            size_bytes = disks[file.disk].size_bytes
             await self._pools.call(
                 pool, partial(volumes.create_disk, pool=pool, name=name, size_bytes=size_bytes)
             )
-            paths[each.disk] = str(await self._pools.target(pool) / name)
-        changes = {each.disk for each in files if not each.why_whole}
+            paths[file.disk] = str(await self._pools.target(pool) / name)
+        changes = {file.disk for file in files if not file.why_whole}
         await self._on(
             source, partial(_begin, source=source, disks=disks, paths=paths, changes=changes)
         )
@@ -169,7 +169,7 @@ def _prepare(domain: libvirt.virDomain, source: CaptureSource) -> dict[str, Disk
 
 
 def _delete_all_but(domain: libvirt.virDomain, copies: Collection[str]) -> None:
-    keep = {checkpoint_of(each) for each in copies}
+    keep = {checkpoint_of(copy) for copy in copies}
     checkpoints.delete_all_but(domain, checkpoints.read_disks(domain), keep, CHECKPOINT_PREFIX)
 
 

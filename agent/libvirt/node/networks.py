@@ -151,7 +151,7 @@ def _check_subnet(
     is_there: bool,
 ) -> None:
     """Raise HypervisorError where the subnet conflicts with the node's routes or with libvirt."""
-    active = (each for each in read_subnets(connection, settings) if each.active)
+    active = (subnet for subnet in read_subnets(connection, settings) if subnet.active)
     used = clashing(nat.subnet, active, is_there=is_there)
     if used is not None:
         raise HypervisorError(

@@ -60,8 +60,8 @@ class LibvirtDomainTexts:
             DomainTexts(name=name, uuid=uuid, vm_id=vm_id, runs=True)
             for name, uuid, vm_id in listed
         )
-        answers = (found.get(each.name, each) for each in placeholders)
-        return tuple(each for each in answers if each is not None)
+        answers = (found.get(placeholder.name, placeholder) for placeholder in placeholders)
+        return tuple(answer for answer in answers if answer is not None)
 
     async def sizes(self, names: Collection[str]) -> dict[str, dict[str, DiskSize]]:
         """Return the sizes of domains' disks by domain name and path, for domains that answer.

@@ -88,15 +88,15 @@ def judge(
     An overlay that is deleted as well is no reason to keep its backing file; one that stays is.
     """
     files = tuple(files)
-    to_delete = {each.file for each in files}
+    to_delete = {file.file for file in files}
     keep_reasons: dict[PoolFile, KeepReason] = {}
     while True:
         counted = [claim for claim in claims if claim.over not in to_delete]
         found = {
-            each.file: keep_reason
-            for each in files
-            if each.file in to_delete
-            if (keep_reason := _judge(each, counted, places, uncertainties)) is not None
+            file.file: keep_reason
+            for file in files
+            if file.file in to_delete
+            if (keep_reason := _judge(file, counted, places, uncertainties)) is not None
         }
         if not found:
             return keep_reasons

@@ -103,7 +103,7 @@ class FilePlaces:
         while left:
             now, left = left[:DIRECTORIES_AT_ONCE_MAX], left[DIRECTORIES_AT_ONCE_MAX:]
             scans = [self._scan_directory(each, by_directory[each], inspect) for each in now]
-            waiting = [asyncio.wrap_future(each) for each in scans]
+            waiting = [asyncio.wrap_future(scan) for scan in scans]
             _, late = await asyncio.wait(waiting, timeout=CHECK_LIMIT_S)
             for each in late:
                 each.cancel()
@@ -156,7 +156,7 @@ def loop_device_of(place: ResolvedFile) -> str:
 
 def _nearest_directory(path: str) -> str:
     """Return the lowest existing directory of a path."""
-    return next((str(each) for each in Path(path).parents if os.path.lexists(each)), "/")
+    return next((str(parent) for parent in Path(path).parents if os.path.lexists(parent)), "/")
 
 
 def _device_number(path: str) -> int | None:

@@ -90,7 +90,7 @@ class FileUsers:
     ) -> tuple[tuple[DomainTexts, ...], dict[FileName, tuple[OtherUse, ...]]]:
         """Return the XML of each domain, and all other uses of the files that domains name."""
         texts = await self._domains.read()
-        domains = tuple(_files_of(each) for each in texts if not _is_left_out(each, ""))
+        domains = tuple(_files_of(text) for text in texts if not _is_left_out(text, ""))
         node = await self.read(domains)
         claims, _ = await self._claims(node)
         names = {name for domain in domains for name in domain.files or ()}
@@ -155,10 +155,12 @@ class FileUsers:
         paths = {file: await self._path(file) for file in files}
         paths = {file: path for file, path in paths.items() if path in node.layers}
         claims, uncertainties = await self._claims(node)
-        parents = {str(each) for path in paths.values() for each in Path(path).parents}
+        parents = {str(parent) for path in paths.values() for parent in Path(path).parents}
         wanted = {claim.path for claim in claims} | parents | set(paths.values())
         places = await self._places.find(wanted)
-        real = {str(each) for path in paths.values() for each in Path(places[path].path).parents}
+        real = {
+            str(parent) for path in paths.values() for parent in Path(places[path].path).parents
+        }
         places |= await self._places.find(real - places.keys())
         on_node = [_on_node(file, path, places) for file, path in paths.items()]
         on_node = [await self._with_sizes(each, claims, places) for each in on_node]
@@ -373,6 +375,6 @@ def _on_node(file: PoolFile, path: str, places: Mapping[str, ResolvedFile]) -> F
         file=file,
         path=path,
         place=place,
-        parents=tuple(places[each] for each in sorted(parents)),
+        parents=tuple(places[parent] for parent in sorted(parents)),
         loop_device=loop_device_of(place),
     )

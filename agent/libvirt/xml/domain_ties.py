@@ -231,7 +231,7 @@ def tie_of_screen(graphics: etree._Element) -> str:
     sockets = [graphics.get("socket", "")]
     sockets += [each.get("socket", "") for each in graphics.iterfind("./listen")]
     fixed = next(
-        (each for each in sockets if each and not each.startswith("/var/lib/libvirt/")), ""
+        (socket for socket in sockets if socket and not socket.startswith("/var/lib/libvirt/")), ""
     )
     if fixed:
         return f"its screen is served at the socket {fixed} of its node"

@@ -192,13 +192,13 @@ def _state(seen: AlertView) -> str:
 def _silences(silences: Sequence[SilenceView], _: datetime) -> Table:
     rows = tuple(
         (
-            each.name,
-            out.labels(each.match),
-            out.stamp(each.until),
-            each.by or out.NOTHING,
-            each.comment or out.NOTHING,
+            silence.name,
+            out.labels(silence.match),
+            out.stamp(silence.until),
+            silence.by or out.NOTHING,
+            silence.comment or out.NOTHING,
         )
-        for each in silences
+        for silence in silences
     )
     return Table(("NAME", "ALERTS", "UNTIL", "BY", "COMMENT"), rows)
 

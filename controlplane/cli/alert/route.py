@@ -138,12 +138,12 @@ def _receivers(seen: AlertRouteView) -> str:
 def _table(routes: Sequence[AlertRouteView], _: datetime) -> Table:
     rows = tuple(
         (
-            each.name,
-            out.labels(each.match) if each.match else "all",
-            _receivers(each),
-            each.undelivered or out.NOTHING,
+            route.name,
+            out.labels(route.match) if route.match else "all",
+            _receivers(route),
+            route.undelivered or out.NOTHING,
         )
-        for each in routes
+        for route in routes
     )
     return Table(("NAME", "ALERTS", "TO", "PROBLEM"), rows)
 

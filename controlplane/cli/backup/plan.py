@@ -253,15 +253,15 @@ def _selector(plan: BackupPlanView) -> str:
 def _table(plans: Sequence[BackupPlanView], _: datetime) -> Table:
     rows = tuple(
         (
-            each.name,
-            "paused" if each.paused else "active",
-            str(each.vms),
-            _selector(each),
-            _times(each.schedule),
-            ", ".join(each.target_names),
-            _retention_text(each.keep),
+            plan.name,
+            "paused" if plan.paused else "active",
+            str(plan.vms),
+            _selector(plan),
+            _times(plan.schedule),
+            ", ".join(plan.target_names),
+            _retention_text(plan.keep),
         )
-        for each in plans
+        for plan in plans
     )
     return Table(("NAME", "STATE", "VMS", "SELECTS", "WHEN", "TARGETS", "KEEPS"), rows)
 

@@ -155,13 +155,13 @@ def _place(seen: BackupTargetView) -> str:
 def _table(targets: Sequence[BackupTargetView], _: datetime) -> Table:
     rows = tuple(
         (
-            each.name,
-            each.vault_name or out.NOTHING,
-            each.url or out.NOTHING,
-            out.size(each.free_bytes),
-            each.problem or out.NOTHING,
+            target.name,
+            target.vault_name or out.NOTHING,
+            target.url or out.NOTHING,
+            out.size(target.free_bytes),
+            target.problem or out.NOTHING,
         )
-        for each in targets
+        for target in targets
     )
     return Table(("NAME", "VAULT", "URL", "FREE", "PROBLEM"), rows)
 

@@ -264,18 +264,18 @@ def _upgrade(seen: ClusterView) -> str:
 def _member_table(seen: ClusterView) -> Table:
     rows = tuple(
         (
-            each.endpoint or each.id,
-            "yes" if each.reachable else "no",
-            "leader" if each.is_leader else "follower" if each.reachable else out.NOTHING,
-            each.version or out.NOTHING,
-            out.size(each.db_size_bytes) if each.reachable else out.NOTHING,
-            out.size(each.db_in_use_bytes) if each.reachable else out.NOTHING,
-            str(each.raft_term) if each.reachable else out.NOTHING,
-            str(each.revision) if each.reachable else out.NOTHING,
-            ", ".join(each.alarms) or out.NOTHING,
-            each.problem or out.NOTHING,
+            member.endpoint or member.id,
+            "yes" if member.reachable else "no",
+            "leader" if member.is_leader else "follower" if member.reachable else out.NOTHING,
+            member.version or out.NOTHING,
+            out.size(member.db_size_bytes) if member.reachable else out.NOTHING,
+            out.size(member.db_in_use_bytes) if member.reachable else out.NOTHING,
+            str(member.raft_term) if member.reachable else out.NOTHING,
+            str(member.revision) if member.reachable else out.NOTHING,
+            ", ".join(member.alarms) or out.NOTHING,
+            member.problem or out.NOTHING,
         )
-        for each in seen.members
+        for member in seen.members
     )
     columns = (
         *("ENDPOINT", "REACHABLE", "ROLE", "VERSION", "SIZE", "IN USE", "RAFT TERM", "REVISION"),

@@ -83,18 +83,18 @@ def _findings(client: Client, now: datetime) -> Iterator[CellFinding]:
             code="old_release",
         )
         return
-    for each in seen.items:
-        verdict = Verdict.OK if each.verdict == _WELL else Verdict(each.verdict)
+    for item in seen.items:
+        verdict = Verdict.OK if item.verdict == _WELL else Verdict(item.verdict)
         yield CellFinding(
             verdict,
-            each.subject,
-            each.detail,
-            each.remedy,
-            each.code,
-            each.subject_kind,
-            each.subject_id,
-            each.count,
-            each.since,
+            item.subject,
+            item.detail,
+            item.remedy,
+            item.code,
+            item.subject_kind,
+            item.subject_id,
+            item.count,
+            item.since,
         )
     if seen.at is not None and abs(seen.at - now) >= CLOCK_WARNING:
         yield CellFinding(
@@ -126,7 +126,7 @@ def _ports(client: Client, now: datetime, found: Sequence[CellFinding]) -> Itera
         return ()
     # A certificate that the control plane has reported is not reported twice.
     reported = {each.subject_id for each in found if each.code in _CERTIFICATE_CODES}
-    return [port for each in replicas for port in _replica_ports(each, now, reported)]
+    return [port for replica in replicas for port in _replica_ports(replica, now, reported)]
 
 
 def _replica_ports(

@@ -55,7 +55,7 @@ def events(
 ) -> None:
     """Show the latest events, or all events after --since."""
     warn_of_unmatched(invocation, kinds, event_kinds.EVENTS)
-    query: Query = (*(("object", each) for each in objects), *(("kind", each) for each in kinds))
+    query: Query = (*(("object", each) for each in objects), *(("kind", kind) for kind in kinds))
     show_events(invocation, invocation.output(form), query, since=since, follow=follow)
 
 

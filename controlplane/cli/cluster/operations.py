@@ -168,14 +168,15 @@ def _print_state(output: Output, operation_id: str, operation: OperationView) ->
 def _operation_table(operations: Sequence[OperationView], now: datetime) -> Table:
     rows = tuple(
         (
-            each.id,
-            each.kind,
-            each.target_name or ("the cluster" if each.kind == REBALANCE else each.target),
-            each.state,
-            each.phase or out.NOTHING,
-            out.age(each.created_at, now),
+            operation.id,
+            operation.kind,
+            operation.target_name
+            or ("the cluster" if operation.kind == REBALANCE else operation.target),
+            operation.state,
+            operation.phase or out.NOTHING,
+            out.age(operation.created_at, now),
         )
-        for each in operations
+        for operation in operations
     )
     return Table(("ID", "KIND", "TARGET", "STATE", "PHASE", "AGE"), rows)
 

@@ -189,8 +189,8 @@ def settings(
 
 
 def _fields(seen: SettingsView) -> list[tuple[str, str]]:
-    groups = [f"{out.labels(each.node_labels)}: {each.model}" for each in seen.cpu_groups]
-    restarts = [f"{each.name}: {each.gains}" for each in seen.restarts]
+    groups = [f"{out.labels(group.node_labels)}: {group.model}" for group in seen.cpu_groups]
+    restarts = [f"{restart.name}: {restart.gains}" for restart in seen.restarts]
     if seen.restart_count > len(restarts):
         restarts.append(f"and {seen.restart_count - len(restarts)} more")
     return [
@@ -202,7 +202,7 @@ def _fields(seen: SettingsView) -> list[tuple[str, str]]:
         ("Public URL", seen.public_url or out.NOTHING),
         ("Trusted proxies", ", ".join(seen.trusted_proxies) or out.NOTHING),
         ("Webhook hosts", ", ".join(seen.webhook_hosts) or out.NOTHING),
-        *((each.name, _limit(each)) for each in seen.limits),
+        *((limit.name, _limit(limit)) for limit in seen.limits),
         ("scheduler.groups", "\n".join(map(_limit_group, seen.limit_groups)) or out.NOTHING),
     ]
 

@@ -55,7 +55,7 @@ def show_list(
         listing = client.collect(path, query, at_most)
     if output.form is Format.NAME:
         references = [decode(item, Reference) for item in listing.items]
-        output.names([each.name or each.id for each in references])
+        output.names([reference.name or reference.id for reference in references])
     else:
         table = tabulate(views or [decode(item, kind) for item in listing.items])
         every = invocation.every_tenant

@@ -100,7 +100,7 @@ def provider_logins(client: Client) -> list[str]:
         options = client.get_once(path_of("login-options")).decode(LoginOptions)
     except CliError:
         return []
-    return [f"novacron login --provider {each.name}" for each in options.providers]
+    return [f"novacron login --provider {provider.name}" for provider in options.providers]
 
 
 def login_of(answer: Response, now: datetime) -> SavedLogin:

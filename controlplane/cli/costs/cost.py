@@ -79,7 +79,7 @@ def show(invocation: Invocation, /, form: str | None, **asked: str | int | None)
         return
     seen = answer.decode(CostsView)
     if output.form is Format.NAME:
-        output.names([each.name for each in seen.lines if each.name])
+        output.names([line.name for line in seen.lines if line.name])
         return
     output.description(_head(seen))
     if seen.lines:
@@ -90,7 +90,7 @@ def show(invocation: Invocation, /, form: str | None, **asked: str | int | None)
     if seen.unused is not None and seen.unused.items:
         output.line("")
         output.table(_items("UNUSED ROOM", seen.unused.items, seen.unused.cost))
-    if remarks := [textwrap.fill(each, _COLUMNS) for each in _remarks(seen)]:
+    if remarks := [textwrap.fill(remark, _COLUMNS) for remark in _remarks(seen)]:
         output.line("\n".join(("", *remarks)))
 
 
@@ -196,7 +196,7 @@ def _items(title: str, items: Sequence[CostItemView], total: str | None) -> Tabl
 
 
 def _remarks(seen: CostsView) -> Iterator[str]:
-    if seen.total is not None and any(each.cost is None for each in seen.charges):
+    if seen.total is not None and any(charge.cost is None for charge in seen.charges):
         yield "* Without what has no price."
     for gap in seen.gaps:
         reason = _GAPS.get(gap.reason, gap.reason)

@@ -111,19 +111,19 @@ def remove_keys(invocation: Invocation, keys: tuple[str, ...], yes: bool) -> Non
 def _table(keys: Sequence[ApiKeyView], now: datetime) -> Table:
     rows = tuple(
         (
-            each.id,
-            each.name,
-            _owner(each),
-            _tenant(each),
-            out.age(each.used_at, now),
-            "never" if each.expires_at is None else out.stamp(each.expires_at),
+            key.id,
+            key.name,
+            _owner(key),
+            _tenant(key),
+            out.age(key.used_at, now),
+            "never" if key.expires_at is None else out.stamp(key.expires_at),
         )
-        for each in keys
+        for key in keys
     )
     columns = ("ID", "NAME", "OWNER", "HOLDS IN", "USED", "ENDS")
-    if all(each.stops_at is None for each in keys):
+    if all(key.stops_at is None for key in keys):
         return Table(columns, rows)
-    stops = (out.stamp(each.stops_at) for each in keys)
+    stops = (out.stamp(key.stops_at) for key in keys)
     return Table(
         (*columns, "STOPS"), tuple((*row, at) for row, at in zip(rows, stops, strict=True))
     )

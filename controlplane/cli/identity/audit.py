@@ -63,7 +63,7 @@ def list_records(
     warn_of_unmatched(invocation, actions, AUDIT_ACTIONS)
     query: Query = (
         *(("object", each) for each in objects),
-        *(("action", each) for each in actions),
+        *(("action", action) for action in actions),
     )
     output, client = invocation.output(form), invocation.client
     if since is None:
@@ -76,7 +76,7 @@ def list_records(
         return
     records = [decode(item, AuditView) for item in page.items]
     if output.form is Format.NAME:
-        output.names([each.id for each in records])
+        output.names([record.id for record in records])
     else:
         output.table(_table(records))
 
@@ -132,14 +132,14 @@ def export(invocation: Invocation, file: Path, since: str | None, force: bool) -
 def _table(records: Sequence[AuditView]) -> Table:
     rows = tuple(
         (
-            out.stamp(each.at),
-            each.by,
-            each.address or out.NOTHING,
-            each.action,
-            each.object_name or each.object,
-            _result(each),
+            out.stamp(record.at),
+            record.by,
+            record.address or out.NOTHING,
+            record.action,
+            record.object_name or record.object,
+            _result(record),
         )
-        for each in records
+        for record in records
     )
     return Table(("AT", "BY", "FROM", "ACTION", "OBJECT", "RESULT"), rows)
 
@@ -147,5 +147,5 @@ def _table(records: Sequence[AuditView]) -> Table:
 def _result(seen: AuditView) -> str:
     if seen.refused:
         return f"refused {seen.count} times: {seen.refused}"
-    fields = ", ".join(each.field for each in seen.changes)
+    fields = ", ".join(change.field for change in seen.changes)
     return f"changed {fields}" if fields else "done"

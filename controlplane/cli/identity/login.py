@@ -71,7 +71,7 @@ class LoginMethod(Struct, frozen=True, kw_only=True):
         """Raise UsageError unless the options are those of one way."""
         person = self.user if self.provider is None else self.provider
         methods = (self.token_file, person, self.terminal_code, self.service_account)
-        if sum(each is not None for each in methods) != 1:
+        if sum(method is not None for method in methods) != 1:
             raise click.UsageError(
                 "give either --token-file or --user, --provider, --terminal-code or "
                 "--service-account"
@@ -200,7 +200,9 @@ def _place(
 
 def _saved_ca(config: ConfigFile, place: ClientContext) -> str:
     """Return the CA of a saved login at the same address; the console's command names none."""
-    same = (each for each in config.contexts.values() if {*each.endpoints} & {*place.endpoints})
+    same = (
+        context for context in config.contexts.values() if {*context.endpoints} & {*place.endpoints}
+    )
     return next((each.ca for each in same), "")
 
 

@@ -186,14 +186,14 @@ def end_sessions(invocation: Invocation, sessions: tuple[str, ...]) -> None:
 def _table(sessions: Sequence[SessionView]) -> Table:
     rows = tuple(
         (
-            "*" if each.current else "",
-            each.id,
-            "browser" if each.browser else "command",
-            each.address or out.NOTHING,
-            out.stamp(each.created_at),
-            out.stamp(each.renewed_at),
-            out.stamp(each.expires_at),
+            "*" if session.current else "",
+            session.id,
+            "browser" if session.browser else "command",
+            session.address or out.NOTHING,
+            out.stamp(session.created_at),
+            out.stamp(session.renewed_at),
+            out.stamp(session.expires_at),
         )
-        for each in sessions
+        for session in sessions
     )
     return Table(("", "ID", "KIND", "FROM", "SINCE", "USED", "UNTIL"), rows)

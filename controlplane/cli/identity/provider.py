@@ -247,20 +247,21 @@ def _to_register(seen: IdentityProviderView) -> list[tuple[str, str]]:
 def _table(providers: Sequence[IdentityProviderView], now: datetime) -> Table:
     rows = tuple(
         (
-            each.name,
-            _KINDS.get(each.kind, each.kind),
-            (each.setup and (each.setup.issuer or ",".join(each.setup.ldap))) or out.NOTHING,
-            str(len(each.rules)),
-            out.age(each.created_at, now),
-            each.description or out.NOTHING,
+            provider.name,
+            _KINDS.get(provider.kind, provider.kind),
+            (provider.setup and (provider.setup.issuer or ",".join(provider.setup.ldap)))
+            or out.NOTHING,
+            str(len(provider.rules)),
+            out.age(provider.created_at, now),
+            provider.description or out.NOTHING,
         )
-        for each in providers
+        for provider in providers
     )
     return Table(("NAME", "KIND", "AT", "RULES", "AGE", "DESCRIPTION"), rows)
 
 
 def _fields(seen: IdentityProviderView) -> list[tuple[str, str]]:
-    rules = (f"{group_of(each)}: {each.role} in {place_of(each)}" for each in seen.rules)
+    rules = (f"{group_of(rule)}: {rule.role} in {place_of(rule)}" for rule in seen.rules)
     return [
         ("Name", seen.name),
         ("Id", seen.id),

@@ -36,26 +36,26 @@ def add_account_commands(group: click.Group, word: str) -> None:
 
 def describe_roles(roles: Sequence[RoleView]) -> str:
     """Return an account's roles in words, a line for each."""
-    return "\n".join(f"{each.role} in {place_of(each)}" for each in roles) or "none"
+    return "\n".join(f"{role.role} in {place_of(role)}" for role in roles) or "none"
 
 
 def describe_logins(logins: Sequence[ProviderLoginView]) -> list[tuple[str, str]]:
     """Return the field that says who a user is at identity providers; none without a login."""
     lines = [
-        f"{each.provider_name or 'a deleted provider'}:{each.subject}, "
+        f"{login.provider_name or 'a deleted provider'}:{login.subject}, "
         + (
-            f"last sign-on {out.stamp(each.signed_on_at)}"
-            if each.signed_on_at
+            f"last sign-on {out.stamp(login.signed_on_at)}"
+            if login.signed_on_at
             else "no sign-on yet"
         )
-        for each in logins
+        for login in logins
     ]
     return [("At providers", "\n".join(lines))] if lines else []
 
 
 def short_roles(roles: Sequence[RoleView | GroupRoleView]) -> str:
     """Return an account's roles in one cell of a table, such as ``operator@web``."""
-    shown = (f"{each.role}@{each.tenant_name or each.tenant or '*'}" for each in roles)
+    shown = (f"{role.role}@{role.tenant_name or role.tenant or '*'}" for role in roles)
     return ",".join(dict.fromkeys(shown)) or out.NOTHING
 
 

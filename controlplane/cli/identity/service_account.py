@@ -127,13 +127,13 @@ def _trust(seen: TrustView) -> str:
 def _table(accounts: Sequence[ServiceAccountView], now: datetime) -> Table:
     rows = tuple(
         (
-            each.name,
-            "disabled" if each.disabled else "enabled",
-            short_roles(each.roles),
-            out.age(each.created_at, now),
-            each.description or out.NOTHING,
+            account.name,
+            "disabled" if account.disabled else "enabled",
+            short_roles(account.roles),
+            out.age(account.created_at, now),
+            account.description or out.NOTHING,
         )
-        for each in accounts
+        for account in accounts
     )
     return Table(("NAME", "STATE", "ROLES", "AGE", "DESCRIPTION"), rows)
 

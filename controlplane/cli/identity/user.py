@@ -149,7 +149,7 @@ def _table(users: Sequence[UserView], now: datetime) -> Table:
 def _login(seen: UserView) -> str:
     if seen.disabled:
         return "disabled"
-    methods = [each.provider_name for each in seen.logins if each.provider_name]
+    methods = [login.provider_name for login in seen.logins if login.provider_name]
     if seen.has_password:
         methods.insert(0, "password and code" if seen.second_factor else "password")
     return ", ".join(methods) or "no password"
@@ -158,10 +158,10 @@ def _login(seen: UserView) -> str:
 def _roles(seen: UserView) -> str:
     if not seen.group_roles:
         return describe_roles(seen.roles)
-    by_hand = (f"{each.role} in {place_of(each)}, by hand" for each in seen.roles)
+    by_hand = (f"{role.role} in {place_of(role)}, by hand" for role in seen.roles)
     by_group = (
-        f"{each.role} in {place_of(each)}, by group {group_of(each)} of {each.provider_name}"
-        for each in seen.group_roles
+        f"{role.role} in {place_of(role)}, by group {group_of(role)} of {role.provider_name}"
+        for role in seen.group_roles
     )
     return "\n".join((*by_hand, *by_group))
 

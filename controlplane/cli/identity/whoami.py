@@ -27,7 +27,7 @@ def whoami(invocation: Invocation, form: str | None) -> None:
 
 
 def _fields(me: MeView) -> list[tuple[str, str]]:
-    roles = [f"{each.role} in {each.name}" for each in me.tenants]
+    roles = [f"{tenant.role} in {tenant.name}" for tenant in me.tenants]
     if me.cluster_role:
         roles.insert(0, f"{me.cluster_role} in the whole cluster")
     return [

@@ -49,16 +49,16 @@ def list_imports(invocation: Invocation, form: str | None, watch: bool, interval
 def _table(views: Sequence[ImportView], now: datetime) -> Table:
     rows = tuple(
         (
-            each.name,
-            each.source_name,
-            each.tenant_name,
-            each.phase,
-            f"{each.size_gib} GiB",
-            out.NOTHING if each.copy is None else f"{out.age(each.copy.at, now)} ago",
-            _progress(each),
-            _BOTH_RUN if each.old_runs_since else each.failure or out.NOTHING,
+            view.name,
+            view.source_name,
+            view.tenant_name,
+            view.phase,
+            f"{view.size_gib} GiB",
+            out.NOTHING if view.copy is None else f"{out.age(view.copy.at, now)} ago",
+            _progress(view),
+            _BOTH_RUN if view.old_runs_since else view.failure or out.NOTHING,
         )
-        for each in views
+        for view in views
     )
     columns = ("NAME", "SOURCE", "TENANT", "PHASE", "DISKS", "COPIED", "PROGRESS", "PROBLEM")
     return Table(columns, rows, states=("PHASE",))

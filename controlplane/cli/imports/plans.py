@@ -46,7 +46,7 @@ def _print_plan(output: Output, plan: ImportPlanView) -> None:
     title = _TITLES.get(plan.action, plan.action)
     output.line(printable(f"{title} {plan.old_name} ({there}){here}: {plan.verdict}"))
     if plan.parts:
-        rows = tuple((each.part, each.was, each.becomes) for each in plan.parts)
+        rows = tuple((part.part, part.was, part.becomes) for part in plan.parts)
         output.line("")
         output.table(Table(("PART", "WAS", "BECOMES"), rows))
     fields = [(label, "\n".join(map(printable, lines))) for label, lines in _fields(plan) if lines]

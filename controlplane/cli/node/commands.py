@@ -212,7 +212,7 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
     has = seen.inventory or _NO_INVENTORY
     allocated = seen.allocated
     hugepages = [f"{p.size_mib} MiB: {p.free} of {p.total} free" for p in has.hugepages]
-    devices = [line for each in has.devices for line in _device(each)]
+    devices = [line for device in has.devices for line in _device(device)]
     pools = [f"{p.name}: {p.free_gib:.1f} of {p.capacity_gib:.1f} GiB free" for p in has.pools]
     return [
         ("Name", seen.name),

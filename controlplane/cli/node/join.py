@@ -146,14 +146,14 @@ def _token_table(tokens: Sequence[NewJoinTokenView]) -> Table:
         ("ID", "FOR", "APPROVAL", "UNTIL", "USED BY", "MADE BY"),
         tuple(
             (
-                each.id,
-                _allowed_nodes(each),
-                "needed" if each.needs_approval else "no",
-                out.stamp(each.expires_at),
-                each.used_by or out.NOTHING,
-                each.created_by,
+                token.id,
+                _allowed_nodes(token),
+                "needed" if token.needs_approval else "no",
+                out.stamp(token.expires_at),
+                token.used_by or out.NOTHING,
+                token.created_by,
             )
-            for each in tokens
+            for token in tokens
         ),
     )
 

@@ -79,7 +79,7 @@ def _losses(name: str, plan: PlanView) -> str:
         lines.append(f"VMs that lose their only standby copies: {', '.join(exposed)}")
     if plan.losses:
         rows = tuple(
-            (each.kind, each.name, each.pool, f"{each.size_gib} GiB") for each in plan.losses
+            (loss.kind, loss.name, loss.pool, f"{loss.size_gib} GiB") for loss in plan.losses
         )
         lines.append(f"Only {name} has these contents; they are lost:")
         lines.append(render_table(Table(("KIND", "NAME", "POOL", "SIZE"), rows, states=())))

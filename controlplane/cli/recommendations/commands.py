@@ -140,8 +140,8 @@ def dismiss_recommendations(
 
 def _table(items: Sequence[RecommendationView]) -> Table:
     rows = tuple(
-        (each.id, each.object_name, each.advice, _freed(each.frees), _saved(each.saves))
-        for each in items
+        (item.id, item.object_name, item.advice, _freed(item.frees), _saved(item.saves))
+        for item in items
     )
     return Table(("ID", "NAME", "ADVICE", "FREES", "SAVES A MONTH"), rows)
 

@@ -51,7 +51,7 @@ def check_expression(invocation: Invocation, expression: str, vm: str, form: str
     path = path_of("placement-rules", "actions", "check")
     answer = invocation.client.post(path, {"expression": expression, "vm": vm})
     seen = answer.decode(PlacementRuleAnswers)
-    allowed = [each.node_name for each in seen.nodes if each.allows]
+    allowed = [node.node_name for node in seen.nodes if node.allows]
     if output.form is Format.JSON:
         output.json(answer.body)
     elif output.form is Format.NAME:
@@ -59,18 +59,18 @@ def check_expression(invocation: Invocation, expression: str, vm: str, form: str
     else:
         rows = tuple(
             (
-                each.node_name,
-                "allowed" if each.allows else "refused",
-                f"the expression fails: {each.error}" if each.error else out.NOTHING,
+                node.node_name,
+                "allowed" if node.allows else "refused",
+                f"the expression fails: {node.error}" if node.error else out.NOTHING,
             )
-            for each in seen.nodes
+            for node in seen.nodes
         )
         output.table(Table(("NODE", "RESULT", "DETAIL"), rows, states=("RESULT",)))
         output.line(f"{len(allowed)} of {len(seen.nodes)} nodes could take {seen.vm_name}.")
 
 
 def _table(rules: Sequence[PlacementRuleView], _: datetime) -> Table:
-    rows = tuple((each.name, each.expression, each.message) for each in rules)
+    rows = tuple((rule.name, rule.expression, rule.message) for rule in rules)
     return Table(("NAME", "EXPRESSION", "MESSAGE"), rows)
 
 

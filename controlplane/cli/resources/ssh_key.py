@@ -65,7 +65,7 @@ def _own_key() -> Path:
 
 
 def _table(keys: Sequence[SshKeyView], now: datetime) -> Table:
-    rows = tuple((each.name, each.fingerprint, out.age(each.created_at, now)) for each in keys)
+    rows = tuple((key.name, key.fingerprint, out.age(key.created_at, now)) for key in keys)
     return Table(("NAME", "FINGERPRINT", "AGE"), rows)
 
 

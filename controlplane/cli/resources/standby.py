@@ -107,9 +107,9 @@ def create_standby(invocation: Invocation, /, name: str, form: str | None, **opt
     output = invocation.output(form)
     show_created(output, answer, StandbyView, _effect)
     if output.form is Format.TABLE:
-        for each in _summary(invocation, answer.decode(StandbyView).id).items:
-            if each.state == "no_copies":
-                invocation.terminal.tell(f"{each.vm_name} gets no copies now: {each.detail}")
+        for item in _summary(invocation, answer.decode(StandbyView).id).items:
+            if item.state == "no_copies":
+                invocation.terminal.tell(f"{item.vm_name} gets no copies now: {item.detail}")
 
 
 @standby.command("set")
@@ -271,7 +271,7 @@ def _fields(seen: StandbyView) -> list[tuple[str, str]]:
 def _show_vms(output: Output, summary: StandbySummary, now: datetime) -> None:
     if not summary.items:
         return
-    rows = tuple(_vm_row(each, now) for each in summary.items)
+    rows = tuple(_vm_row(item, now) for item in summary.items)
     output.line("")
     output.table(Table(("VM", "STATE", "COPIES ON", "COPIES", "NEWEST", "NOTE"), rows))
     if more := summary.vms - len(rows):

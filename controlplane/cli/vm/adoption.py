@@ -218,14 +218,14 @@ def _release(
 def _table(domains: Sequence[ForeignDomainView]) -> Table:
     rows = tuple(
         (
-            each.name,
-            each.power,
-            out.NOTHING if each.spec is None else str(each.spec.vcpus),
-            out.NOTHING if each.spec is None else out.mebibytes(each.spec.memory_mib),
-            _possible_use(each),
-            each.refused or "; ".join(each.notes) or out.NOTHING,
+            domain.name,
+            domain.power,
+            out.NOTHING if domain.spec is None else str(domain.spec.vcpus),
+            out.NOTHING if domain.spec is None else out.mebibytes(domain.spec.memory_mib),
+            _possible_use(domain),
+            domain.refused or "; ".join(domain.notes) or out.NOTHING,
         )
-        for each in domains
+        for domain in domains
     )
     return Table(("DOMAIN", "STATE", "VCPU", "MEMORY", "CAN BE", "NOTE"), rows)
 
@@ -239,7 +239,7 @@ def _possible_use(domain: ForeignDomainView) -> str:
 
 def _limits(domains: Sequence[ForeignDomainView]) -> Iterator[str]:
     """Yield what NovaCron will not do with each domain, and why."""
-    possible = [each for each in domains if not each.refused]
+    possible = [domain for domain in domains if not domain.refused]
     for each in possible:
         for what, reasons in (
             ("be migrated", each.ties),

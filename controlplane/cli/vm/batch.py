@@ -115,7 +115,7 @@ def _answers(
     for attempt in range(1, ATTEMPTS + 1):
         answer = invocation.client.post(f"{BASE}/batches", {**order, "vms": names}, key=key)
         items = answer.decode(BatchView).items
-        waiting = [each for each in items if each.problem is not None and each.problem.retryable]
+        waiting = [item for item in items if item.problem is not None and item.problem.retryable]
         if not waiting or attempt == ATTEMPTS:
             break
         if attempt == 1:
@@ -123,7 +123,7 @@ def _answers(
             detail = "" if first is None else f": {first.detail}"
             invocation.terminal.tell(f"{len(waiting)} of {len(items)} wait{detail}; trying again")
         invocation.terminal.sleep(next(delays))
-    return [_answer(each) for each in items]
+    return [_answer(item) for item in items]
 
 
 def _answer(item: BatchItemView) -> Response | CliError:

@@ -177,10 +177,10 @@ def _adoption(seen: VmView) -> str:
 
 def _conditions(seen: VmView) -> str:
     lines = [
-        f"{each.type}: {'yes' if each.status else 'no'}"
-        + (f" ({each.reason})" if each.reason else "")
-        + (f": {each.message}" if each.message else "")
-        for each in seen.status.conditions
+        f"{condition.type}: {'yes' if condition.status else 'no'}"
+        + (f" ({condition.reason})" if condition.reason else "")
+        + (f": {condition.message}" if condition.message else "")
+        for condition in seen.status.conditions
     ]
     return "\n".join(lines) or out.NOTHING
 

@@ -49,7 +49,7 @@ class ConsoleSocket:
         protocols = (CONSOLE_PROTOCOL, f"{TICKET_PREFIX}{ticket.ticket}")
         self._protocol = ClientProtocol(
             parse_uri(ticket.url),
-            subprotocols=[Subprotocol(each) for each in protocols],
+            subprotocols=[Subprotocol(protocol) for protocol in protocols],
             max_size=MESSAGE_BYTES_MAX,
         )
         request = self._protocol.connect()
@@ -113,7 +113,7 @@ class ConsoleSocket:
             self._protocol.receive_eof()
         self._flush()
         events = self._protocol.events_received()
-        frames = (each for each in events if isinstance(each, Frame) and each.opcode in _DATA)
+        frames = (event for event in events if isinstance(event, Frame) and event.opcode in _DATA)
         return [bytes(frame.data) for frame in frames]
 
     def _flush(self) -> None:

@@ -34,7 +34,7 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
     where = f" on {node_of(seen)}" if node_of(seen) else ""
     # The other nodes are refused because the VM has this one, whether or not it could move there.
     stays = bool(where) and plan.node == seen.status.node and BOUND in plan.refusals
-    fitting = sum(each.fits for each in plan.candidates)
+    fitting = sum(candidate.fits for candidate in plan.candidates)
     # Without candidates the caller may not see nodes, or there are none; ``show_plan`` tells which.
     count = f": {fitting} of {len(plan.candidates)} nodes can run it" if plan.candidates else ""
     # Releases before 0.5 have no policies.

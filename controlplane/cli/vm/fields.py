@@ -40,7 +40,7 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         ("Boot", _boot(spec.boot)),
         ("Command line", spec.boot.cmdline or out.NOTHING),
         ("Disks", "\n".join(map(_disk, spec.disks)) or out.NOTHING),
-        ("CDs", ", ".join(each.image or "(empty)" for each in spec.cdroms) or out.NOTHING),
+        ("CDs", ", ".join(cdrom.image or "(empty)" for cdrom in spec.cdroms) or out.NOTHING),
         ("NICs", "\n".join(map(_nic, nics, spec.nics)) or out.NOTHING),
         ("Hardware", hardware_words(spec.hardware)),
         ("Watchdog", spec.guest.watchdog or out.NOTHING),

@@ -63,7 +63,7 @@ def standby_fields(vm: VmView, seen: VmCopiesView, now: datetime) -> list[tuple[
         started = f"started at {out.stamp(start.at)}: {missing} is missing"
     fields = (
         ("Standby", "" if seen.standby is None else _standby(seen.standby)),
-        ("Copies", "\n".join(_copy(each, now) for each in seen.copies)),
+        ("Copies", "\n".join(_copy(copy, now) for copy in seen.copies)),
         ("From standby", started),
         ("Salvaged", "\n".join(map(_salvaged, seen.salvaged))),
     )
@@ -77,9 +77,9 @@ def explain_copies(output: Output, vm: VmView, seen: VmCopiesView) -> None:
         output.line("")
         output.line(f"Standby {_standby(standby)}")
     rows = tuple(
-        (out.stamp(each.at), each.node_name or out.NOTHING, _lacks(each))
-        for each in seen.copies
-        if each.node_name != status.node_name
+        (out.stamp(copy.at), copy.node_name or out.NOTHING, _lacks(copy))
+        for copy in seen.copies
+        if copy.node_name != status.node_name
     )
     is_away = status.node_silent_since or status.node_off_since
     if not rows or not (is_away or status.fault or status.failed_on):

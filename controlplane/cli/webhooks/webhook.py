@@ -164,18 +164,18 @@ def list_dead_letters(invocation: Invocation, name: str, form: str | None) -> No
     if output.form is Format.JSON:
         output.json(answer.body)
     elif output.form is Format.NAME:
-        output.names([each.id for each in letters])
+        output.names([letter.id for letter in letters])
     else:
         rows = tuple(
             (
-                each.id,
-                each.kind or out.NOTHING,
-                each.object_name or each.object or out.NOTHING,
-                out.stamp(each.at),
-                str(each.status or out.NOTHING),
-                each.why,
+                letter.id,
+                letter.kind or out.NOTHING,
+                letter.object_name or letter.object or out.NOTHING,
+                out.stamp(letter.at),
+                str(letter.status or out.NOTHING),
+                letter.why,
             )
-            for each in letters
+            for letter in letters
         )
         output.table(Table(("EVENT", "KIND", "OBJECT", "LAST TRY", "STATUS", "REASON"), rows))
 

@@ -142,7 +142,7 @@ def _blockers(vm: Vm, snapshot: VmSnapshot | None) -> Iterator[str]:
     if why := data_elsewhere(vm):
         yield why
     if snapshot is not None:
-        saved = {each.disk for each in snapshot.files}
+        saved = {file.disk for file in snapshot.files}
         own = {disk.name for disk in vm.spec.disks if disk.volume is None}
         if snapshot.temporary or not own <= saved:
             yield f"snapshot {snapshot.name!r} does not keep all of its disks: name another one"
@@ -152,7 +152,7 @@ def cloned_disks(vm: Vm, snapshot_id: str) -> tuple[DiskSpec, ...]:
     """Return the disks of a VM that its clone gets; a snapshot lacks volumes that came later."""
     if not snapshot_id:
         return vm.spec.disks
-    saved = {each.disk for each in snapshot_of(vm, snapshot_id).files}
+    saved = {file.disk for file in snapshot_of(vm, snapshot_id).files}
     return tuple(disk for disk in vm.spec.disks if disk.name in saved)
 
 
@@ -162,12 +162,14 @@ def origins_of_clone(
     """Return the images that a clone's disks lie over: disks in shared pools lie over none."""
     local = {disk.name for disk in original.spec.disks if disk.pool not in source.shared_pools}
     names = local & {disk.name for disk in disks}
-    return tuple(each for each in original.origins if each.disk in names and not each.copied)
+    return tuple(
+        origin for origin in original.origins if origin.disk in names and not origin.copied
+    )
 
 
 def image_faults(clone: Vm, shared_pools: frozenset[str]) -> Iterator[str]:
     """Yield a fault for each disk of a clone that would lie over an image in a shared pool."""
-    over_images = {each.disk for each in clone.origins}
+    over_images = {origin.disk for origin in clone.origins}
     for disk in clone.spec.disks:
         if disk.name in over_images and disk.pool in shared_pools:
             yield (
@@ -268,7 +270,7 @@ def name_files(transaction: Transaction, operation: Operation) -> Operation:
     original = _held(transaction, operation, journal.original)
     clone = _held(transaction, operation, operation.target)
     files = snapshot_of(original, journal.temporary).files
-    counts = {each.disk: len(each.files) for each in files}
+    counts = {file.disk: len(file.files) for file in files}
     copies = tuple(_copies(clone.id, disk, counts[disk.name]) for disk in clone.spec.disks)
     change = max(counts.values()) - 1
     status = replace(clone.status, disk_change=change)

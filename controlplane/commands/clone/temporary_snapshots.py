@@ -38,7 +38,7 @@ class DropTemporarySnapshot(Struct, frozen=True, kw_only=True):
 
 def temporary_snapshot(vm: Vm) -> VmSnapshot | None:
     """Return the temporary snapshot of a VM, which has at most one."""
-    return next((each for each in vm.disks.snapshots if each.temporary), None)
+    return next((snapshot for snapshot in vm.disks.snapshots if snapshot.temporary), None)
 
 
 def is_online(transaction: Transaction, vm: Vm) -> bool:

@@ -30,14 +30,14 @@ class RecordRefusals(Struct, frozen=True, kw_only=True, tag="record_refusals"):
     refusals: tuple[RefusedAttempts, ...]
 
     def decide(self, transaction: Transaction) -> str:
-        for each in self.refusals:
-            by = Author(each.by, "", each.account, each.address)
+        for refusal in self.refusals:
+            by = Author(refusal.by, "", refusal.account, refusal.address)
             transaction.audit(
                 ACTION,
-                each.route,
+                refusal.route,
                 by,
-                each.tenant or None,
-                refused=each.reason,
-                count=each.count,
+                refusal.tenant or None,
+                refused=refusal.reason,
+                count=refusal.count,
             )
         return ACTION

@@ -165,7 +165,7 @@ def name_copies(transaction: Transaction, operation: Operation) -> Operation:
         raise StateConflict(why)
     move = vm.disks.move
     assert move is not None, "it is not overtaken"
-    old = (PoolFile(pool=move.source, name=each.original) for each in move.files)
+    old = (PoolFile(pool=move.source, name=file.original) for file in move.files)
     before = DisksBefore(
         disks=vm.spec.disks, state=replace(vm.disks, move=None), cdroms=vm.spec.cdroms
     )
@@ -199,7 +199,7 @@ def finish(transaction: Transaction, operation: Operation) -> Operation:
 def has_moved(vm: Vm, journal: DiskMoveJournal) -> bool:
     """Return whether the record names the copies of a move."""
     chains = files_of(vm.id, vm.spec, vm.disks)
-    return any(each.files[-1] in journal.copies for each in chains)
+    return any(chain.files[-1] in journal.copies for chain in chains)
 
 
 def _against_vm(transaction: Transaction, vm: Vm) -> Iterator[FieldError]:

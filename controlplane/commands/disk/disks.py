@@ -199,14 +199,14 @@ class EjectCd(Struct, frozen=True, kw_only=True, tag="eject_cd"):
     def decide(self, transaction: Transaction) -> str:
         vm = changeable(transaction, self.vm_id)
         wanted = [
-            each
-            for each in vm.spec.cdroms
-            if each.pinned and self.image in (None, each.image, each.pinned)
+            cdrom
+            for cdrom in vm.spec.cdroms
+            if cdrom.pinned and self.image in (None, cdrom.image, cdrom.pinned)
         ]
         if not wanted:
             what = "CD" if self.image is None else f"CD {self.image!r}"
             raise StateConflict(f"{vm.name!r} has no {what} in a CD drive")
-        drives = tuple(Cdrom() if each in wanted else each for each in vm.spec.cdroms)
+        drives = tuple(Cdrom() if cdrom in wanted else cdrom for cdrom in vm.spec.cdroms)
         return change_disks(
             transaction, vm, EJECT_CD, self.by, vm.spec.disks, vm.disks, cdroms=drives
         )
@@ -365,7 +365,7 @@ def resize_volumes(transaction: Transaction, disks: Iterable[DiskSpec]) -> None:
 def without_disk(vm: Vm, name: str) -> Vm:
     """Return a VM without a disk and without the record of its files."""
     disks = tuple(disk for disk in vm.spec.disks if disk.name != name)
-    files = tuple(each for each in vm.disks.files if each.disk != name)
+    files = tuple(file for file in vm.disks.files if file.disk != name)
     return replace(vm, spec=replace(vm.spec, disks=disks), disks=replace(vm.disks, files=files))
 
 
@@ -389,8 +389,8 @@ def files_merged(vm: Vm, merged: tuple[PoolFile, ...]) -> Vm:
 
 def _without(files: tuple[DiskFiles, ...], gone: set[str]) -> tuple[DiskFiles, ...]:
     return tuple(
-        replace(each, files=tuple(name for name in each.files if name not in gone))
-        for each in files
+        replace(file, files=tuple(name for name in file.files if name not in gone))
+        for file in files
     )
 
 
@@ -428,4 +428,4 @@ def disk_of(vm: Vm, name: str) -> DiskSpec:
 
 
 def _has(files: tuple[DiskFiles, ...], disk: str) -> bool:
-    return any(each.disk == disk for each in files)
+    return any(file.disk == disk for file in files)

@@ -38,7 +38,7 @@ def follow_guest(transaction: Transaction, vm: Vm, found: Found) -> Vm:
 
 def _in_pools_of_copies(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     """Return a VM with the pools of its standby's copies, if it has started from one since."""
-    recorded = {name for each in vm.disks.files for name in each.files}
+    recorded = {name for file in vm.disks.files for name in file.files}
     lowest = [files[0] for files in found if files and files[0] not in recorded]
     pools = {
         (disk.name, disk.volume): disk.pool

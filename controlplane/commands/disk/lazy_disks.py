@@ -13,16 +13,16 @@ def with_own_files(vm: Vm) -> Vm:
     """Return a VM whose lazily fetched disks follow into files of their own."""
     change = vm.disks.change + 1
     disks = {disk.name: disk for disk in vm.spec.disks}
-    recorded = {each.disk for each in vm.disks.files}
+    recorded = {file.disk for file in vm.disks.files}
     files: list[DiskFiles] = []
     discarded = list(vm.disks.discarded)
-    for each in files_of(vm.id, vm.spec, vm.disks):
-        disk = disks[each.disk]
+    for file in files_of(vm.id, vm.spec, vm.disks):
+        disk = disks[file.disk]
         if disk.name in vm.disks.lazy:
             files.append(DiskFiles(disk=disk.name, files=(next_file(vm.id, disk, change),)))
-            discarded += (PoolFile(pool=disk.pool, name=name) for name in each.files)
+            discarded += (PoolFile(pool=disk.pool, name=name) for name in file.files)
         elif disk.name in recorded:
-            files.append(each)
+            files.append(file)
     state = replace(vm.disks, change=change, files=tuple(files), discarded=tuple(discarded))
     before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
     return replace(vm, disks=state, disks_before=before)

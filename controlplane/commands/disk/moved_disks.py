@@ -24,14 +24,16 @@ def with_copies(vm: Vm, move: DiskMove) -> Vm:
 
     def copied(chains: tuple[DiskFiles, ...]) -> tuple[DiskFiles, ...]:
         return tuple(
-            replace(each, files=tuple(names.get(name, name) for name in each.files))
-            for each in chains
+            replace(chain, files=tuple(names.get(name, name) for name in chain.files))
+            for chain in chains
         )
 
     # A disk that still has its first file alone is not among the recorded ones.
-    recorded = {move.disk, *(each.disk for each in vm.disks.files)}
-    files = tuple(each for each in files_of(vm.id, vm.spec, vm.disks) if each.disk in recorded)
-    snapshots = tuple(replace(each, files=copied(each.files)) for each in vm.disks.snapshots)
+    recorded = {move.disk, *(file.disk for file in vm.disks.files)}
+    files = tuple(file for file in files_of(vm.id, vm.spec, vm.disks) if file.disk in recorded)
+    snapshots = tuple(
+        replace(snapshot, files=copied(snapshot.files)) for snapshot in vm.disks.snapshots
+    )
     state = replace(vm.disks, files=copied(files), snapshots=snapshots)
     return replace(vm, spec=in_pool(vm.spec, move.disk, move.pool), disks=state)
 
@@ -41,14 +43,14 @@ def with_made_move(transaction: Transaction, vm: Vm, move: DiskMove) -> Vm:
     disk = next(each for each in vm.spec.disks if each.name == move.disk)
     volume = transaction.find(Volume, disk.volume or "")
     if volume is not None:
-        chain = next(each for each in files_of(vm.id, vm.spec, vm.disks) if each.disk == disk.name)
+        chain = next(file for file in files_of(vm.id, vm.spec, vm.disks) if file.disk == disk.name)
         moved = replace(volume, pool=move.pool, node=vm.status.node, files=chain.files)
         if volume.salvage is not None:
             moved = replace(moved, salvage=replace(volume.salvage, other_files=()))
         transaction.put(replace(moved, updated_at=transaction.now))
     origins = tuple(
-        replace(each, copied=True) if move.shared and each.disk == move.disk else each
-        for each in vm.origins
+        replace(origin, copied=True) if move.shared and origin.disk == move.disk else origin
+        for origin in vm.origins
     )
     return replace(vm, origins=origins, disks=replace(vm.disks, move=None))
 

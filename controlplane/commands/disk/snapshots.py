@@ -110,7 +110,7 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
                 f"{vm.name!r} is running, or may be: stop it first (novacron vm stop {vm.name})"
             )
         now = files_of(vm.id, vm.spec, vm.disks)
-        saved, present = ({each.disk for each in files} for files in (snapshot.files, now))
+        saved, present = ({file.disk for file in files} for files in (snapshot.files, now))
         if saved != present and not (snapshot.replaced and saved < present):
             raise StateConflict(
                 f"{vm.name!r} has other disks than when {snapshot.name!r} was taken: attach or "
@@ -143,8 +143,8 @@ def without_snapshot(vm: Vm, snapshot: VmSnapshot) -> DiskState:
     """Return the state of a VM's disks for the change that deletes a snapshot."""
     left = tuple(each for each in vm.disks.snapshots if each is not snapshot)
     state, now = replace(vm.disks, snapshots=left), files_of(vm.id, vm.spec, vm.disks)
-    tops = {each.files[-1] for each in snapshot.files}
-    tops -= {each.files[-1] for other in left for each in other.files}
+    tops = {file.files[-1] for file in snapshot.files}
+    tops -= {file.files[-1] for other in left for file in other.files}
     if is_running(vm) and any(tops & {*each.files[-2:-1]} for each in now):
         # The guest must stop writing to the file that will be merged into the snapshot's.
         state = with_new_overlays(vm, state, now)

@@ -41,11 +41,13 @@ class MakeJoinToken(Struct, frozen=True, kw_only=True, tag="make_join_token"):
             require_level(transaction, HARDWARE_LEVEL, "backups")
         tokens = list(transaction.all_of(JoinToken))
         over = [
-            each.id for each in tokens if each.expires_at + RETAINED_AFTER_EXPIRY < transaction.now
+            token.id
+            for token in tokens
+            if token.expires_at + RETAINED_AFTER_EXPIRY < transaction.now
         ]
         for token_id in sorted(over)[:PRUNED_AT_ONCE]:
             transaction.delete(JoinToken, token_id)
-        good = sum(not each.used_by and each.expires_at > transaction.now for each in tokens)
+        good = sum(not token.used_by and token.expires_at > transaction.now for token in tokens)
         if good >= TOKENS_MAX:
             raise Conflict(
                 f"{TOKENS_MAX} join tokens are still unused: withdraw some first (novacron node "
@@ -137,7 +139,7 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
     ) -> Admission:
         if token.expires_at < transaction.now:
             raise Unauthenticated(_over(token))
-        if token.nodes and not any(fnmatchcase(self.name, each) for each in token.nodes):
+        if token.nodes and not any(fnmatchcase(self.name, node) for node in token.nodes):
             raise Forbidden(
                 f"the join token is valid only for {', '.join(token.nodes)}, not for {self.name!r}"
             )

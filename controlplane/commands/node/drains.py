@@ -85,7 +85,7 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
         """Raise StateConflict unless the drain under way skips the same VMs."""
         skips = journal_of(in_progress).skip
         if set(skips) != set(self.skip):
-            names = [vm.name for each in skips if (vm := transaction.find(Vm, each)) is not None]
+            names = [vm.name for skip in skips if (vm := transaction.find(Vm, skip)) is not None]
             raise StateConflict(
                 f"{in_progress.id} already drains the node, and skips "
                 f"{', '.join(sorted(names)) or 'no VM'}: wait for it, or cancel it (novacron op "
@@ -236,7 +236,7 @@ def drained(transaction: Transaction, operation: Operation) -> Operation:
 
 def note_ends(ends: tuple[DrainTry, ...]) -> Effect:
     """Record how migrations have ended, unless a VM's migration was requested again meanwhile."""
-    by_operation = {each.operation: each for each in ends}
+    by_operation = {end.operation: end for end in ends}
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         journal = journal_of(operation)

@@ -180,9 +180,9 @@ def _check_unprotected(transaction: Transaction, node: Node, vms: list[Vm]) -> N
             "protected from that: unprotect them first (novacron vm unprotect)"
         )
     volumes = [
-        each.name
-        for each in volumes_on(transaction, node)
-        if each.protected and each.vm is None and each.pool not in node.shared_pools
+        volume.name
+        for volume in volumes_on(transaction, node)
+        if volume.protected and volume.vm is None and volume.pool not in node.shared_pools
     ]
     if volumes:
         raise StateConflict(
@@ -283,7 +283,7 @@ def _drop_leftovers(transaction: Transaction, vm: Vm, node: Node) -> None:
     if is_deleted(vm) and not leftovers:
         vm_removed(transaction, vm)
         return
-    logs_on = tuple(each for each in vm.status.logs_on if each != node.id)
+    logs_on = tuple(log for log in vm.status.logs_on if log != node.id)
     status = replace(vm.status, leftovers=tuple(leftovers), logs_on=logs_on)
     if status != vm.status:
         put_vm(transaction, replace(vm, status=status))

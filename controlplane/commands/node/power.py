@@ -178,9 +178,9 @@ def faults_after(
     now: datetime,
 ) -> tuple[PowerFault, ...]:
     """Return a node's faults after a replica's check; ``why`` is empty if it succeeded."""
-    others = [each for each in faults if each.replica != replica and each.replica in replicas]
+    others = [fault for fault in faults if fault.replica != replica and fault.replica in replicas]
     if not why:
         return tuple(others)
-    since = next((each.since for each in faults if each.replica == replica), now)
+    since = next((fault.since for fault in faults if fault.replica == replica), now)
     mine = PowerFault(replica=replica, why=why, since=since)
     return tuple(sorted((*others, mine), key=lambda each: each.replica))

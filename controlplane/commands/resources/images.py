@@ -154,7 +154,7 @@ class NoteCopy(Struct, frozen=True, kw_only=True, tag="note_copy"):
         image = transaction.resource(Image, self.image_id)
         if image.segments_sha256 != self.segments_sha256:
             raise StateConflict(f"{image.name!r} has different content than this replica's copy")
-        others = tuple(each for each in image.replicas if each != self.replica)
+        others = tuple(replica for replica in image.replicas if replica != self.replica)
         replicas = tuple(sorted((*others, self.replica))) if self.is_here else others
         if replicas == image.replicas:
             return image.id
@@ -325,7 +325,10 @@ def _remove(transaction: Transaction, image: Image, by: Author) -> None:
 
 
 def _operation(transaction: Transaction, image_id: str) -> Operation | None:
-    return next((each for each in transaction.operations_on(image_id) if each.kind in KINDS), None)
+    return next(
+        (operation for operation in transaction.operations_on(image_id) if operation.kind in KINDS),
+        None,
+    )
 
 
 def _open(transaction: Transaction, kind: str, image: Image, by: Author) -> Operation:

@@ -25,7 +25,7 @@ def make_named(transaction: Transaction, record: Record, by: Author) -> str:
     existing = transaction.by_name(record_type, name, tenant)
     if existing is not None:
         raise NameTaken(f"the name {name!r} is taken by another {word_of(record_type)}")
-    moments = {each: transaction.now for each in _MOMENTS if each in record.__struct_fields__}
+    moments = {moment: transaction.now for moment in _MOMENTS if moment in record.__struct_fields__}
     made = replace(record, id=record.id or transaction.new_id(RESOURCES[record_type]), **moments)
     transaction.put(made)
     _record_change(transaction, made, by, "create", "created")

@@ -98,7 +98,7 @@ def _check_name_free(transaction: Transaction, tenant: str, name: str) -> None:
     """
     inventories = (node.inventory for node in transaction.nodes() if node.inventory is not None)
     is_configured = transaction.by_name(Network, name) is None and any(
-        name in each.networks for each in inventories
+        name in inventory.networks for inventory in inventories
     )
     if is_configured:
         raise NameTaken(f"the name {name!r} is taken by a network of the nodes' configuration")
@@ -112,7 +112,7 @@ def _check_name_free(transaction: Transaction, tenant: str, name: str) -> None:
 def _free_subnet(transaction: Transaction, tenant: str) -> str:
     """Return a subnet that overlaps with none of the tenant's. Raises ValidationFailed."""
     subnets = map(ip_network, _subnets_seen(transaction, tenant))
-    spans = sorted((int(each[0]), int(each[-1])) for each in subnets if each.version == 4)
+    spans = sorted((int(subnet[0]), int(subnet[-1])) for subnet in subnets if subnet.version == 4)
     for whole in _DEFAULT_RANGES:
         start = int(whole[0])
         for lowest, highest in spans:

@@ -128,7 +128,9 @@ def plugged(
     networks: Iterable[Network], domain: ForeignDomain
 ) -> tuple[tuple[Port, ...], tuple[str, ...]]:
     """Return the ports of a domain's NICs, and a tie for each NIC whose bridge has no network."""
-    known = sorted((each for each in networks if each.ovn is None), key=lambda each: each.id)
+    known = sorted(
+        (network for network in networks if network.ovn is None), key=lambda each: each.id
+    )
     ports, ties = list[Port](), list[str]()
     for nic in domain.nics:
         port = _port(known, nic)

@@ -216,7 +216,7 @@ def _back_on(node: Node, status: VmStatus, report: VmReport) -> VmStatus:
 def _moved_to(transaction: Transaction, vm: Vm, node: Node) -> VmStatus:
     """Return a status that is bound to a node; the old one removes its domain, and no disk."""
     old = transaction.find(Node, vm.status.node or "")
-    leftovers = tuple(each for each in vm.status.leftovers if each.node != node.id)
+    leftovers = tuple(leftover for leftover in vm.status.leftovers if leftover.node != node.id)
     status = replace(vm.status, node=node.id, leftovers=leftovers)
     if old is None or old.id == node.id:
         return status

@@ -48,7 +48,7 @@ class MigrationQueue:
 
     def __init__(self, records: ClusterState | Transaction, limits: MigrationLimits) -> None:
         self._records, self._limits = records, limits
-        self._live = [each for each in _claims(records) if holds_slot(each, self._answers)]
+        self._live = [claim for claim in _claims(records) if holds_slot(claim, self._answers)]
         self._copies: list[MigrationClaim] = []
         self._next: list[tuple[Place, MigrationClaim]] = []
         self._reserved: list[tuple[Place, MigrationClaim]] = []

@@ -82,7 +82,7 @@ def no_slot(
     answers: Callable[[str], bool],
 ) -> str:
     """Return why a migration has to wait for others; empty when it does not."""
-    admitted = [each for each in claims if holds_slot(each, answers)]
+    admitted = [claim for claim in claims if holds_slot(claim, answers)]
     if len(admitted) >= limits.cluster:
         return f"{len(admitted)} migrations are running in the cluster (limit {limits.cluster})"
     out = sum(c.source == source for c in admitted)
@@ -237,8 +237,8 @@ def _with_disks_there(vm: Vm, claim: MigrationClaim) -> Vm:
     )
     # The guest's last file holds what was in those below it.
     files = tuple(
-        replace(each, files=each.files[-1:]) if each.disk in claim.copied else each
-        for each in vm.disks.files
+        replace(file, files=file.files[-1:]) if file.disk in claim.copied else file
+        for file in vm.disks.files
     )
     left = {disk.pool for disk in vm.spec.disks if disk.name in claim.copied}
     kept_gib = {pool: size for pool, size in vm.status.kept_gib.items() if pool not in left}

@@ -30,7 +30,10 @@ def with_differences(transaction: Transaction, vm: Vm, report: VmReport, by: Aut
             return vm
         transaction.event("vm.as_recorded", vm.id, by, tenant=vm.tenant, node=vm.status.node)
         return _with(vm, None)
-    first, message = report.differences[0], "; ".join(each.message for each in report.differences)
+    first, message = (
+        report.differences[0],
+        "; ".join(difference.message for difference in report.differences),
+    )
     if known is not None and known.message == message:
         return vm
     transaction.event(
@@ -39,7 +42,7 @@ def with_differences(transaction: Transaction, vm: Vm, report: VmReport, by: Aut
         by,
         tenant=vm.tenant,
         node=vm.status.node,
-        reasons=", ".join(dict.fromkeys(each.code for each in report.differences)),
+        reasons=", ".join(dict.fromkeys(difference.code for difference in report.differences)),
         detail=message,
     )
     since = transaction.now if known is None else known.since
@@ -65,7 +68,7 @@ def with_reported_files(transaction: Transaction, vm: Vm, report: VmReport, by: 
     changed = [
         snapshot.name
         for snapshot in vm.disks.snapshots
-        if any(each.files[-1] in files for each in snapshot.files)
+        if any(file.files[-1] in files for file in snapshot.files)
     ]
     transaction.event(
         "vm.files_merged_outside",

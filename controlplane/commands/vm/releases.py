@@ -189,7 +189,7 @@ def _notes(records: Records, vm: Vm) -> Iterator[str]:
             "disks may need them: to free their space, delete the snapshots first (novacron vm "
             "snapshot rm)"
         )
-    if images := _listed(_image_name(records, each) for each in images_of(vm)):
+    if images := _listed(_image_name(records, image) for image in images_of(vm)):
         yield (
             f"it may read from the copies of its images ({images}) on {where}, which stay as long "
             "as any domain there needs them"
@@ -203,7 +203,7 @@ def _notes(records: Records, vm: Vm) -> Iterator[str]:
             address = bare_address(port.address)
             yield f"it keeps {address} in network {port.network}, which no VM gets unasked"
     if vm.spec.devices:
-        devices = _listed(each.name for each in vm.spec.devices)
+        devices = _listed(device.name for device in vm.spec.devices)
         yield f"it keeps its devices of {where} ({devices}): no VM can have them while it runs"
     changed = condition(vm, AS_RECORDED)
     if changed is not None:

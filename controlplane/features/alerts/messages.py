@@ -118,9 +118,9 @@ def chat_line(message: Message) -> tuple[str, str]:
         return text, message.console
     is_over = message.type is MessageType.RESOLVED
     parts = [
-        f"{'Resolved' if is_over else each.severity.value.title()}: "
-        f"{cut(each.summary, SUBJECT_MAX).rstrip('.')}"
-        for each in message.alerts[:CHAT_ALERTS_MAX]
+        f"{'Resolved' if is_over else alert.severity.value.title()}: "
+        f"{cut(alert.summary, SUBJECT_MAX).rstrip('.')}"
+        for alert in message.alerts[:CHAT_ALERTS_MAX]
     ]
     if (others := len(message.alerts) - CHAT_ALERTS_MAX) > 0:
         parts.append(f"And {others:,} more")

@@ -53,7 +53,9 @@ class AlertList(Struct, frozen=True, kw_only=True):
 
 def alert_view(alert: Alert, silences: Iterable[Silence], now: datetime) -> AlertView:
     """Return an alert as it is shown; ``silences`` are all that there are."""
-    matching = [each for each in silences if each.until > now and is_matched(each.match, alert)]
+    matching = [
+        silence for silence in silences if silence.until > now and is_matched(silence.match, alert)
+    ]
     rule = RULE_BY_NAME.get(alert.rule)
     return view_from(
         AlertView,

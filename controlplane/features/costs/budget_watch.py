@@ -86,7 +86,11 @@ class BudgetWatch:
 
     def _budgets(self) -> list[tuple[str, str, str]]:
         tenants = (each.record for each in self._state.all_of(Tenant))
-        return [(each.id, each.name, each.budget) for each in tenants if each.budget is not None]
+        return [
+            (tenant.id, tenant.name, tenant.budget)
+            for tenant in tenants
+            if tenant.budget is not None
+        ]
 
 
 def budget_figures(uses: list[BudgetUse] | None) -> dict[str, Rows]:

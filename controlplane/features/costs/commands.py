@@ -109,8 +109,8 @@ def unknown_names(
 ) -> Iterator[FieldError]:
     """Yield a fault for each flavor, device and pool that the cluster lacks."""
     inventories = [node.inventory for node in nodes if node.inventory is not None]
-    pools = {pool.name for each in inventories for pool in each.pools}
-    devices = {device.name for each in inventories for device in each.devices}
+    pools = {pool.name for inventory in inventories for pool in inventory.pools}
+    devices = {device.name for inventory in inventories for device in inventory.devices}
     for field, word, known in (
         ("flavor_hour", "flavor", {flavor.name for flavor in flavors}),
         ("device_hour", "device", devices),

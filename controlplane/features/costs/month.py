@@ -231,16 +231,16 @@ class _Sums:
     def add(self, day: Day) -> None:
         lines, last = day.lines, self._last
         if self._tenant is not None:
-            lines = tuple(each for each in lines if each.holding.tenant == self._tenant)
-        for each in lines:
-            holding = each.holding
+            lines = tuple(line for line in lines if line.holding.tenant == self._tenant)
+        for line in lines:
+            holding = line.holding
             known, packed = last.get(holding.id), _pack(holding)
             if known is None or known[0] != packed:
                 known = last[holding.id] = packed, self._count_of(holding)
             count = known[1]
-            count.held_s += each.held_s
-            count.run_s += each.run_s
-            count.lost_s += each.lost_s
+            count.held_s += line.held_s
+            count.run_s += line.run_s
+            count.lost_s += line.lost_s
         if self._by == BY_DAY:
             self._empty_counts(day.day.isoformat())
         elif self._by == BY_VM:
@@ -265,9 +265,9 @@ class _Sums:
     def _note_lasting(self, day: Day) -> None:
         if any(gap.end_s >= day.end_s for gap in day.gaps):
             # The day ends in a gap, so all that it has may last.
-            self._lasting.update(each.holding.id for each in day.lines)
+            self._lasting.update(line.holding.id for line in day.lines)
         else:
-            self._lasting = {each.holding.id for each in day.lines if each.lasts}
+            self._lasting = {line.holding.id for line in day.lines if line.lasts}
 
     def _empty_counts(self, day: str = "") -> None:
         """Move the seconds so far to their lines; what was held for no second has no line."""
@@ -329,7 +329,7 @@ def _size_of(tariff: Tariff, holding: Holding) -> _Size:
         devices=sum(holding.devices.values()),
         disk_gib=sum(holding.disk_gib.values()),
         snapshot_gib=sum(holding.snapshot_gib.values()),
-        unpriced=frozenset(each.item for each in charges if each.ticks is None),
+        unpriced=frozenset(charge.item for charge in charges if charge.ticks is None),
     )
 
 

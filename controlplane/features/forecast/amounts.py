@@ -73,9 +73,9 @@ def amounts_of(capacity: Room, by: str, *, keeps_spare: bool = False) -> dict[Su
     for (group, name, shared), parts in pools.items():
         total = max if shared else sum
         found[Subject(group, ForecastResource.POOL, name, shared)] = Amount(
-            allocated=sum(each.promised_gib for each in parts),
-            limit=total([each.capacity_gib for each in parts]),
-            used=total([each.used_gib for each in parts]),
+            allocated=sum(part.promised_gib for part in parts),
+            limit=total([part.capacity_gib for part in parts]),
+            used=total([part.used_gib for part in parts]),
         )
     # A size of 0 is one that no node has reported.
     return {subject: amount for subject, amount in found.items() if amount.limit > 0}

@@ -61,12 +61,12 @@ async def _due(context: Context) -> Rows | None:
         return rows
     forecasts = await forecasts_of(context, await context.ports[LedgerReader].current_capacity())
     alerted = _alerted(context)
-    for each in forecasts:
+    for forecast in forecasts:
         # A name may be that of a shared pool and of local ones.
-        key = (each.resource.value, each.pool)
+        key = (forecast.resource.value, forecast.pool)
         days = DAYS_BEFORE_WHILE_OPEN if key in alerted else DAYS_BEFORE
-        is_due = each.order_by is not None and (each.order_by - now.date()).days <= days
-        rows[key] = max(rows.get(key, 0), int(is_due and each.alerts))
+        is_due = forecast.order_by is not None and (forecast.order_by - now.date()).days <= days
+        rows[key] = max(rows.get(key, 0), int(is_due and forecast.alerts))
     return rows
 
 

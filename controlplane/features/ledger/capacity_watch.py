@@ -55,7 +55,7 @@ class CapacityWatch:
             def make() -> Room:
                 views = build_snapshot(nodes, vms, settings).nodes
                 return tuple(
-                    _capacity_of(views[each]) for each in sorted(views) if views[each].known
+                    _capacity_of(views[view]) for view in sorted(views) if views[view].known
                 )
 
             capacity = await self._offload(make)
@@ -85,8 +85,8 @@ def _capacity_of(node: NodeView) -> NodeCapacity:
         labels=node.labels,
         vcpus=node.vcpus_limit,
         promised_vcpus=node.allocated_vcpus,
-        memory_mib=node.memory_limit_mib + sum(each.capacity for each in pages),
-        promised_memory_mib=node.allocated_memory_mib + sum(each.allocated for each in pages),
+        memory_mib=node.memory_limit_mib + sum(page.capacity for page in pages),
+        promised_memory_mib=node.allocated_memory_mib + sum(page.allocated for page in pages),
         pools={
             name: PoolRoom(
                 capacity_gib=math.floor(pool.capacity_gib),

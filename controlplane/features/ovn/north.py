@@ -186,7 +186,7 @@ def _switch_of(row: Row, dhcp: Row) -> Switch:
 
 
 def _port_of(row: Row, switch: str, rows: _Uuids) -> SwitchPort:
-    (addresses,) = (each for each in ovsdb.members(row["addresses"]) if each != "unknown")
+    (addresses,) = (member for member in ovsdb.members(row["addresses"]) if member != "unknown")
     (dhcp,) = ovsdb.uuids(row["dhcpv4_options"])
     mac, address = addresses.split()
     options = dict(row["options"][1])

@@ -99,7 +99,7 @@ class Processes:
         try:
             await self._end()
         finally:
-            await asyncio.gather(*(each.close() for each in self._connections))
+            await asyncio.gather(*(connection.close() for connection in self._connections))
             await asyncio.wait(self._watching)
 
     async def _end(self) -> str:

@@ -32,7 +32,7 @@ def wiring_of(state: ClusterState) -> Wiring:
     ports: dict[str, SwitchPort] = {}
     for vm_id in ovn_vm_ids(state):
         ports |= switch_ports_of(state, state.vms[vm_id].record)
-    return Wiring({each.id: switch_of(each) for each in ovn_networks(state)}, ports)
+    return Wiring({network.id: switch_of(network) for network in ovn_networks(state)}, ports)
 
 
 def ovn_networks(state: ClusterState) -> Iterator[Network]:

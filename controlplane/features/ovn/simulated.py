@@ -71,7 +71,7 @@ class SimulatedOvn:
 
     def serving(self) -> list[SimulatedDatabases]:
         """Return the replicas to which nodes can connect: several, while one is being deposed."""
-        return [each for each in self.replicas.values() if each.is_serving]
+        return [replica for replica in self.replicas.values() if replica.is_serving]
 
     def wake(self) -> None:
         if self._timer is None:

@@ -113,7 +113,7 @@ class South:
         rewire(self.wiring, change)
         switches, ports = self.wiring.switches, self.wiring.ports
         assert all(port.switch in switches for port in ports.values()), "a port has a switch"
-        assert len({each.key for each in switches.values()}) == len(switches), "keys are unique"
+        assert len({switch.key for switch in switches.values()}) == len(switches), "keys are unique"
         assert len({(each.switch, each.key) for each in ports.values()}) == len(ports), "also here"
         self._claims = {uuid: claim for uuid, claim in self._claims.items() if uuid in ports}
         self._number = number

@@ -74,7 +74,7 @@ async def list_rebalances(
     )
     found = await list_operations(context, principal, wanted)
     return RebalanceList(
-        items=tuple(_run_view(context.state, each) for each in found.items),
+        items=tuple(_run_view(context.state, item) for item in found.items),
         next_cursor=found.next_cursor,
         revision=found.revision,
     )

@@ -96,8 +96,8 @@ def _about_disks(vm: Vm, history: UsageHistory, now: datetime) -> Iterator[Recom
         nothing = Holding(id=vm.id, tenant=vm.tenant, name=vm.name)
         premise = premise_of(RecommendationKind.OFF, vm)
         yield Recommendation(premise=premise, before=holding_of(vm), after=nothing)
-    snapshots = [each for each in vm.disks.snapshots if not each.temporary]
-    if old := tuple(each for each in snapshots if now - each.created_at > SNAPSHOT_AGE):
+    snapshots = [snapshot for snapshot in vm.disks.snapshots if not snapshot.temporary]
+    if old := tuple(snapshot for snapshot in snapshots if now - snapshot.created_at > SNAPSHOT_AGE):
         held = holding_of(vm)
         yield Recommendation(
             premise=premise_of(RecommendationKind.OLD_SNAPSHOTS, vm),

@@ -89,13 +89,13 @@ def with_flavor(
         return right
     factor = 2 if right.vcpus > size.vcpus else 1
     fitting = [
-        (each.vcpus, each.memory_mib, each.name)
-        for each in flavors
-        if right.vcpus <= each.vcpus <= factor * size.vcpus
-        and right.memory_mib <= each.memory_mib <= factor * size.memory_mib
-        and (each.vcpus, each.memory_mib) != (size.vcpus, size.memory_mib)
-        and each.memory_mib % (hugepages_mib or 1) == 0
-        and each.vcpus % sockets == 0
+        (flavor.vcpus, flavor.memory_mib, flavor.name)
+        for flavor in flavors
+        if right.vcpus <= flavor.vcpus <= factor * size.vcpus
+        and right.memory_mib <= flavor.memory_mib <= factor * size.memory_mib
+        and (flavor.vcpus, flavor.memory_mib) != (size.vcpus, size.memory_mib)
+        and flavor.memory_mib % (hugepages_mib or 1) == 0
+        and flavor.vcpus % sockets == 0
     ]
     return Size(*min(fitting)) if fitting else right
 

@@ -136,7 +136,7 @@ def person_in(claims: Claims, provider: IdentityProvider) -> Person:
     subject, sub = text_of(claims, provider.subject_claim), text_of(claims, "sub")
     if not subject or not sub:
         raise BadToken(f"has no claim {'sub' if subject else provider.subject_claim}")
-    names = (text_of(claims, each) for each in _NAME_CLAIMS)
+    names = (text_of(claims, claim) for claim in _NAME_CLAIMS)
     return Person(
         subject=subject,
         name=next(filter(ascii_name, names), subject),

@@ -211,7 +211,7 @@ async def _of_other_directory(server: _Server, directory: Directory, name: str) 
         )
     # memberUid minds case. Other values of uid prove nothing: people may have added them.
     uids = (each.decode() for each in entry.get("uid", ()) if each.lower() == name.encode())
-    by_name = "".join(f"(memberUid={each})" for each in uids)
+    by_name = "".join(f"(memberUid={uid})" for uid in uids)
     is_group = "".join(f"(objectClass={each})" for each in _GROUP_CLASSES)
     groups: dict[str, Entry] = {}
     members = [_text(entry, "dn")]

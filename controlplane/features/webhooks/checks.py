@@ -88,7 +88,7 @@ def _issues(
             since=view.since,
         )
     dead = state.find(DeadLetters, subscription.id) or DeadLetters(id=subscription.id)
-    if new := [each for each in dead.letters if now - each.at < NEW_LETTERS]:
+    if new := [letter for letter in dead.letters if now - letter.at < NEW_LETTERS]:
         yield Issue(
             code=FindingCode.DEAD_LETTERS,
             kind=kind,

@@ -82,7 +82,7 @@ class JetStream:
                 info = await self._streams.add_stream(self._config())
             self._check(info.config)
             limits = (self._client.max_payload, info.config.max_msg_size, info.config.max_bytes)
-            body_bytes_max = min(each for each in limits if each and each > 0) - HEADERS_BYTES
+            body_bytes_max = min(limit for limit in limits if limit and limit > 0) - HEADERS_BYTES
             try:
                 last = await self._streams.get_last_msg(sink.stream, sink.subject)
             except NotFoundError:

@@ -37,7 +37,7 @@ class TcpSyslog(asyncio.Protocol):
 
     async def send(self, messages: Sequence[bytes]) -> None:
         self.check()
-        self._transport.write(b"".join(b"%d %b" % (len(each), each) for each in messages))
+        self._transport.write(b"".join(b"%d %b" % (len(message), message) for message in messages))
         async with self._in_time():
             await self._has_space.wait()
         self.check()

@@ -198,7 +198,9 @@ class Recover:
 
     async def _record_node_reports(self, surveys: Surveys) -> None:
         for node_id, domain_report in surveys.items():
-            unknown = {each.vm_id for each in domain_report.domains} - self._term.state.vms.keys()
+            unknown = {
+                domain.vm_id for domain in domain_report.domains
+            } - self._term.state.vms.keys()
             report = RecordNodeReport(
                 node_id=node_id, unrecorded=tuple(sorted(unknown)), by=self._by
             )
@@ -274,4 +276,4 @@ def _released(state: ClusterState, surveys: Surveys) -> dict[str, tuple[Released
 
 def _leaving(domain_report: Survey) -> list[str]:
     """Return the VMs that are migrating away from a node."""
-    return [each.vm_id for each in domain_report.domains if each.end is EndState.MOVING]
+    return [domain.vm_id for domain in domain_report.domains if domain.end is EndState.MOVING]

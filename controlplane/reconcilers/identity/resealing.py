@@ -87,8 +87,8 @@ def _keys_of_node(node: Node) -> list[str]:
 def _reencrypt_node(encryptor: Encryptor, node: Node) -> Node:
     assert node.power is not None, "only a node with devices has passwords"
     devices = tuple(
-        with_password(encryptor, node.id, each, password_of(encryptor, node.id, each))
-        for each in node.power.devices
+        with_password(encryptor, node.id, device, password_of(encryptor, node.id, device))
+        for device in node.power.devices
     )
     return replace(node, power=replace(node.power, devices=devices))
 

@@ -19,7 +19,7 @@ class EndLostAttempts:
     async def reconcile(self) -> None:
         vms = (self._term.state.vms.get(vm_id) for vm_id in self._term.state.lost_attempts())
         # A migration finds out whether its VM had moved before the reboot.
-        lost = [each.record.id for each in vms if each is not None and not is_moving(each.record)]
+        lost = [vm.record.id for vm in vms if vm is not None and not is_moving(vm.record)]
         by = Author("leader")
         await submit_together(
             self._term.applier, [EndAttempt(vm_id=vm_id, by=by) for vm_id in lost]

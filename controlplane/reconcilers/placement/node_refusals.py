@@ -25,4 +25,4 @@ async def refusal_of(
         blockers = await arrival_blockers(sessions.ask, query_id, vm, stored.record)
     except (NodeUnreachable, Overloaded) as error:
         return str(error)
-    return "; ".join(f"{stored.record.name}: {each.message}" for each in blockers)
+    return "; ".join(f"{stored.record.name}: {blocker.message}" for blocker in blockers)

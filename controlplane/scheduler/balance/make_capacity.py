@@ -212,7 +212,7 @@ class _Search:
                 planner.undo(before)
                 if len(moves) == len(chosen):
                     return moves if fits and len(moves) <= MOVES_MAX else None
-            leavers = [each for each in leavers if each is not chosen[len(moves)]]
+            leavers = [leaver for leaver in leavers if leaver is not chosen[len(moves)]]
         return None
 
     def _moves(
@@ -293,7 +293,7 @@ def _price(plan: CapacityPlan) -> float:
 
 
 def _is_covered(lacks: _Amounts, leavers: Sequence[_Leaver]) -> bool:
-    return all(sum(each.frees[i] for each in leavers) >= lack for i, lack in enumerate(lacks))
+    return all(sum(leaver.frees[i] for leaver in leavers) >= lack for i, lack in enumerate(lacks))
 
 
 def _cheapest(lacks: _Amounts, leavers: Sequence[_Leaver]) -> list[_Leaver] | None:

@@ -68,7 +68,7 @@ def _why_unfit(situation: Situation, vm: Vm, request: PlacementRequest, move: Pl
     try:
         with lifted(planner, vm):
             if reasons := reasons_against(planner.snapshot, request, move.destination):
-                return f"it no longer fits there: {'; '.join(each.lasting for each in reasons)}"
+                return f"it no longer fits there: {'; '.join(reason.lasting for reason in reasons)}"
             if not has_groups(vm):
                 return ""
             nodes, soft = planner.nodes(request), move.purpose is not MovePurpose.REPAIR

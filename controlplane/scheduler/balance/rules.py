@@ -56,7 +56,7 @@ def broken_rule(planner: Planner, vm: Vm, request: PlacementRequest) -> str:
                 staying = replace(request, move=replace(request.move, source=""))
                 found = reasons_against(planner.snapshot, staying, view.id)
                 reasons += [each for each in found if each.code in _OF_GROUPS]
-    return "; ".join(each.message for each in reasons if each is not None)
+    return "; ".join(reason.message for reason in reasons if reason is not None)
 
 
 def _may_break_groups(nodes: Nodes, request: PlacementRequest, node_id: str) -> bool:

@@ -53,7 +53,7 @@ def _releases(cluster: ClusterView) -> Issue:
             ),
         )
     if cluster.upgrade_pending:
-        blockers = [each.message for each in cluster.upgrade_blockers]
+        blockers = [blocker.message for blocker in cluster.upgrade_blockers]
         return Issue(
             code=FindingCode.UPGRADE_NOT_FINALIZED,
             name="releases",

@@ -187,7 +187,7 @@ def _restarts(settings: SettingsView) -> Iterable[Issue]:
     """Yield the VMs that would get a better CPU by a restart."""
     if not settings.restart_count:
         return
-    shown = some(f"{each.name} ({each.gains})" for each in settings.restarts)
+    shown = some(f"{restart.name} ({restart.gains})" for restart in settings.restarts)
     yield Issue(
         code=FindingCode.VMS_TO_RESTART,
         name="VMs to restart",

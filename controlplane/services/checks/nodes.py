@@ -219,17 +219,17 @@ def check_admissions(
 ) -> Iterator[Issue]:
     """Yield nodes that wait to be let in, and certificates that end; ``nodes`` are ids by name."""
     fine = 0
-    for each in admissions:
-        if each.revoked_at is not None:
+    for admission in admissions:
+        if admission.revoked_at is not None:
             continue
-        ends_at = each.expires_at
-        issue = partial(Issue, kind="node", id=nodes.get(each.id, ""), name=each.id)
-        if not each.approved:
+        ends_at = admission.expires_at
+        issue = partial(Issue, kind="node", id=nodes.get(admission.id, ""), name=admission.id)
+        if not admission.approved:
             yield issue(
                 code=FindingCode.NODE_WAITS_FOR_APPROVAL,
                 detail="waits for approval",
                 remedy=f"novacron node approve {NAME}",
-                since=each.created_at,
+                since=admission.created_at,
             )
         elif ends_at is not None and ends_at < now:
             yield issue(

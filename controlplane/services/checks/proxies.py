@@ -47,7 +47,7 @@ def check_keys_at_proxies(context: Context, principal: Principal) -> Iterator[Is
         has_ended = key.expires_at is not None and key.expires_at <= now
         if has_ended or not may_access(context, principal, key, "write"):
             continue
-        if bound := [each for each in key.addresses if _is_within(each, subnets)]:
+        if bound := [address for address in key.addresses if _is_within(address, subnets)]:
             yield Issue(
                 code=FindingCode.API_KEY_BOUND_TO_PROXY,
                 kind="api-key",

@@ -47,7 +47,7 @@ async def get_capacity(context: Context, principal: Principal) -> CapacityView:
         largest_vm=(
             None if headroom.largest is None else LargestVmView(**asdict(headroom.largest))
         ),
-        cannot_lose=tuple(_loss(each, scope) for each in headroom.losses[:NODES_MAX]),
+        cannot_lose=tuple(_loss(loss, scope) for loss in headroom.losses[:NODES_MAX]),
         cannot_lose_count=len(headroom.losses),
         waiting=tuple(
             _waiting_vm(vm, noted, moves.get(vm.id)) for vm, noted in waiting[:WAITING_MAX]

@@ -27,7 +27,7 @@ async def node_rows(context: Context) -> list[NodeRow]:
 
 def capacity_of(rows: Iterable[NodeRow]) -> RoomView:
     """Return the resources of all nodes that are not proven off."""
-    on = [each for each in rows if each.off_at is None]
+    on = [row for row in rows if row.off_at is None]
     pools: dict[tuple[str, bool], PoolRoom] = {}
     for pool in (pool for each in on for pool in each.pools):
         key = (pool.name, pool.shared)

@@ -197,7 +197,7 @@ def readiness(context: Context) -> Readiness:
             needed=False,
         ),
     )
-    return Readiness(ready=all(each.ok for each in checks if each.needed), checks=checks)
+    return Readiness(ready=all(check.ok for check in checks if check.needed), checks=checks)
 
 
 def _blockers(context: Context, cluster: Cluster) -> tuple[FieldError, ...]:

@@ -92,7 +92,7 @@ async def _summary(context: Context, principal: Principal, *, sees_nodes: bool) 
         can_lose_any_node=None if headroom is None else _can_lose_any(rows, headroom),
         cannot_lose=()
         if headroom is None
-        else tuple(each.node.name for each in headroom.losses[:NODE_NAMES_MAX]),
+        else tuple(loss.node.name for loss in headroom.losses[:NODE_NAMES_MAX]),
     )
 
 
@@ -103,7 +103,7 @@ async def _operations(context: Context, principal: Principal) -> OperationCounts
     except Unavailable:
         failed = None  # Nothing else here needs the history.
     records = (stored.record for stored in context.state.operations.values())
-    is_open = sum(owners.include(owner_of(each.tenant, each.kind)) for each in records)
+    is_open = sum(owners.include(owner_of(record.tenant, record.kind)) for record in records)
     return OperationCounts(open=is_open, failed_last_day=failed)
 
 
@@ -118,16 +118,16 @@ def _count(vms: Iterable[VmAndNode]) -> VmCounts:
 
 
 def _node_states(rows: Sequence[NodeRow]) -> NodeStates:
-    off = sum(each.off_at is not None for each in rows)
-    ready = sum(each.state is NodeState.READY for each in rows)
+    off = sum(row.off_at is not None for row in rows)
+    ready = sum(row.state is NodeState.READY for row in rows)
     return NodeStates(
         total=len(rows),
         ready=ready,
         silent=len(rows) - ready - off,
         off=off,
-        cordoned=sum(each.cordoned for each in rows),
+        cordoned=sum(row.cordoned for row in rows),
     )
 
 
 def _can_lose_any(rows: Iterable[NodeRow], found: Headroom) -> bool:
-    return not found.losses and sum(each.state is NodeState.READY for each in rows) >= 2
+    return not found.losses and sum(row.state is NodeState.READY for row in rows) >= 2

@@ -219,7 +219,7 @@ class _Verification:
             checked=check.checked,
             from_=check.first_seq,
             until=0 if check.last is None else check.last.seq,
-            faults=tuple(AuditFault(each.seq, each.message) for each in check.faults),
+            faults=tuple(AuditFault(fault.seq, fault.message) for fault in check.faults),
             chain="" if check.last is None else check.last.link.hex(),
         )
 

@@ -36,7 +36,7 @@ class EventRange(Struct, frozen=True):
 async def range_after(context: Context, wanted: EntryFilter) -> EventRange:
     """Return the matching entries up to ``until`` or now. Does not check permissions."""
     found = await _range_after(context, wanted)
-    return replace(found, entries=tuple(with_name(context.state, each) for each in found.entries))
+    return replace(found, entries=tuple(with_name(context.state, entry) for entry in found.entries))
 
 
 async def _range_after(context: Context, wanted: EntryFilter) -> EventRange:

@@ -213,10 +213,10 @@ def narrowed_operation(principal: Principal, view: OperationView) -> OperationVi
         view = replace(view, details=replace(view.details, awaited=None))
     if principal.sees_cell or view.error is None:
         return view
-    counts = Counter(each.code for each in view.error.errors if each.pointer.startswith(_NODES))
+    counts = Counter(error.code for error in view.error.errors if error.pointer.startswith(_NODES))
     if not counts:
         return view
-    others = (each for each in view.error.errors if not each.pointer.startswith(_NODES))
+    others = (error for error in view.error.errors if not error.pointer.startswith(_NODES))
     counted = (
         FieldError("/nodes", code, f"is the reason of {count} node{'s' if count > 1 else ''}")
         for code, count in counts.items()

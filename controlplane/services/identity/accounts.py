@@ -413,7 +413,7 @@ def _view_user(context: Context, versioned: Versioned[User]) -> UserView:
         has_password=bool(user.password),
         second_factor=user.second_factor is not None,
         logins=tuple(login_views(state, user)),
-        group_roles=tuple(rule_view(state, *each) for each in rules_of(state, user)),
+        group_roles=tuple(rule_view(state, *rule) for rule in rules_of(state, user)),
     )
 
 
@@ -438,8 +438,8 @@ def _narrowed(_: Context, principal: Principal, view: AccountView) -> AccountVie
         return replace(view, roles=roles, group_roles=of_groups, logins=())
     # Whoever manages the account sees all that can log in as it, but no other tenant's name.
     trusts = (
-        each if each.tenant == here else replace(each, tenant=None, tenant_name=None)
-        for each in view.trusts
+        trust if trust.tenant == here else replace(trust, tenant=None, tenant_name=None)
+        for trust in view.trusts
     )
     return replace(view, roles=roles, trusts=tuple(trusts))
 

@@ -96,7 +96,9 @@ async def open_own_session(context: Context, principal: Principal, new: NewSessi
     if new.user is None or new.password is None:
         fields = {"/user": new.user, "/password": new.password}
         raise ValidationFailed(
-            tuple(FieldError(each, "missing", "is required") for each in fields if not fields[each])
+            tuple(
+                FieldError(field, "missing", "is required") for field in fields if not fields[field]
+            )
         )
     signs = None if new.browser else signer(context)
     # All spellings share one limit of attempts, or the limit would tell which names exist.

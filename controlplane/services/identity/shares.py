@@ -101,7 +101,9 @@ def _object_id(state: ClusterState, kind: str, reference: str, tenant: str) -> s
 
 def _pools(state: ClusterState) -> set[str]:
     inventories = (stored.record.inventory for stored in state.nodes.values())
-    return {pool.name for each in inventories if each is not None for pool in each.pools}
+    return {
+        pool.name for inventory in inventories if inventory is not None for pool in inventory.pools
+    }
 
 
 def _tenant_ids(state: ClusterState, references: tuple[str, ...]) -> tuple[str, ...]:

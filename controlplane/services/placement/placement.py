@@ -101,8 +101,8 @@ async def planned(
 
 def only_node(decision: Plan, node_id: str) -> Plan:
     """Return a plan reduced to one node."""
-    candidates = tuple(each for each in decision.candidates if each.node == node_id)
-    chosen: Candidate | None = next((each for each in candidates if each.fits), None)
+    candidates = tuple(candidate for candidate in decision.candidates if candidate.node == node_id)
+    chosen: Candidate | None = next((candidate for candidate in candidates if candidate.fits), None)
     return replace(
         decision,
         node=None if chosen is None else chosen.node,
@@ -164,4 +164,4 @@ def _candidate(candidate: Candidate) -> CandidateView:
 
 
 def _reasons(reasons: tuple[Reason, ...]) -> tuple[ReasonView, ...]:
-    return tuple(ReasonView(code=each.code.value, message=each.message) for each in reasons)
+    return tuple(ReasonView(code=reason.code.value, message=reason.message) for reason in reasons)

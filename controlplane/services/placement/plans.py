@@ -187,7 +187,7 @@ def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -
 
 
 def plan_view(kind: str, vms: tuple[PlannedVm, ...], revision: str) -> PlanView:
-    blocked = sum(bool(each.reasons) for each in vms)
+    blocked = sum(bool(vm.reasons) for vm in vms)
     return PlanView(kind=kind, vms=vms, blocked=blocked, revision=revision)
 
 
@@ -203,7 +203,9 @@ def _refusals_elsewhere(vm: Vm, placement: PlacementView) -> tuple[ReasonView, .
     """Return why no other node fits: each node's reasons, or their numbers if there are many nodes.
     The VM's own node is left out.
     """
-    elsewhere = [each for each in placement.candidates if each.node != vm.status.node]
+    elsewhere = [
+        candidate for candidate in placement.candidates if candidate.node != vm.status.node
+    ]
     if not 0 < len(elsewhere) <= NODES_LISTED_MAX:
         return (_counted(placement),)
     return tuple(

@@ -141,7 +141,7 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
 
 def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> CreateOvnNetwork:
     """Return the command for a new overlay network. Raises ValidationFailed."""
-    largest = largest_mtu(each.record for each in state.nodes.values())
+    largest = largest_mtu(node.record for node in state.nodes.values())
     faults = (*name_faults(new.name), *_overlay_faults(new), *mtu_faults(new.mtu, largest))
     if faults:
         raise ValidationFailed(faults)
@@ -298,7 +298,7 @@ def _addresses(new: NewNetwork, subnet: Subnet, faults: list[FieldError]) -> dic
 def _free_subnet(state: ClusterState) -> str:
     """Return the first default subnet that the cell does not use; the last if all are used."""
     used_subnets = {
-        each.record.subnet for each in state.networks.values() if each.record.ovn is None
+        network.record.subnet for network in state.networks.values() if network.record.ovn is None
     }
     used_subnets |= {used.subnet for _, used in _used_subnets(state)}
     others = [ipaddress.ip_network(text) for text in used_subnets if text is not None]

@@ -180,9 +180,9 @@ def reason_to_wait(vm: Vm, node: Node | None) -> ReasonView | None:
     fault = vm.status.fault
     if fault is not None:
         return ReasonView(code=fault.code, message=fault.detail or fault.title)
-    for each in vm.status.conditions:
-        if not each.status and each.type in _HOLDING:
-            return ReasonView(code=each.reason, message=each.message)
+    for condition in vm.status.conditions:
+        if not condition.status and condition.type in _HOLDING:
+            return ReasonView(code=condition.reason, message=condition.message)
     if node is None or not (loss := node_loss(vm, node)):
         return None
     return ReasonView(code="node_silent" if node.off is None else "node_off", message=loss)

@@ -17,7 +17,7 @@ def hardware_faults(spec: VmSpec) -> Iterator[FieldError]:
     """Yield a fault for each device that is unknown, or from which the guest cannot boot."""
     for name, kinds in (("disk_bus", DiskBus), ("nic_model", NicModel)):
         if getattr(spec.hardware, name) is kinds.UNKNOWN:
-            known = ", ".join(each for each in kinds if each is not kinds.UNKNOWN)
+            known = ", ".join(kind for kind in kinds if kind is not kinds.UNKNOWN)
             yield FieldError(f"/spec/hardware/{name}", "not_allowed", f"must be one of {known}")
     boots_by_uefi = spec.boot.firmware is Firmware.UEFI and spec.boot.kernel is None
     if boots_by_uefi and spec.hardware.disk_bus in UNSEEN_BY_UEFI:

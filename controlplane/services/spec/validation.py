@@ -106,7 +106,7 @@ def _boot(spec: VmSpec) -> Iterator[FieldError]:
     for part in ("initrd", "cmdline"):
         if getattr(boot, part):
             yield FieldError(f"/spec/boot/{part}", "not_allowed", "requires a kernel")
-    has_cd = any(each.image is not None for each in spec.cdroms)
+    has_cd = any(cdrom.image is not None for cdrom in spec.cdroms)
     if not has_cd and (not spec.disks or spec.disks[0].source is None):
         yield FieldError(
             "/spec/boot",

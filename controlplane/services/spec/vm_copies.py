@@ -25,7 +25,7 @@ NO_FAULTS = frozenset({"nothing_to_boot"})
 def copied_spec(vm: Vm, names: Collection[str], *, keep_addresses: bool = False) -> VmSpec:
     """Return a VM's spec as a new VM can have it: the disks ``names`` become its own."""
     disks = tuple(
-        replace(each, source=None, volume=None) for each in vm.spec.disks if each.name in names
+        replace(disk, source=None, volume=None) for disk in vm.spec.disks if disk.name in names
     )
     ports = ports_of(vm.id, vm.spec, vm.ports)
     nics = tuple(
@@ -36,17 +36,17 @@ def copied_spec(vm: Vm, names: Collection[str], *, keep_addresses: bool = False)
         )
         for nic, port in zip(vm.spec.nics, ports, strict=True)
     )
-    cdroms = tuple(Cdrom(image=each.image) for each in vm.spec.cdroms)
+    cdroms = tuple(Cdrom(image=cdrom.image) for cdrom in vm.spec.cdroms)
     return replace(vm.spec, disks=disks, nics=nics, cdroms=cdroms, power=Power.RUNNING)
 
 
 def without_deleted_references(state: ClusterState, tenant: str, spec: VmSpec) -> VmSpec:
     """Return the spec without CDs and SSH keys that are gone: a guest that has run needs none."""
     cdroms = (
-        each if each.image is None or usable(state, Image, each.image, tenant) else Cdrom()
-        for each in spec.cdroms
+        cdrom if cdrom.image is None or usable(state, Image, cdrom.image, tenant) else Cdrom()
+        for cdrom in spec.cdroms
     )
-    keys = (each for each in spec.guest.ssh_keys if state.named(SshKey, each, tenant) is not None)
+    keys = (key for key in spec.guest.ssh_keys if state.named(SshKey, key, tenant) is not None)
     guest = replace(spec.guest, ssh_keys=tuple(keys))
     return replace(spec, cdroms=tuple(cdroms), guest=guest)
 

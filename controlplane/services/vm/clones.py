@@ -100,7 +100,7 @@ async def clone_vm(
     clone = _checked(context, principal, reference, order)
     if reasons := (await _planned_clone(context, principal, clone, order)).reasons:
         raise StateConflict(
-            f"cannot place {order.name!r}: {'; '.join(each.message for each in reasons)}. Free "
+            f"cannot place {order.name!r}: {'; '.join(reason.message for reason in reasons)}. Free "
             "resources, or name another pool or node"
         )
     # Its user data has run long ago; a new instance gets its own name, keys and addresses.

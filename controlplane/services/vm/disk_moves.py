@@ -74,7 +74,7 @@ async def plan_disk_move(
     try:
         size_bytes = 0 if node is None else await _size(context, principal, vm, moving, node)
     except NovacronError as error:
-        if all(each.code != error.code for each in reasons):
+        if all(reason.code != error.code for reason in reasons):
             why = str(error) if principal.sees_cell else "the VM's node does not answer: try again"
             reasons += (FieldError("", error.code, why),)
     speed = min(order.mib_per_s or ASSUMED_MIB_PER_S, ASSUMED_MIB_PER_S)
@@ -90,7 +90,7 @@ async def plan_disk_move(
     )
     one = replace(
         planned_vm(context, vm, "move-disk", None),
-        reasons=tuple(ReasonView(code=each.code, message=each.message) for each in reasons),
+        reasons=tuple(ReasonView(code=reason.code, message=reason.message) for reason in reasons),
         notes=_notes(planned, speed),
         disk_move=planned,
     )

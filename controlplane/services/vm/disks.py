@@ -99,7 +99,7 @@ async def eject_cd(
 async def list_snapshots(context: Context, principal: Principal, reference: str) -> SnapshotList:
     """Return a VM's snapshots, oldest first. Raises Forbidden, NotFound."""
     vm = find_vm(context, principal, reference).record
-    shown = (each for each in vm.disks.snapshots if not each.temporary)
+    shown = (snapshot for snapshot in vm.disks.snapshots if not snapshot.temporary)
     return SnapshotList(items=tuple(map(_view, shown)))
 
 
@@ -173,4 +173,4 @@ def check_capacity(
 
 
 def _view(snapshot: VmSnapshot) -> SnapshotView:
-    return view_from(SnapshotView, snapshot, disks=tuple(each.disk for each in snapshot.files))
+    return view_from(SnapshotView, snapshot, disks=tuple(file.disk for file in snapshot.files))

@@ -120,8 +120,8 @@ async def list_migrations(
     queue = _queue(context)
     return MigrationList(
         items=tuple(
-            migration_view(context.state, each, _wait(principal, queue, each.id))
-            for each in found.items
+            migration_view(context.state, item, _wait(principal, queue, item.id))
+            for item in found.items
         ),
         next_cursor=found.next_cursor,
         revision=found.revision,
@@ -218,7 +218,7 @@ async def _ask_nodes(
 
 def _reasons(principal: Principal, blockers: tuple[FieldError, ...]) -> tuple[ReasonView, ...]:
     if not principal.sees_cell:
-        counts = Counter(each.code for each in blockers)
+        counts = Counter(blocker.code for blocker in blockers)
         return tuple(
             ReasonView(code=code, message=f"the nodes have {count} reason(s) of this kind")
             for code, count in counts.items()

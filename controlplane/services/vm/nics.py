@@ -61,7 +61,7 @@ async def add_nic(context: Context, principal: Principal, reference: str, nic: N
     require_level(context.state, STORAGE_LEVEL, NIC_CHANGES)
     faults = [*network_faults(context.state, vm.tenant, nic.network, "/network")]
     changed = with_nic(context.state, vm, nic, nic.mac or "", faults)
-    if all(each.pointer != "/network" for each in faults):
+    if all(fault.pointer != "/network" for fault in faults):
         faults += _node_faults(context, principal, vm, changed)
     if faults:
         raise ValidationFailed(tuple(faults))

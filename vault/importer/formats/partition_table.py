@@ -45,7 +45,7 @@ def check_partitions_fit(path: str, disk: Disk) -> None:
     entries = list(struct.iter_unpack("<B3xB3xII", start[446:510]))
     if start.startswith(b"EFI PART", SECTOR):
         end = struct.unpack_from("<Q", start, SECTOR + 32)[0] + 1
-    elif start[510:512] == b"\x55\xaa" and all(each[0] in (0, _ACTIVE) for each in entries):
+    elif start[510:512] == b"\x55\xaa" and all(entry[0] in (0, _ACTIVE) for entry in entries):
         end = max(
             first + count if kind not in (0, _GPT) else 0 for _, kind, first, count in entries
         )

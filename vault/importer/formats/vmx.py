@@ -139,7 +139,7 @@ def _read_disk(path_of: Callable[[str], str], root: str, name: str, kind: str) -
 
 
 def _add_nics(draft: Draft, settings: Settings) -> None:
-    names = [each for each in _devices(settings) if re.fullmatch(r"ethernet[0-9]{1,2}", each)]
+    names = [device for device in _devices(settings) if re.fullmatch(r"ethernet[0-9]{1,2}", device)]
     for name in sorted(names, key=lambda each: int(each[len("ethernet") :])):
         if not _is_on(settings, name + ".present"):
             continue

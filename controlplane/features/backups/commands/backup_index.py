@@ -107,5 +107,7 @@ def _change(transaction: Transaction, source: Source, change: Callable[[Backup],
     series = transaction.find(BackupSeries, source.series)
     if series is None:
         return
-    backups = tuple(change(each) if each.id == source.backup else each for each in series.backups)
+    backups = tuple(
+        change(backup) if backup.id == source.backup else backup for backup in series.backups
+    )
     transaction.put(replace(series, backups=backups))

@@ -127,7 +127,7 @@ class IndexBackups(Struct, frozen=True, kw_only=True, tag="index_backups"):
                 target=target.id,
             )
             backups = _merged(record.backups, found.backups, self.as_of)
-            has_base = any(each.id == record.base for each in backups)
+            has_base = any(backup.id == record.base for backup in backups)
             transaction.put(replace(record, backups=backups, base=record.base if has_base else ""))
         return target.id
 

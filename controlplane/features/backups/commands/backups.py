@@ -152,7 +152,7 @@ def base_of(series: BackupSeries | None, vm: Vm) -> tuple[str, str]:
     """Return the backup that the next one can go on from, or else the reason why there is none."""
     if series is None or not series.backups:
         return "", ""
-    base = next((each for each in series.backups if each.id == series.base), None)
+    base = next((backup for backup in series.backups if backup.id == series.base), None)
     if base is None:
         return "", "it is not known what has changed since the last backup"
     disks = vm.disks

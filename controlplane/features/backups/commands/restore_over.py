@@ -120,7 +120,7 @@ class ForgetReplacedDisks(Struct, frozen=True, kw_only=True):
 
     def decide(self, transaction: Transaction) -> None:
         vm = transaction.find(Vm, self.vm_id)
-        if vm is None or all(each.id != self.snapshot_id for each in vm.disks.snapshots):
+        if vm is None or all(snapshot.id != self.snapshot_id for snapshot in vm.disks.snapshots):
             return
         DeleteSnapshot(vm_id=vm.id, snapshot_id=self.snapshot_id, by=self.by).decide(transaction)
 

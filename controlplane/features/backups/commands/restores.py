@@ -176,11 +176,11 @@ def restored_vm(transaction: Transaction, operation: Operation) -> Vm:
 def no_restore_slot(operations: Iterable[Operation], own_id: str, node_id: str) -> str:
     """Return why a restore has to wait for others on its node; empty if it does not."""
     busy = sum(
-        isinstance(each.saga, RestoreJournal)
-        and each.saga.node == node_id
-        and each.phase == FETCH
-        and each.id != own_id
-        for each in operations
+        isinstance(operation.saga, RestoreJournal)
+        and operation.saga.node == node_id
+        and operation.phase == FETCH
+        and operation.id != own_id
+        for operation in operations
     )
     return f"{busy} restores are running on the node (limit {FETCHES_MAX})" * (busy >= FETCHES_MAX)
 
@@ -216,7 +216,7 @@ def release_vm(transaction: Transaction, operation: Operation) -> Operation:
     claim = BackupClaim(operation=operation.id, node=journal.node) if journal.follows else None
     status = replace(vm.status, backup=claim, has_run=True)
     power = Power.RUNNING if journal.power_on else Power.STOPPED
-    lazy = tuple(each.disk for each in journal.disks) if journal.follows else ()
+    lazy = tuple(disk.disk for disk in journal.disks) if journal.follows else ()
     transaction.event(
         "vm.restored", vm.id, Author(operation.by), tenant=vm.tenant, backup=journal.backup
     )
@@ -275,7 +275,7 @@ def give_up(transaction: Transaction, operation: Operation) -> Operation:
     journal, by = journal_of(operation), Author(operation.by)
     volume = transaction.find(Volume, operation.target)
     if volume is not None:
-        files = tuple(each.file for each in journal.disks) if journal.fetching else ()
+        files = tuple(disk.file for disk in journal.disks) if journal.fetching else ()
         transaction.put(replace(volume, restore="", files=files, node=journal.node or None))
         DeleteVolume(volume_id=volume.id, by=by).decide(transaction)
         return operation
@@ -287,7 +287,7 @@ def give_up(transaction: Transaction, operation: Operation) -> Operation:
         disks = vm.disks
         if disks.change < journal.change:
             # No later change may use the names of these files again: they may still be there.
-            left = tuple(PoolFile(pool=each.pool, name=each.file) for each in journal.disks)
+            left = tuple(PoolFile(pool=disk.pool, name=disk.file) for disk in journal.disks)
             discarded = (*disks.discarded, *left)
             disks = replace(disks, change=journal.change, discarded=discarded)
         put_vm(transaction, replace(vm, status=status, disks=disks))

@@ -109,7 +109,9 @@ class BackUpByPlans:
         if series is None:
             return _NEVER
         # By the clock of the control plane, which is in the ids: a vault's may be wrong.
-        if any(each.plan == plan.id and created_at_of(each.id) >= at for each in series.backups):
+        if any(
+            backup.plan == plan.id and created_at_of(backup.id) >= at for backup in series.backups
+        ):
             return None
         if series.failure is not None and now < series.failure.at + _pause(series.failure.count):
             return None
@@ -156,9 +158,9 @@ class VerifyByPlans:
         if is_recovering(self._term.state.cluster()):
             return
         busy = {
-            self._vault(each.saga.target)
-            for each in _sagas(self._term.state)
-            if isinstance(each.saga, VerifyJournal)
+            self._vault(saga.saga.target)
+            for saga in _sagas(self._term.state)
+            if isinstance(saga.saga, VerifyJournal)
         }
         for position, stored in enumerate(list(self._term.state.all_of(BackupSeries)), start=1):
             series = stored.record
@@ -189,19 +191,19 @@ class VerifyByPlans:
 
     def _due(self, plan: BackupPlan | None, series: BackupSeries, now: datetime) -> Backup | None:
         """Return the backup of a VM that has to be checked next; None if none has to."""
-        backups = [each for each in reversed(series.backups) if each.id not in self._asked]
-        suspect = next((each for each in backups if is_suspect(each)), None)
+        backups = [backup for backup in reversed(series.backups) if backup.id not in self._asked]
+        suspect = next((backup for backup in backups if is_suspect(backup)), None)
         if suspect is not None or plan is None:
             return suspect
         period = timedelta(days=plan.verify_days)
-        good = [each for each in series.backups if not is_bad(each)]
+        good = [backup for backup in series.backups if not is_bad(backup)]
         newest = good[-1] if good else None  # one that lacks disks is checked, too
         if newest in backups and newest.verification is None:
             checks = [each.verification.at for each in good if each.verification is not None]
             if not checks or now - max(checks) >= period:
                 return newest
         return next(
-            (each for each in backups if _may_be_repaired(each, series, now - period)), None
+            (backup for backup in backups if _may_be_repaired(backup, series, now - period)), None
         )
 
     async def _request(

@@ -70,9 +70,9 @@ class DeleteSurplusBackups:
             self._term.state.operations[each].record for each in self._term.state.saga_ids()
         )
         return {
-            (each.target if isinstance(saga, BackupJournal) else saga.vm, saga.target)
-            for each in journals
-            if isinstance(saga := each.saga, BackupJournal | RestoreJournal | VerifyJournal)
+            (journal.target if isinstance(saga, BackupJournal) else saga.vm, saga.target)
+            for journal in journals
+            if isinstance(saga := journal.saga, BackupJournal | RestoreJournal | VerifyJournal)
         }
 
     async def _delete(self, series: BackupSeries, backups: tuple[str, ...]) -> None:

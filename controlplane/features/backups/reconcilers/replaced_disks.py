@@ -50,5 +50,5 @@ def unneeded(vm: Vm, now: datetime) -> str:
         return ""
     if vm.status.power_seen is not ObservedPower.RUNNING or now - attempt.permitted_at < RETENTION:
         return ""
-    replaced = (each for each in vm.disks.snapshots if each.replaced)
+    replaced = (snapshot for snapshot in vm.disks.snapshots if snapshot.replaced)
     return next((each.id for each in replaced if each.created_at <= attempt.permitted_at), "")

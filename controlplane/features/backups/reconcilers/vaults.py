@@ -25,7 +25,7 @@ class WatchVaults:
 
     async def reconcile(self) -> None:
         vaults = [stored.record for stored in self._term.state.all_of(Vault)]
-        self._missed_polls = {each.id: self._missed_polls.get(each.id, 0) for each in vaults}
+        self._missed_polls = {vault.id: self._missed_polls.get(vault.id, 0) for vault in vaults}
         await asyncio.gather(*map(self._check, vaults))
 
     async def _check(self, vault: Vault) -> None:

@@ -215,7 +215,7 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
             faults.append(FieldError("/spec/disks", "not_allowed", message))
         spec = merged(spec, replace(order.spec, disks=UNSET))
     if order.pool is not None:
-        spec = replace(spec, disks=tuple(replace(each, pool=order.pool) for each in spec.disks))
+        spec = replace(spec, disks=tuple(replace(disk, pool=order.pool) for disk in spec.disks))
     new = NewVm(
         name=order.name or _free_name(state, tenant, archived.name),
         description=archived.description,
@@ -225,10 +225,10 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     )
     check_spec(state, new.spec)
     keeps_nics = _keeps_nics(order)
-    gone = {each.pointer: each for each in exposed_nics(state, tenant, archived) if keeps_nics}
-    others = (each for each in new_vm_faults(state, tenant, new) if each.pointer not in gone)
+    gone = {nic.pointer: nic for nic in exposed_nics(state, tenant, archived) if keeps_nics}
+    others = (fault for fault in new_vm_faults(state, tenant, new) if fault.pointer not in gone)
     faults += (_with_remedy(each, order) for each in (*gone.values(), *others))
-    faults = [each for each in faults if each.code not in NO_FAULTS]
+    faults = [fault for fault in faults if fault.code not in NO_FAULTS]
     if faults:
         raise ValidationFailed(tuple(faults))
     return new
@@ -324,7 +324,7 @@ def _as_volume(context: Context, found: _Found, order: RestoreOrder) -> RestoreD
     """Return the command. Raises NotFound, ValidationFailed, StateConflict without room."""
     state, disks = context.state, found.backup.disks
     wanted = order.disk or (disks[0] if len(disks) == 1 else "")
-    spec = next((each for each in found.archived.spec.disks if each.name == wanted), None)
+    spec = next((disk for disk in found.archived.spec.disks if disk.name == wanted), None)
     name = order.name or f"{found.series.vm_name}-{wanted}"[:NAME_MAX]
     pool = order.pool or ("default" if spec is None else spec.pool)
     faults = [*name_faults(name), *pool_faults(state, found.series.tenant, pool, "/pool")]

@@ -150,7 +150,7 @@ def month_price(state: ClusterState, vm: Vm, today: date) -> MonthPriceView | No
         currency=tariff.price_list.currency,
         running=tariff.text(tariff.cents((held + run) * month_s)),
         stopped=tariff.text(tariff.cents(held * month_s)),
-        unpriced=tuple(item_name(each.item) for each in charges if each.ticks is None),
+        unpriced=tuple(item_name(charge.item) for charge in charges if charge.ticks is None),
     )
 
 

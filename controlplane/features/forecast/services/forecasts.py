@@ -90,7 +90,7 @@ async def get_forecasts(
         made_on=made_on,
         lead_days=lead_days,
         forecasts=forecasts,
-        cpu_use=await cpu_use(context, capacity, by, {each.group for each in forecasts}),
+        cpu_use=await cpu_use(context, capacity, by, {forecast.group for forecast in forecasts}),
         notes=tuple(notes_on(forecasts, query, addition.on, lead_days)),
     )
 

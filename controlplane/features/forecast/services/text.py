@@ -38,9 +38,9 @@ def notes_on(
         return
     oldest = max(forecasts, key=lambda each: each.known_days)
     yield from _on_ledger(oldest, lead_days)
-    if any(each.horizon_days < oldest.horizon_days for each in forecasts):
+    if any(forecast.horizon_days < oldest.horizon_days for forecast in forecasts):
         yield "Pools and groups of nodes that are younger than the ledger look less far ahead."
-    if any(each.spare for each in forecasts):
+    if any(forecast.spare for forecast in forecasts):
         where = "of each group " if query.by else ""
         yield f"The largest node {where}is kept spare, and is in no limit (scheduler.spare_nodes)."
     if query.add is not None:
@@ -72,9 +72,9 @@ def _on_addition(
 ) -> Iterator[str]:
     where = ", in each group" if query.by else ""
     yield f"Counted on top from {on}{where}: {query.add} of flavor {query.flavor}."
-    if any(each.pool and each.added for each in forecasts):
+    if any(forecast.pool and forecast.added for forecast in forecasts):
         yield f"Their first disks count in the pool {DEFAULT_POOL}."
     else:
         yield f"Their disks are not counted: that takes a flavor's size and a pool {DEFAULT_POOL}."
-    if on > max((each.ahead[-1].day for each in forecasts if each.ahead), default=on):
+    if on > max((forecast.ahead[-1].day for forecast in forecasts if forecast.ahead), default=on):
         yield f"{on} is further ahead than the forecast looks, so they change no date."

@@ -160,9 +160,11 @@ def no_copy_slot(
         return None if target is None else target.vault
 
     others = (
-        each.saga
-        for each in operations
-        if isinstance(each.saga, BackupJournal) and each.id != own.id and not each.undoing
+        operation.saga
+        for operation in operations
+        if isinstance(operation.saga, BackupJournal)
+        and operation.id != own.id
+        and not operation.undoing
     )
     record = records.find(Import, own.target)
     assert record is not None, "an import is not deleted during its copy"

@@ -130,7 +130,9 @@ def why_old_cannot_start(record: Import, found: FoundVm) -> str:
         return why
     if found.guest.power is OldPower.UNKNOWN:
         return "its source cannot tell how the old VM is: has it moved elsewhere?"
-    faults = [each.message for each in found.obstacles if each.code in _KEEP_FROM_STARTING]
+    faults = [
+        obstacle.message for obstacle in found.obstacles if obstacle.code in _KEEP_FROM_STARTING
+    ]
     if faults and found.guest.power is not OldPower.RUNNING:
         return f"the old VM could not start: {'; '.join(faults)}"
     return ""

@@ -96,7 +96,7 @@ def name_here(old_name: str) -> str:
 
 def translate(state: ClusterState, found: FoundVm, options: ImportOptions) -> Translation:
     """Return the VM here with every fault, of the VM there and of the wishes."""
-    faults = [FieldError("/vm", each.code, each.message) for each in found.obstacles]
+    faults = [FieldError("/vm", obstacle.code, obstacle.message) for obstacle in found.obstacles]
     if not found.disks:
         none = FieldError("/vm", "no_disks", "it has no disk that could be copied")
         return Translation(losses=found.losses, faults=tuple(faults or (none,)))

@@ -158,7 +158,7 @@ def refused(view: ImportPlanView, *faults: FieldError) -> ImportPlanView:
 def _verdict(made: Translation) -> ImportVerdict:
     if not made.faults:
         return ImportVerdict.LOSSES if made.losses else ImportVerdict.READY
-    lacks_choices = all(each.code == "missing" and each.pointer != "/vm" for each in made.faults)
+    lacks_choices = all(fault.code == "missing" and fault.pointer != "/vm" for fault in made.faults)
     return ImportVerdict.UNDECIDED if lacks_choices else ImportVerdict.REFUSED
 
 

@@ -31,7 +31,7 @@ class Connections:
             return False
         if writer is None or not writer.has_applied(node.name, vm):
             return None
-        return all(each.up and each.node == node.name for each in self._bindings(vm))
+        return all(binding.up and binding.node == node.name for binding in self._bindings(vm))
 
     def why_unconnected(self, node: Node) -> tuple[str, str]:
         """Return the likely reason, and its sentence, why a node has not connected a guest."""
@@ -55,7 +55,10 @@ class Connections:
         if writer is None:
             return WHY_CHANGES_WAIT.get(self.condition, WHY_CHANGES_WAIT[OvnState.STARTING])
         is_awaited = destination.id not in places_of(vm) or (
-            all(destination.name in (each.awaited, each.node) for each in self._bindings(vm))
+            all(
+                destination.name in (binding.awaited, binding.node)
+                for binding in self._bindings(vm)
+            )
             # It may have stopped following since: the files of a VM take minutes to copy.
             and writer.probe(destination.name)
         )

@@ -108,7 +108,7 @@ class WiringWriter:
         elif self._changed or self._has_new_networks or now_s - self._written_s >= PROBE_S:
             await self._write(central, is_whole=False)
         if now_s - self._forgotten_s >= FORGET_S:
-            for name in [each for each in self.nodes if not may_have_tunnels(self._state, each)]:
+            for name in [node for node in self.nodes if not may_have_tunnels(self._state, node)]:
                 self._forgotten_s = now_s
                 log.debug("taking the tunnels of %s away: it is not in overlay networks", name)
                 await central.forget(name)
@@ -143,7 +143,9 @@ class WiringWriter:
         present, wanted = Wiring(), Wiring()
         if self._has_new_networks:
             present.switches.update(self._written.switches)
-            wanted.switches.update({each.id: switch_of(each) for each in ovn_networks(self._state)})
+            wanted.switches.update(
+                {network.id: switch_of(network) for network in ovn_networks(self._state)}
+            )
         written = self._written.ports
         for vm_id, earlier in self._changed.items():
             vm = self._state.find(Vm, vm_id)

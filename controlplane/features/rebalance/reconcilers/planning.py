@@ -23,7 +23,7 @@ def balanced_cluster(term: TermParts) -> Cluster | None:
 def open_run(state: ClusterState) -> RebalanceJournal | None:
     """Return the journal of the rebalancing that is under way."""
     journals = (state.operations[each].record.saga for each in state.saga_ids())
-    return next((each for each in journals if isinstance(each, RebalanceJournal)), None)
+    return next((journal for journal in journals if isinstance(journal, RebalanceJournal)), None)
 
 
 async def situation_now(term: TermParts, capacity: Capacity, order: RebalanceOrder) -> Situation:

@@ -92,7 +92,7 @@ async def _make(context: Context) -> Survey:
     )
     rows = await context.ports[GatherRows]([vm.id for vm in vms])
     found = await context.offload(
-        lambda: [x for each in volumes for x in for_volume(each, history)]
+        lambda: [x for volume in volumes for x in for_volume(volume, history)]
     )
     without_figures = Counter[str]()
     for start in range(0, len(vms), VMS_AT_ONCE):
@@ -111,7 +111,7 @@ async def _make(context: Context) -> Survey:
 
 def _flavors_of(state: ClusterState, tenant: str) -> list[Flavor]:
     flavors = (each.record for each in state.all_of(Flavor))
-    return [each for each in flavors if usable(state, Flavor, each.id, tenant)]
+    return [flavor for flavor in flavors if usable(state, Flavor, flavor.id, tenant)]
 
 
 def _judge(

@@ -55,7 +55,7 @@ def view_of(
         size=None if before.is_volume else _size(before),
         new_size=_size(found.after) if kind in SIZE_KINDS else None,
         figures=figures,
-        snapshots=tuple(each.name for each in found.snapshots),
+        snapshots=tuple(snapshot.name for snapshot in found.snapshots),
         frees=freed_by((found,)),
         saves=saved_by((found,), tariff),
         dismissed=dismissed,
@@ -80,8 +80,8 @@ def commands_for(
     if action_of(kind) is not RecommendedAction.NONE:
         return (f"{start} recommendation apply {found.premise.id}",)
     if kind is Kind.OLD_SNAPSHOTS:
-        snapshots = (shlex.quote(each.name) for each in found.snapshots)
-        return tuple(f"{start} vm snapshot rm {name} {each}" for each in snapshots)
+        snapshots = (shlex.quote(snapshot.name) for snapshot in found.snapshots)
+        return tuple(f"{start} vm snapshot rm {name} {snapshot}" for snapshot in snapshots)
     word = "vm" if kind is Kind.OFF else "volume"
     verbs = ("unprotect", "rm") if record.protected else ("rm",)
     return tuple(f"{start} {word} {verb} {name}" for verb in verbs)
@@ -169,7 +169,7 @@ def _disk_reason(found: Recommendation) -> str:
         return "off for at least 30 days"
     if found.premise.kind is Kind.UNATTACHED:
         return "no VM has had it for at least 30 days"
-    count, oldest = len(found.snapshots), min(each.created_at for each in found.snapshots)
+    count, oldest = len(found.snapshots), min(snapshot.created_at for snapshot in found.snapshots)
     if count == 1:
         return f"a snapshot is older than 30 days: from {oldest:%Y-%m-%d}"
     return f"{count} snapshots are older than 30 days, the oldest from {oldest:%Y-%m-%d}"

@@ -72,13 +72,13 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
         user = known or self._new_user(transaction, provider)
         login = self._login(user, provider)
         user = _with_login(user, login)
-        if not any(is_place(transaction, each) for each in roles_of(transaction, user)):
+        if not any(is_place(transaction, role) for role in roles_of(transaction, user)):
             if known is not None and self.joining is None:
                 self._lose_groups(transaction, known, login)
             return ""
         if provider.directory is not None:
             user = with_code_used(transaction, user, self.proof)
-            places = (self.place, *(each for each in login.places if each != self.place))
+            places = (self.place, *(place for place in login.places if place != self.place))
             login = replace(login, places=places[:PLACES_MAX])
         user = _with_login(user, replace(login, signed_on_at=transaction.now))
         by = replace(self.by, principal=user.name, account=user.id)

@@ -36,12 +36,14 @@ class AddTrust(Struct, frozen=True, kw_only=True, tag="add_trust"):
         account, new = transaction.resource(ServiceAccount, self.account_id), self.trust
         transaction.resource(IdentityProvider, new.provider)
         trusts = [
-            each for each in account.trusts if transaction.find(IdentityProvider, each.provider)
+            trust for trust in account.trusts if transaction.find(IdentityProvider, trust.provider)
         ]
         same = [
-            each for each in trusts if (each.provider, each.claims) == (new.provider, new.claims)
+            trust
+            for trust in trusts
+            if (trust.provider, trust.claims) == (new.provider, new.claims)
         ]
-        others = [each for each in trusts if each not in same]
+        others = [trust for trust in trusts if trust not in same]
         if len(others) >= TRUSTS_MAX:
             raise Conflict(f"{account.name} has {TRUSTS_MAX} trusts: end some first")
         made = replace(new, id=same[0].id if same else transaction.new_id("trust"))
@@ -63,9 +65,9 @@ class EndTrusts(Struct, frozen=True, kw_only=True, tag="end_trusts"):
     def decide(self, transaction: Transaction) -> str:
         account = transaction.resource(ServiceAccount, self.account_id)
         retained = tuple(
-            each
-            for each in account.trusts
-            if each.provider != self.provider_id or self.claims not in (None, each.claims)
+            trust
+            for trust in account.trusts
+            if trust.provider != self.provider_id or self.claims not in (None, trust.claims)
         )
         if retained == account.trusts:
             raise NotFound(

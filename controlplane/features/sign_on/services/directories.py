@@ -133,7 +133,11 @@ def _guess(context: Context, directory: Directory, name: str, address: str) -> G
     """Return a guess that counts for the person, by whichever name and provider it comes."""
     realm = realm_of(directory)
     providers = (each.record for each in context.state.all_of(IdentityProvider))
-    alike = {each.id for each in providers if each.directory and realm_of(each.directory) == realm}
+    alike = {
+        provider.id
+        for provider in providers
+        if provider.directory and realm_of(provider.directory) == realm
+    }
     named = [
         login
         for user in context.state.all_of(User)

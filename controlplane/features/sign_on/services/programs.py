@@ -112,7 +112,7 @@ def _trusting(
     state, found = context.state, []
     for account in (each.record for each in state.all_of(ServiceAccount)):
         if normal_name(reference) in (account.id, account.name) and not account.disabled:
-            found += [(account, each) for each in account.trusts if _fits(each, proven)][:1]
+            found += [(account, trust) for trust in account.trusts if _fits(trust, proven)][:1]
     if tenant is not None:
         # A job names the tenant that it works in, which need not own its account.
         own = [each for each in found if _is_among(context, tenant, [each[0].tenant])]
@@ -135,8 +135,8 @@ def _trusting(
 def _is_among(context: Context, tenant: str, places: Iterable[str]) -> bool:
     """Return whether a tenant is one of some places, without telling whether it exists."""
     return any(
-        each == WHOLE_CLUSTER or normal_name(tenant) in (each, tenant_name(context.state, each))
-        for each in places
+        place == WHOLE_CLUSTER or normal_name(tenant) in (place, tenant_name(context.state, place))
+        for place in places
     )
 
 

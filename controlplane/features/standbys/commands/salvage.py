@@ -51,7 +51,7 @@ class NoteSalvaged(Struct, frozen=True, kw_only=True):
             if volume.deleting or _is_in_other_pool(transaction, volume, volume.salvage):
                 forget_volume(transaction, volume, BY)
             return
-        others = tuple(each for each in volume.salvage.other_files if each not in self.files)
+        others = tuple(file for file in volume.salvage.other_files if file not in self.files)
         salvage = replace(volume.salvage, tops=(), other_files=others)
         # No file that the volume gets later may have the number of one below it.
         change = max(map(change_of_file, self.files))

@@ -120,7 +120,7 @@ def chosen_copy(vm: Vm, series: list[StandbySeries], copy_id: str) -> StandbyCop
     copies = copies_elsewhere(series, vm)
     if not copies:
         raise StateConflict(f"no other node has a copy of the disks of {vm.name!r}")
-    found = [each for each in copies if copy_id in ("", each.copy.id)]
+    found = [copy for copy in copies if copy_id in ("", copy.copy.id)]
     if not found:
         raise NotFound(f"{vm.name!r} has no copy {copy_id} any more: see novacron vm explain")
     return found[-1]
@@ -217,7 +217,7 @@ def drop_incomplete_copy(transaction: Transaction, operation: Operation) -> Oper
     journal = journal_of(operation)
     series = transaction.find(StandbySeries, journal.series)
     if series is not None:
-        copies = tuple(each for each in series.copies if each.id != journal.copy)
+        copies = tuple(copy for copy in series.copies if copy.id != journal.copy)
         put_series(transaction, replace(series, copies=copies))
     return replace(operation, saga=replace(journal, is_missing=True))
 
@@ -254,7 +254,7 @@ def _with_disks(
     free_volumes(transaction, vm, retained=disks)
     power = Power.RUNNING if vm.spec.power is Power.STOPPED else vm.spec.power
     vm = replace(vm, spec=replace(vm.spec, disks=disks, power=power))
-    chains = {each.disk: each for each in confirmed.chains}
+    chains = {chain.disk: chain for chain in confirmed.chains}
     below = tuple(chains.pop(disk.name) for disk in disks)
     pools = {disk.name: disk.pool for copy in confirmed.series.copies for disk in copy.disks}
     detached = (
@@ -276,7 +276,7 @@ def _with_disks(
         disks=state,
         disks_before=DisksBefore(disks=disks, state=state, cdroms=vm.spec.cdroms),
         # A copy holds all that the guest has seen, its image too.
-        origins=tuple(replace(each, copied=True) for each in present_origins(vm)),
+        origins=tuple(replace(origin, copied=True) for origin in present_origins(vm)),
     )
 
 

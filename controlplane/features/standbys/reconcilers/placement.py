@@ -177,8 +177,10 @@ class PlaceStandbys:
         sagas = (state.operations[each].record.saga for each in state.operation_ids_on(node.id))
         attempts = (stored.record.status.attempt for stored in state.vms_on(node.id))
         return any(isinstance(saga, DrainJournal) for saga in sagas) or not any(
-            each is not None and each.node == node.id and each.state is not AttemptState.ENDED
-            for each in attempts
+            attempt is not None
+            and attempt.node == node.id
+            and attempt.state is not AttemptState.ENDED
+            for attempt in attempts
         )
 
     async def _search(

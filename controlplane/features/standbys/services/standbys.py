@@ -226,7 +226,7 @@ def _place_faults(state: ClusterState, standby: Standby) -> Iterator[FieldError]
 def standby_view(state: ClusterState, standby: Standby) -> StandbyView:
     vm, node = state.find(Vm, standby.vm), state.find(Node, standby.node)
     vm_ids = (standby.vm,) if standby.vm else state.vm_ids_of(standby.tenant)
-    vms = (state.find(Vm, each) for each in vm_ids)
+    vms = (state.find(Vm, vm_id) for vm_id in vm_ids)
     return view_from(
         StandbyView,
         standby,

@@ -67,7 +67,7 @@ async def check_nodes(context: Context, nodes: Iterable[Node]) -> StartChecks:
 async def check_start(context: Context, vm: Vm, own: Node, copy_ref: StandbyCopyRef) -> StartCheck:
     """Return the check of a person's start of one VM from a copy."""
     check = (await _check(context, [(own, [start_of(vm, copy_ref)])]))[vm.id]
-    reasons = tuple(each for each in check.reasons if each.code is not ReasonCode.AFFINITY)
+    reasons = tuple(reason for reason in check.reasons if reason.code is not ReasonCode.AFFINITY)
     return StartCheck(check.node, reasons)
 
 

@@ -85,7 +85,7 @@ class NoteWebhookTest(Struct, frozen=True, kw_only=True, tag="note_webhook_test"
     def decide(self, transaction: Transaction) -> str:
         webhook = transaction.resource(Webhook, self.webhook_id)
         backlog = _backlog(transaction, webhook)
-        due = tuple(replace(each, at=transaction.now) for each in backlog.retries)
+        due = tuple(replace(retry, at=transaction.now) for retry in backlog.retries)
         put_backlog(transaction, replace(backlog, trouble=None, retries=due))
         if backlog.trouble is not None:
             begin_again(transaction, webhook)
@@ -172,7 +172,7 @@ class RotateWebhookSecret(Struct, frozen=True, kw_only=True, tag="rotate_webhook
 def listed_letters(dead: DeadLetters | None, now: datetime) -> list[FailedDelivery]:
     """Return the dead letters that have not expired, oldest first."""
     oldest = now - DEAD_LETTERS_RETAINED
-    return [] if dead is None else [each for each in dead.letters if each.at > oldest]
+    return [] if dead is None else [letter for letter in dead.letters if letter.at > oldest]
 
 
 def _backlog(transaction: Transaction, webhook: Webhook) -> Backlog:

@@ -103,9 +103,9 @@ class Feed:
     def _selected(self, entries: Sequence[HistoryEntry]) -> list[Entry]:
         # A backlog passes here entry by entry, so this makes no call that it can avoid.
         named = [
-            each if each.name else with_name(self._state, each)
-            for each in entries
-            if type(each) is Event or type(each) is AuditRecord
+            entry if entry.name else with_name(self._state, entry)
+            for entry in entries
+            if type(entry) is Event or type(entry) is AuditRecord
         ]
         return list(filter(self._selects, named))
 

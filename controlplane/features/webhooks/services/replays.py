@@ -80,7 +80,7 @@ async def list_dead_letters(
     webhook = find_seen(context, principal, WEBHOOKS, reference).record
     check_reads_events(context, principal, webhook.tenant)
     letters = _letters(context, webhook)
-    return DeadLetterList(items=tuple([await _letter_view(context, each) for each in letters]))
+    return DeadLetterList(items=tuple([await _letter_view(context, letter) for letter in letters]))
 
 
 @needs(WRITES, Permission.EVENTS_READ)

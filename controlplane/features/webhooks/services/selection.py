@@ -12,7 +12,9 @@ from shared.records.event_sinks import EventSink
 from shared.records.history_entries import AuditRecord, Event
 from shared.records.webhooks import GAP, Subscription, Webhook
 
-_TENANT_ACTIONS = frozenset(each for each in AUDIT_ACTIONS if not each.startswith(KINDS_OF_CELL))
+_TENANT_ACTIONS = frozenset(
+    action for action in AUDIT_ACTIONS if not action.startswith(KINDS_OF_CELL)
+)
 
 
 def selection_of(webhook: Webhook) -> Callable[[Event | AuditRecord], bool]:

@@ -279,7 +279,7 @@ def _view(context: Context, versioned: Versioned[EventSink]) -> EventSinkView:
     return view_from(
         EventSinkView,
         sink,
-        tenants=tuple(tenant_name(context.state, each) for each in sink.tenants),
+        tenants=tuple(tenant_name(context.state, tenant) for tenant in sink.tenants),
         user=sink.user or None,
         stream=sink.stream or None,
         subject=sink.subject if sink.stream else None,

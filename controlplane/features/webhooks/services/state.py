@@ -82,7 +82,7 @@ def delivery_view(state: ClusterState, subscription: Subscription, now: datetime
         phase = DeliveryPhase.GONE if outage.is_gone else DeliveryPhase.DOWN
         since, why, status = outage.since, outage.why, outage.status
     elif backlog.refused >= REFUSED_MAX:
-        last = next(each for each in reversed(backlog.retries) if each.tries)
+        last = next(retry for retry in reversed(backlog.retries) if retry.tries)
         phase, since, status = DeliveryPhase.STOPPED, behind_since, last.status
         why = f"{backlog.refused} messages are refused; the last one: {last.why}"
     elif not subscription.is_confirmed and has_level(state, TOPOLOGY_LEVEL):

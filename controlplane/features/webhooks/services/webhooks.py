@@ -308,7 +308,7 @@ def _shown_url(new: NewWebhook, faults: list[FieldError]) -> str:
     try:
         parts = urlsplit(new.url)
     except ValueError:
-        if all(each.pointer != "/url" for each in faults):
+        if all(fault.pointer != "/url" for fault in faults):
             faults.append(FieldError("/url", "bad_format", "is not a URL"))
         return ""
     if new.form is not Form.STANDARD:
