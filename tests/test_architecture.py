@@ -553,5 +553,12 @@ def file_of(module: str) -> str:
 
 def test_reserved_packages_are_spelled_right() -> None:
     """A slip in the table would make a rule that nothing can break."""
-    known = set(sys.stdlib_module_names) | {"grpc", "nats", "libvirt", "cel_expr_python"}
+    known = set(sys.stdlib_module_names) | {
+        "grpc",
+        "nats",
+        "httpx",
+        "httpcore",
+        "libvirt",
+        "cel_expr_python",
+    }
     assert set(RESERVED) <= known
