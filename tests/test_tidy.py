@@ -219,8 +219,8 @@ def test_no_trace_of_a_machine_or_a_registry(file: str) -> None:
         assert REGISTRIES.findall(content) == []
 
 
-def test_no_folder_of_the_product_has_too_many_modules() -> None:
-    folders = Counter(Path(file).parent for file in CODE if not file.endswith("__init__.py"))
+def test_no_folder_has_too_many_modules() -> None:
+    folders = Counter(Path(file).parent for file in ALL if not file.endswith("__init__.py"))
 
     assert {folder: count for folder, count in folders.items() if count > FOLDER_MODULES_MAX} == {}
 

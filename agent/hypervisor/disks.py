@@ -1,7 +1,8 @@
 """Defines the port that changes a VM's disks, whether its guest runs or not.
 
-Both implementations pass ``tests/contract/disks/test_guest_disks.py``. Names are those of domains, pools
-and volumes. All methods raise HypervisorUnavailable, and HypervisorError with libvirt's message.
+Both implementations pass ``tests/contract/disks/test_guest_disks.py``. Names are those of domains,
+pools and volumes. All methods raise HypervisorUnavailable, and HypervisorError with libvirt's
+message.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Defines the port that makes disks from what a vault offers, and copies disks that no guest uses.
 
 The data goes from the vault through a relay to a QEMU of this node, which writes the disk. Both
-drivers pass ``tests/contract/disks/test_disk_restores.py``. All methods raise HypervisorUnavailable, and
-HypervisorError with libvirt's message.
+drivers pass ``tests/contract/disks/test_disk_restores.py``. All methods raise
+HypervisorUnavailable, and HypervisorError with libvirt's message.
 """
 
 from __future__ import annotations

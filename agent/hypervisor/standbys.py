@@ -1,8 +1,8 @@
 """Defines the port that captures a VM's disks for its standby, and merges the copies of one.
 
 A *capture* is a backup that QEMU pushes into files of its own node, all disks as they were at one
-moment, while the guest goes on. Both drivers pass ``tests/contract/disks/test_standby_disks.py``. All
-methods raise HypervisorUnavailable, and HypervisorError with libvirt's message.
+moment, while the guest goes on. Both drivers pass ``tests/contract/disks/test_standby_disks.py``.
+All methods raise HypervisorUnavailable, and HypervisorError with libvirt's message.
 """
 
 from __future__ import annotations

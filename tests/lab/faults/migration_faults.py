@@ -1,6 +1,7 @@
 """The table of migration faults: each fault, victim and moment, and why some cannot be combined.
 
-`python -m tests.lab.faults.migration_faults` prints the table. Plain data: it does nothing to anybody.
+`python -m tests.lab.faults.migration_faults` prints the table. Plain data: it does nothing to
+anybody.
 """
 
 from __future__ import annotations

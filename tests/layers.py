@@ -1,0 +1,316 @@
+"""Lists what each layer may import; ``test_architecture.py`` enforces it."""
+
+from __future__ import annotations
+
+# A folder or module, and everything of ours that it may import besides itself. A feature's
+# commands, services and other ``ROLES`` follow the rules of that layer; its own entry is for the
+# rest of it.
+LAYERS: dict[str, tuple[str, ...]] = {
+    "shared": (),
+    "agent": ("shared",),
+    # Pure: what is placed where follows from records alone.
+    "controlplane/scheduler": (
+        "shared.parts.attachments",
+        "shared.derived.busy_moments",
+        "shared.parts.cluster_settings",
+        "shared.parts.cpu_models",
+        "shared.derived.unpinned_vms",
+        "shared.records.identity",
+        "shared.parts.inventory",
+        "shared.model",
+        "shared.text.names",
+        "shared.parts.node_power",
+        "shared.parts.node_faults",
+        "shared.parts.node_rules",
+        "shared.parts.ovn",
+        "shared.parts.placement_policies",
+        "shared.journals.rebalancing",
+        "shared.derived.sharing",
+        "shared.parts.spec_parts",
+        "shared.derived.states",
+        "shared.parts.taints",
+        "shared.parts.virtualization",
+        "shared.derived.vm_properties",
+        "shared.derived.vm_sizes",
+    ),
+    # Pure: what will be full follows from the ledger's days alone.
+    "controlplane/features/forecast": ("shared.records.ledger",),
+    # Costs follow from the ledger's days and a price list; budgets are health figures.
+    "controlplane/features/costs": (
+        "controlplane.ports.ledger",
+        "controlplane.state",
+        "controlplane.telemetry.health",
+        "shared",
+    ),
+    # Health figures are made of the records.
+    "controlplane/telemetry": (
+        # Pure: which API keys end soon.
+        "controlplane.commands.identity.key_expiry",
+        # Asks a Prometheus.
+        "controlplane.http_client",
+        "controlplane.state",
+        "shared",
+    ),
+    # Pure: recommendations follow from records, the ledger's days and figures.
+    "controlplane/features/recommendations": (
+        "controlplane.commands.holdings",
+        "controlplane.telemetry.vm_days",
+        "shared",
+    ),
+    "controlplane/features/ovn": (
+        "controlplane.commands.resources.ovn_networks",
+        "controlplane.state",
+        "shared",
+    ),
+    "controlplane/ports": ("shared",),
+    "controlplane/record_history.py": (),
+    "controlplane/record_kinds.py": ("shared",),
+    "controlplane/vm_index.py": ("shared",),
+    "controlplane/state.py": (
+        "controlplane.vm_index",
+        "controlplane.record_history",
+        "controlplane.record_kinds",
+        "shared",
+    ),
+    # Which devices switch the same outlet.
+    "controlplane/commands": (
+        "controlplane.power.agents",
+        # What they have said of their nodes.
+        "controlplane.power.answers",
+        "controlplane.record_kinds",
+        # Pure: whether a VM waits for room, and whether a rebalancing's window is open.
+        "controlplane.scheduler.reserved_capacity",
+        "controlplane.state",
+        "shared",
+    ),
+    "controlplane/store": (
+        "controlplane.commands",
+        "controlplane.record_kinds",
+        "controlplane.state",
+        "shared",
+    ),
+    # The file of a backup, how it is made of a store, and what a restore writes into one.
+    "controlplane/cluster_backup": (
+        # A restore's audit record begins a new chain.
+        "controlplane.commands.audit_chain",
+        # The moves of a rebalancing end with it.
+        "controlplane.commands.rebalance_journal",
+        "controlplane.commands.sagas",
+        # The disks of a guest that runs from its backup go on following.
+        "controlplane.commands.disk.lazy_disks",
+        "controlplane.store.history",
+        "controlplane.store.keys",
+        "controlplane.store.port",
+        # What a restore deletes makes room for what it writes.
+        "controlplane.store.repair",
+        "shared",
+    ),
+    "controlplane/images": ("controlplane.http_client", "controlplane.http_connection", "shared"),
+    # Opens the passwords of power devices.
+    "controlplane/power": ("controlplane.encryption", "shared"),
+    "controlplane/sessions": (
+        # What followers tell the leader for alerts.
+        "controlplane.ports.faults",
+        "controlplane.commands",
+        # What nodes and peers are sent.
+        "controlplane.images.contents",
+        # Only to read which certificate an agent has shown.
+        "controlplane.pki",
+        # The port: a VM's seed is opened for the node that is about to run it.
+        "controlplane.encryption",
+        "controlplane.state",
+        "controlplane.store.applier",
+        # What peers ask each other for, besides changes.
+        "controlplane.store.history",
+        "controlplane.telemetry.cpu_week",
+        "controlplane.telemetry.metrics_history",
+        "controlplane.telemetry.node_loads",
+        "controlplane.telemetry.points",
+        "controlplane.telemetry.progress",
+        "controlplane.telemetry.quarter_hours",
+        "controlplane.telemetry.windows",
+        # The token by which an agent finds who waits for a console.
+        "controlplane.tokens",
+        "shared",
+    ),
+    "controlplane/election.py": (
+        "controlplane.store.keys",
+        "controlplane.store.port",
+        "shared",
+    ),
+    "controlplane/services": (
+        # The logic and ports of features, for the features' own services.
+        "controlplane.features",
+        "controlplane.ports",
+        "controlplane.cluster_backup.take",
+        "controlplane.commands",
+        # What this replica takes in and has, and where it may import from.
+        "controlplane.images.contents",
+        "controlplane.images.sources",
+        # The port and the adapter that signs what a use case has let in.
+        "controlplane.issuer",
+        "controlplane.rules",
+        "controlplane.sagas",
+        "controlplane.scheduler",
+        # The port: what a new VM is told is sealed before it is handed on.
+        "controlplane.encryption",
+        # Which devices there are, and their passwords; services switch nothing.
+        "controlplane.power.agents",
+        "controlplane.power.answers",
+        "controlplane.power.passwords",
+        "controlplane.record_kinds",
+        "controlplane.state",
+        # The port and its projection; who writes is handed in as ``submit``.
+        "controlplane.store.port",
+        "controlplane.store.history",
+        "controlplane.store.history_filter",
+        "controlplane.store.history_query",
+        "controlplane.store.history_reader",
+        "controlplane.store.audit_archive",
+        # The commit marker, which has the last link of the audit records.
+        "controlplane.store.keys",
+        "controlplane.telemetry",
+        # The secret of a join token.
+        "controlplane.tokens",
+        "shared",
+    ),
+    # The port to identity providers, their protocols, and its adapter.
+    "controlplane/features/sign_on": (
+        "controlplane.encryption",
+        "controlplane.http_client",
+        "shared",
+    ),
+    # Days are made of history, and their room of the scheduler's snapshot.
+    "controlplane/features/ledger": (
+        "controlplane.ports.ledger",
+        "controlplane.scheduler.request",
+        "controlplane.scheduler.node_view",
+        "controlplane.scheduler.snapshot",
+        "controlplane.scheduler.vm_loads",
+        "controlplane.state",
+        "controlplane.store.history",
+        "controlplane.store.history_reader",
+        "shared",
+    ),
+    # The ports to webhooks and sinks, and their adapters, which share parts with those of alerts.
+    "controlplane/features/webhooks": (
+        "controlplane.features.alerts",
+        "controlplane.encryption",
+        "controlplane.http_client",
+        "controlplane.state",
+        "shared",
+    ),
+    # The adapters of the port to vaults, and the rules of retention.
+    "controlplane/features/backups": ("controlplane.ports.vaults", "shared"),
+    # Pure rules; ``ports.py`` names what the saga asks.
+    "controlplane/fencing": (
+        "controlplane.power.port",
+        "controlplane.store.port",
+        "shared",
+    ),
+    # Pure rules and their judgement, and messages to people.
+    "controlplane/features/alerts": (
+        "controlplane.ports.faults",
+        # Opens the keys that sign webhooks' messages.
+        "controlplane.encryption",
+        # Sends to webhooks.
+        "controlplane.http_client",
+        "controlplane.http_connection",
+        "controlplane.telemetry",
+        "shared",
+    ),
+    # Answers the administrators' rules for the scheduler.
+    "controlplane/rules": (
+        # What the balancer looks at, with the answers of the rules.
+        "controlplane.scheduler.balance.plans",
+        "controlplane.scheduler.planner",
+        "controlplane.scheduler.request",
+        # The same for the placement of standby copies.
+        "controlplane.scheduler.moves",
+        "controlplane.scheduler.standby_starts",
+        "controlplane.scheduler.standbys",
+        "controlplane.state",
+        "shared",
+    ),
+    "controlplane/sagas": (
+        # The logic and ports of features, for the features' own sagas.
+        "controlplane.features",
+        "controlplane.ports",
+        "controlplane.commands",
+        "controlplane.fencing",
+        # The port by which nodes are switched off.
+        "controlplane.power.port",
+        # The port: a saga switches nodes off and on. It judges what devices say before a test.
+        "controlplane.power.answers",
+        "controlplane.power.port",
+        "controlplane.rules",
+        "controlplane.scheduler",
+        # The images below files that a node copies.
+        "controlplane.sessions.image_orders",
+        "controlplane.state",
+        "controlplane.store.applier",
+        # The key whose reading shows how quickly etcd answers.
+        "controlplane.store.keys",
+        "shared",
+    ),
+    "controlplane/reconcilers": (
+        # The logic and ports of features, for the features' own reconcilers.
+        "controlplane.features",
+        "controlplane.ports",
+        "controlplane.commands",
+        "controlplane.images",
+        "controlplane.record_kinds",
+        # The port, to ask devices, and what they have said; and their passwords, for another key.
+        "controlplane.power.answers",
+        "controlplane.power.passwords",
+        "controlplane.power.port",
+        "controlplane.rules",
+        "controlplane.sagas",
+        "controlplane.scheduler",
+        "controlplane.encryption",
+        "controlplane.services",
+        "controlplane.sessions.agent_sessions",
+        "controlplane.state",
+        "controlplane.store.applier",
+        "controlplane.store.history",
+        "controlplane.store.history_filter",
+        "controlplane.store.history_reader",
+        "controlplane.store.port",
+        # Only to count decisions.
+        "controlplane.telemetry.exporter",
+        # The dates of nodes' figures, which confirm the leader's.
+        "controlplane.telemetry.windows",
+        "shared",
+    ),
+    # Files for browsers, and nothing of the cluster.
+    "controlplane/console": (),
+    "controlplane/api": (
+        # What the headers of a write come to.
+        "controlplane.commands.preconditions",
+        # A patch is the body of a request and part of a command.
+        "controlplane.commands.cluster.settings",
+        "controlplane.commands.vm.vm_patch",
+        "controlplane.console",
+        "controlplane.services",
+        # Only to wait for a revision or a change; what is in it is read by the services.
+        "controlplane.state",
+        "controlplane.telemetry.exporter",
+        "controlplane.telemetry.exposition",
+        "controlplane.tokens",
+        "shared",
+    ),
+    # The command line is a client: it knows the API and, for ``init``, the files of a new cell; it
+    # checks the backup that it is sent, starts the restore of one, and has a lost token replaced.
+    "controlplane/cli": (
+        "controlplane.cluster_backup.format",
+        "controlplane.cell_files",
+        "controlplane.new_admin_token",
+        "controlplane.restore",
+        "shared",
+        # Where it is installed, ``up`` runs a whole cell.
+        "standalone",
+    ),
+    "vault": ("shared",),
+    # Wiring: a control plane and agents on one machine.
+    "standalone": ("agent", "controlplane", "shared"),
+}
