@@ -75,8 +75,9 @@ class GuestPorts(Struct, frozen=True):
 class AgentPorts(Struct, frozen=True):
     """Ports of an agent: ``log`` is on its disk, ``offload`` runs its writes.
 
-    ``reach`` tries to reach other nodes, to find out whether a silent one is alive. ``exports``
-    leads to the disks that vaults offer, and ``restores`` makes disks from them.
+    ``reach`` probes other nodes, to find out whether a node without heartbeats is alive.
+    ``exports`` gives access to the disks that vaults export, and ``restores`` makes disks from
+    them.
 
     Without ``guests`` the agent manages VMs, but offers no consoles and no data of guests; without
     ``backups`` it refuses backups, and without ``standbys`` standbys.

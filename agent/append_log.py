@@ -121,7 +121,7 @@ class MemoryLog:
 
 
 def _append(file: FileIO, data: bytes) -> None:
-    """Write all data. Raises OSError when only a part has room."""
+    """Write all data. Raises OSError when only a part fits."""
     rest = memoryview(data)
     while rest:
         rest = rest[file.write(rest) :]

@@ -48,7 +48,7 @@ def _ethernet(port: Port) -> dict[str, Any]:
         found["mtu"] = port.ovn.mtu
     if port.address is None:
         # A guest that asks for IPv6 where nothing answers waits for minutes at each boot, and with
-        # NetworkManager has no IPv4 either. It hears router advertisements without asking.
+        # NetworkManager has no IPv4 either. It receives router advertisements without asking.
         return found | {"dhcp4": True, "dhcp6": port.dhcp6}
     found |= {"dhcp4": False, "dhcp6": False, "addresses": [port.address]}
     if port.gateway is not None and ipaddress.ip_address(port.gateway).version == 6:

@@ -18,12 +18,12 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 log = logging.getLogger(__name__)
 
 # A restart of libvirtd takes 2 to 5 s, and the agent connects again within 5 s of that. So an
-# update, which restarts it, is no fault of the node. A libvirtd that hangs counts as silent only
-# after another 20 s, by the connection's keepalive.
+# update, which restarts it, is no fault of the node. A libvirtd that hangs counts as unresponsive
+# only after another 20 s, by the connection's keepalive.
 UNRESPONSIVE_AFTER_S = 15.0 * TIMEOUT_FACTOR
 POLL_PERIOD_S = 1.0
-# A test takes a third of a second of one CPU. VMs that fail again and again cause no more of them,
-# and a node that was mended gets VMs again within this time.
+# A test takes a third of a second of one CPU. VMs that fail repeatedly cause no extra tests, and a
+# repaired node gets VMs again within this time.
 TEST_PERIOD_S = 30.0
 
 
@@ -54,7 +54,7 @@ class NodeHealth:
         self._update()
 
     async def run(self) -> None:
-        """Look after the node until cancelled."""
+        """Monitor the node until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._listen())
             tasks.create_task(self._test())

@@ -137,13 +137,13 @@ class _Progress:
         self._used: tuple[int, int] | None = None
         self._checked_s = 0.0
         self._idle_s = 0.0
-        # It has not been seen to run at the last look, nor to hang.
+        # The last check showed neither that the process runs nor that it hangs.
         self.is_undecided = False
 
     def has_stopped(self, pid: int) -> bool:
         now_s, used = time.monotonic(), _cpu_time(pid)
         is_idle = used is not None and used == self._used
-        # A longer gap between two looks counts no more: the whole machine may have been frozen.
+        # The gap between two checks is capped: the whole machine may have been frozen.
         self._idle_s = self._idle_s + min(now_s - self._checked_s, _GAP_MAX_S) if is_idle else 0.0
         hangs, is_first = self._idle_s >= HANGS_AFTER_S, used is not None and self._used is None
         self.is_undecided = (is_idle or is_first) and not hangs

@@ -52,7 +52,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── WatchLost                  the stream ended: resume
     │   ├── StoreFull             507  etcd's quota alarm: reads still work, nothing is written
     │   └── StoreCorrupt          507  etcd's alarm that its members differ: likewise
-    ├── DiskFull                  507  a replica has no room for an image, or a target for backups
+    ├── DiskFull                  507  a replica has no space for an image, or a target for backups
     ├── BackupDamaged             500  data of a backup is not what was stored
     ├── RefusedByFence            409  an agent's fence refused it
     │   ├── StaleTerm
@@ -157,7 +157,7 @@ class TooManyAttempts(NovacronError):
 
 
 class TooManyRequests(NovacronError):
-    """A request has not had its turn in time; nothing was done for it."""
+    """A request has timed out in the queue; it had no effect."""
 
     code = "too_many_requests"
     http_status = 429

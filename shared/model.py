@@ -317,13 +317,14 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     nodes that still hold part of the console log, oldest first. ``has_run``: a guest may have
     written to its disks, which are never recreated after that; None in records from before level 2
     (see ``may_have_run``). ``disk_change`` is the last one that its node has made. ``kept_gib`` is
-    the size, by pool, of files that its guest does not write to any more. ``virtualization`` is its
-    guest's, and ``cpu`` the model of the guest's last start; empty for those from before 0.5.
-    ``locked_since``: every start since then was refused, because a disk was locked. ``backup`` is
-    the backup or restore under way. ``rests_on`` is the node on which nothing of the VM runs, can
-    still start or works on its disks; empty where that is not proven. ``failed_on`` are the nodes
-    that have failed to start it since it ran last. ``standby_on`` is the node on which it would
-    start from its standby unasked, if its own were proven off now.
+    the size, by pool, of retained files that its guest does not write to any more.
+    ``virtualization`` is its guest's, and ``cpu`` the model of the guest's last start; empty for
+    those from before 0.5. ``locked_since``: every start since then was refused, because a disk was
+    locked. ``backup`` is the backup or restore in progress. ``rests_on`` is the node on which the
+    VM is proven stopped: nothing of it runs, can still start or works on its disks; empty without
+    such proof. ``failed_on`` are the nodes that have failed to start it since it ran last.
+    ``standby_on`` is the node on which it would start from its standby unasked, if its own were
+    proven off now.
     """
 
     node: str | None = None
@@ -397,10 +398,10 @@ class Node(Record, frozen=True, kw_only=True):
     """``boot_id`` is ``off X`` while the node is proven off since boot X; ``off`` has the proof.
 
     ``lost``: a person has stated that it never returns, and its records are being cleared away.
-    ``hands_off``: its cordon also forbids switching it off. ``left_at``: its agent was stopped in
-    order then, as by a reboot, and has not connected since. ``faults`` keep a connected node from
-    running guests; agents before 0.5 report none. ``standby_gib`` is the room that its pools have
-    promised to standbys. ``ovn_behind_since``: it has not taken in a change of overlay networks.
+    ``hands_off``: its cordon also forbids switching it off. ``left_at``: its agent was stopped
+    cleanly then, as by a reboot, and has not connected since. ``faults`` keep a connected node from
+    running guests; agents before 0.5 report none. ``standby_gib`` is the space that its pools have
+    allocated to standbys. ``ovn_behind_since``: it has not applied a change of overlay networks.
     """
 
     name: Name
@@ -441,7 +442,7 @@ class Node(Record, frozen=True, kw_only=True):
     def unreachable_since(self) -> datetime | None:
         """When the reports on the node's guests ended; None while they come.
 
-        Guests may run on: either the agent is silent, or libvirt does not answer it.
+        Guests may still be running: either the agent is unreachable, or libvirt does not answer it.
         """
         return self.state_since if self.state is NodeState.SILENT else self.libvirt_down_since
 
@@ -519,7 +520,7 @@ class ApiKey(Record, frozen=True, kw_only=True):
 
 
 class Cluster(Record, frozen=True, kw_only=True):
-    """The cell's one record about itself. ``epoch`` changes with every restore of etcd.
+    """The cluster's singleton record. ``epoch`` changes with every restore of etcd.
 
     ``backed_up_at``: the moment of the last backup that was downloaded whole. ``ovn`` is set while
     there are overlay networks. ``node_lost_at``: when a node was last proven off.

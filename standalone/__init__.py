@@ -1,1 +1,1 @@
-"""Runs a whole cell on one machine: what `novacron up` starts."""
+"""Runs a whole cluster on one machine: what `novacron up` starts."""

@@ -1,7 +1,7 @@
-"""Creates the certificates, configurations and directories of a cell on one machine.
+"""Creates the certificates, configurations and directories of a cluster on one machine.
 
 The files are the same as those of the Ansible roles. A later run adds missing files and updates
-those that depend on the machine's address. Settings that an operator added are kept.
+those that depend on the machine's address. Settings that an operator added are preserved.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ KEYS = {
 
 
 class PortNumbers(Struct, frozen=True, kw_only=True):
-    """The cell's ports; ``member`` is etcd's client port, and its peer port is the next one."""
+    """The cluster's ports; ``member`` is etcd's client port, and its peer port is the next one."""
 
     api: int = 8443
     agents: int = 8444
@@ -55,7 +55,7 @@ class PortNumbers(Struct, frozen=True, kw_only=True):
 
 
 class Record(Struct, frozen=True, kw_only=True):
-    """The state that `novacron up` keeps of its cell: release, node name, address and ports."""
+    """The cluster state that `novacron up` stores: release, node name, address and ports."""
 
     version: str = VERSION
     name: str
@@ -74,7 +74,7 @@ class Record(Struct, frozen=True, kw_only=True):
 
 
 def make_cell(layout: Layout, record: Record, before: Record | None) -> None:
-    """Create the missing files of the cell ``record``; ``before`` is its previous record."""
+    """Create the missing files of the cluster ``record``; ``before`` is its previous record."""
     _make_directories(layout)
     files = CellFiles(layout.pki_dir, SystemClock(), random.SystemRandom())
     files.ensure_cell()
@@ -94,7 +94,7 @@ def make_cell(layout: Layout, record: Record, before: Record | None) -> None:
 
 
 def read_record(layout: Layout) -> Record | None:
-    """Return the record of an existing cell, or None."""
+    """Return the record of an existing cluster, or None."""
     try:
         return msgspec.json.decode(layout.record_file.read_bytes(), type=Record)
     except FileNotFoundError:

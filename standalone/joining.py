@@ -1,4 +1,4 @@
-"""Joins this machine to its own cell as a node, with a join token like any other node."""
+"""Joins this machine to its own cluster as a node, with a join token like any other node."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Defines the directories of a cell on one machine; for root, those of the Ansible roles.
+"""Defines the directories of a cluster on one machine; for root, those of the Ansible roles.
 
-The playbooks can therefore extend a cell that `novacron up` created.
+The playbooks can therefore extend a cluster that `novacron up` created.
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ SERVICES = ("novacron-etcd", "novacron-controlplane", "novacron-agent")
 
 
 class Layout(Struct, frozen=True, kw_only=True):
-    """The paths of a cell; with ``is_system`` root runs it, and each program has its own user.
+    """The paths of a cluster; with ``is_system`` root runs it, and each program has its own user.
 
     ``config_dir`` has configurations and certificates, ``data_dir`` the replica's and agent's data,
-    ``member_dir`` etcd's data, and ``run_dir`` files that are needed only while the cell runs.
+    ``member_dir`` etcd's data, and ``run_dir`` files that are needed only while the cluster runs.
     """
 
     is_system: bool
@@ -59,7 +59,7 @@ class Layout(Struct, frozen=True, kw_only=True):
 
     @property
     def record_file(self) -> Path:
-        """Return the path of the cell's ``cell.Record``."""
+        """Return the path of the cluster's ``cell.Record``."""
         return self.data_dir / "up.json"
 
 
@@ -90,7 +90,7 @@ def layout_for(environ: Mapping[str, str]) -> Layout:
 
 
 def is_installed() -> bool:
-    """Return whether `novacron up --install` has set up the cell as systemd services."""
+    """Return whether `novacron up --install` has set up the cluster as systemd services."""
     return unit_file(SERVICES[0]).exists()
 
 

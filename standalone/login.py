@@ -1,4 +1,4 @@
-"""Logs a user in to this machine's cell by writing the configuration of `novacron`.
+"""Logs a user in to this machine's cluster by writing the configuration of `novacron`.
 
 As a program, it reads the context as JSON from stdin and logs in the user that it runs as. So root
 never writes into another user's home.

@@ -1,4 +1,4 @@
-"""Builds the command lines and environments of a cell's programs: etcd, replica and agent."""
+"""Builds the command lines and environments of a cluster's programs: etcd, replica and agent."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from standalone.ports import LOOPBACK
 from standalone.programs import Program
 from standalone.requirements import SYSTEM_PATH
 
-# The port on which etcd members of a larger cell reach each other.
+# The port on which etcd members of a larger cluster reach each other.
 PEERS_PORT = 2380
 MEMBER, REPLICA, AGENT = "etcd", "controlplane", "agent"
 ENVIRONMENT = {

@@ -1,4 +1,4 @@
-"""Prepares this machine for its cell: checks the requirements, then creates the files.
+"""Prepares this machine for its cluster: checks the requirements, then creates the files.
 
 All problems are reported at once, before anything is changed.
 """
@@ -25,20 +25,20 @@ from standalone.machine import node_name, own_address
 from standalone.ports import in_use
 
 UNITS = Path(standalone.__file__).parent / "units"
-# A new cell adds one of these to a default port that is in use. This is common: Debian starts etcd
-# when its package is installed.
+# A new cluster adds one of these to a default port that is in use. This is common: Debian starts
+# etcd when its package is installed.
 PORT_OFFSETS = (0, 10_000, 20_000)
 
 
 class CellOptions(Struct, frozen=True, kw_only=True):
-    """The user's options for the cell; later runs keep them."""
+    """The user's options for the cluster; later runs keep them."""
 
     address: str = ""
     api_port: int = 0
 
 
 def prepare(layout: Layout, options: CellOptions, warn: Callable[[str], None]) -> Record:
-    """Create or update the cell's files. Raises CliError with all problems."""
+    """Create or update the cluster's files. Raises CliError with all problems."""
     before = read_record(layout)
     _refuse_others(layout, before)
     _refuse_newer(before)
@@ -56,7 +56,7 @@ def prepare(layout: Layout, options: CellOptions, warn: Callable[[str], None]) -
 
 
 def refuse_proxmox(layout: Layout) -> None:
-    """Raise CliError for a new cell on a host of Proxmox VE, before anything is written."""
+    """Raise CliError for a new cluster on a host of Proxmox VE, before anything is written."""
     if read_record(layout) is None and (
         findings := list(requirements.proxmox(requirements.SYSTEM_PATH))
     ):
@@ -104,7 +104,7 @@ def _refuse_newer(before: Record | None) -> None:
 
 
 def _new_record(before: Record | None, options: CellOptions) -> Record:
-    """Return the cell's new record: the previous one, updated for the machine and the options."""
+    """Return the new record: the previous one, updated for the machine and the options."""
     address = options.address
     if not address and before is not None and before.address in _addresses():
         address = before.address

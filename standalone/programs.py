@@ -1,7 +1,7 @@
-"""Supervises the programs of a cell, each with its own user and log.
+"""Supervises the programs of a cluster, each with its own user and log.
 
-It does what systemd does for an installed cell. No program outlives this process. A Ctrl-C in the
-terminal does not reach the programs: they are stopped one by one. Guests are not among them.
+It does what systemd does for an installed cluster. No program outlives this process. A Ctrl-C in
+the terminal does not reach the programs: they are stopped one by one. Guests are not among them.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ POLL_S = 0.05
 RESTART_S = 2.0
 # A replica completes its accepted requests before it stops.
 END_LIMIT_S = 30.0
-# A log is rotated at this size; one old log is kept.
+# A log is rotated at this size; one old log is retained.
 LOG_BYTES_MAX = 50 * MIB
 LOG_TAIL_BYTES = 64 * 1024
 LOG_TAIL_LINES = 5

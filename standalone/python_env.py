@@ -1,4 +1,4 @@
-"""Provides a Python environment that the users of the cell's programs can read.
+"""Provides a Python environment that the users of the cluster's programs can read.
 
 An environment in a home directory is readable only by its owner. It is copied to the directory
 that the Ansible roles use, and copied again after each change of its packages.
@@ -31,7 +31,7 @@ def readable_environment() -> Path:
 
 
 def own_environment() -> Path:
-    """Return a copy of this environment that belongs only to the cell. Raises CliError."""
+    """Return a copy of this environment that belongs only to the cluster. Raises CliError."""
     packages, prefix = Path(standalone.__file__).parent, Path(sys.prefix)
     if prefix == Path(sys.base_prefix) or not packages.is_relative_to(prefix):
         raise CliError(

@@ -1,4 +1,4 @@
-"""Checks whether this machine can run a cell, and reports all problems at once.
+"""Checks whether this machine can run a cluster, and reports all problems at once.
 
 It changes nothing. Packages have their Debian names.
 """
@@ -47,7 +47,7 @@ CONNECT_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 
 
 def proxmox(search_path: str) -> Iterator[Finding]:
-    """Report Proxmox VE, which the packages that a cell needs would remove."""
+    """Report Proxmox VE, which the packages that a cluster needs would remove."""
     query = ("dpkg-query", "--show", "--showformat", "${db:Status-Status} ${Package}\\n")
     try:
         done = subprocess.run(

@@ -1,4 +1,4 @@
-"""Installs the cell as systemd services, with the same units as the Ansible roles.
+"""Installs the cluster as systemd services, with the same units as the Ansible roles.
 
 This implements `novacron up --install` and `--uninstall`. Neither affects guests or stored data.
 """
@@ -34,7 +34,7 @@ START_LIMIT_S = 300
 
 
 def install(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) -> None:
-    """Install and start the cell's services with this version. Raises CliError."""
+    """Install and start the cluster's services with this version. Raises CliError."""
     _require_systemd()
     refuse_proxmox(SYSTEM)
     was_installed = is_installed()
@@ -73,7 +73,7 @@ def install(terminal: Terminal, environ: Mapping[str, str], options: CellOptions
 
 
 def uninstall(terminal: Terminal) -> None:
-    """Stop and remove the cell's services. Raises CliError."""
+    """Stop and remove the cluster's services. Raises CliError."""
     _require_systemd()
     if not is_installed():
         raise CliError("nothing to uninstall: `novacron up --install` has not been run here")

@@ -1,6 +1,6 @@
-"""Implements `novacron up`: runs a cell with this machine's libvirt until Ctrl-C.
+"""Implements `novacron up`: runs a cluster with this machine's libvirt until Ctrl-C.
 
-Guests belong to libvirt: they keep running when the cell stops, and the next run finds them.
+Guests belong to libvirt: they keep running when the cluster stops, and the next run finds them.
 Existing domains are counted but not changed.
 """
 
@@ -31,7 +31,7 @@ POLL_S = 1.0
 
 
 def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) -> None:
-    """Run the cell until it is asked to stop. Raises CliError with all problems found."""
+    """Run the cluster until it is asked to stop. Raises CliError with all problems found."""
     layout = layout_for(environ)
     refuse_proxmox(layout)
     if layout.is_system and is_installed():
@@ -89,7 +89,7 @@ def _start(
 
 @contextlib.contextmanager
 def _locked(layout: Layout) -> Iterator[bool]:
-    """Lock the cell for the length of the block; yield False if another process runs it."""
+    """Lock the cluster for the length of the block; yield False if another process runs it."""
     layout.run_dir.mkdir(parents=True, exist_ok=True)
     with (layout.run_dir / "up.lock").open("wb") as lock:
         try:

@@ -1,4 +1,4 @@
-"""Logs in the user who started a cell, and prints its addresses and the first steps."""
+"""Logs in the user who started a cluster, and prints its addresses and the first steps."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def greet(
     environ: Mapping[str, str],
     python: Path,
 ) -> None:
-    """Log the user in, and print the cell's addresses and the first steps."""
+    """Log the user in, and print the cluster's addresses and the first steps."""
     with connected(layout, record, terminal) as client:
         node = client.get_as(NodeView, path_of("nodes", record.name))
         in_browser = _in_browser(client)
@@ -74,7 +74,7 @@ def greet(
 
 @contextlib.contextmanager
 def connected(layout: Layout, record: Record, terminal: Terminal) -> Iterator[Client]:
-    """Yield a client that acts as the cell's first administrator."""
+    """Yield a client that acts as the cluster's first administrator."""
     with client_of(_context(layout, record), terminal) as client:
         yield client
 

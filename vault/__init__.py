@@ -1,1 +1,1 @@
-"""Keeps backups of VMs in borg repositories, for a cell whose nodes and replicas connect to it."""
+"""Stores VM backups in borg repositories; a cluster's nodes and replicas connect to it."""

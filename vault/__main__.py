@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 
 DEFAULT_CONFIG = Path("/etc/novacron/vault.toml")
 CHANGEABLE = {"log_level": lambda config: set_log_level(config.log_level)}
-# Targets and work under way have limits of minutes.
+# The timeouts of targets and running jobs are minutes long.
 CLEANUP_PERIOD_S = 10.0
 
 

@@ -59,7 +59,7 @@ class Engine:
     ) -> None:
         self.repository = _repository(order)
         self.saves = order["do"] in ("save", "copy")
-        # It frees room, which can wait.
+        # Freeing space can wait.
         self.is_preemptible = order["do"] == "free"
         self.order = order
         self.result: Future[Mapping[str, Any]] = Future()
@@ -146,7 +146,7 @@ class Engines:
     def start(self, order: Order, report: Report, *descriptors: int) -> Engine:
         """Start an engine. Raises Overloaded, Unavailable.
 
-        One that only frees space gives way to any other work there.
+        An engine that only frees space is preempted by any other job in its repository.
         """
         with self._lock:
             if len(self._running) >= ENGINES_MAX:

@@ -1,4 +1,4 @@
-"""Tracks the backups, restores and verifications under way, and admits nodes to them.
+"""Tracks the backups, restores and verifications in progress, and admits nodes to them.
 
 A restore outlives this process: the guest that runs from its backup connects again with the same
 token, and a new engine opens the backup. A backup does not; the next one reads what it missed. A

@@ -1,4 +1,4 @@
-"""Joins this vault to a cell, with a token that an operator made: `novacron-vault join`.
+"""Joins this vault to a cluster, with a token that an operator made: `novacron-vault join`.
 
 The key is made here and never leaves the machine. It is on the disk before the token is sent, so
 that an interrupted join can simply be run again. A vault whose certificate ends soon joins again,
@@ -25,7 +25,7 @@ PUBLIC_MODE = 0o644
 
 
 def join(config: VaultConfig, arguments: argparse.Namespace) -> None:
-    """Join the cell and write the certificates. Raises NovacronError for a lasting fault."""
+    """Join the cluster and write the certificates. Raises NovacronError for a permanent error."""
     joining = Joining(arguments)
     files = tls_files(config)
     key_file = files.key.with_name("joining.key")

@@ -28,7 +28,8 @@ from vault.service import VaultService
 
 log = logging.getLogger(__name__)
 
-# Each disk under way has one connection, each replica a few; strangers leave within seconds.
+# Each disk transfer has one connection, each replica a few; unauthenticated peers are dropped
+# within seconds.
 CONNECTIONS_MAX = 512
 BACKLOG = 64
 # After one end of a relay has closed, the other has little left to say.

@@ -50,7 +50,7 @@ def check_ids(**ids: str) -> None:
 
 
 def check_file(kind: str, name: str) -> None:
-    """Raise ValidationFailed unless a kept file can have this name."""
+    """Raise ValidationFailed unless a stored file can have this name."""
     _check(_FILE_KIND, "is not a kind: small letters, digits and hyphens", {"kind": kind})
     _check(_FILE_NAME, "is not a file name: letters, digits, dots and hyphens", {"name": name})
 

@@ -1,4 +1,4 @@
-"""Lists and extracts backups without any cell: `novacron-vault ls` and `novacron-vault extract`.
+"""Lists and extracts backups without a cluster: `novacron-vault ls` and `extract`.
 
 It needs borg, the target and its passphrase, on any machine. It writes nothing to the target.
 """
@@ -77,7 +77,7 @@ def ls(arguments: argparse.Namespace) -> None:
 
 
 def extract(arguments: argparse.Namespace) -> None:
-    """Write disks of a backup, or a kept file. Raises NovacronError."""
+    """Write disks of a backup, or a stored file. Raises NovacronError."""
     with _target(arguments) as target:
         access = target.access
         kind, separator, name = arguments.what.partition("/")

@@ -74,8 +74,8 @@ log = logging.getLogger(__name__)
 
 # 130 random bits in groups that people can copy from paper.
 PASSPHRASE_GROUPS, PASSPHRASE_GROUP = 5, 5
-# A replica waits for so long until a backup of the control plane is kept: a slow way to the target
-# takes minutes.
+# A replica waits this long for a backup of the control plane to be stored: that takes minutes over
+# a slow link to the target.
 KEEP_LIMIT_S = 290.0
 # Leftovers are freed once nothing has come to them for a day.
 SEARCH_PERIOD_S = 86400.0

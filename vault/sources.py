@@ -61,7 +61,7 @@ JobRequest = ReadHostKey | SourceRequest
 
 
 class _Job:
-    """``keys`` are the VMs for which its request was decided; most looks have none."""
+    """``keys`` are the VMs for which its request was decided; most inspections have none."""
 
     def __init__(self, request: JobRequest) -> None:
         self.request = request

@@ -1,4 +1,4 @@
-"""Checks each target again and again: whether it can be used, and how much room it has."""
+"""Checks each target periodically: whether it is usable, and how much free space it has."""
 
 from __future__ import annotations
 
@@ -17,9 +17,9 @@ from vault.target_files import KnownTarget, TargetFiles
 # A directory costs a system call, an ssh host a login.
 DIRECTORY_PERIOD_S = 20.0
 SSH_PERIOD_S = 300.0
-# A file server that has gone holds whoever looks at its files.
+# An unreachable file server blocks every access to its files.
 IDLE_TIMEOUT_S = 30.0
-# borg itself needs room to commit, and to delete.
+# borg itself needs space to commit, and to delete.
 FREE_BYTES_MIN = 1024**3
 
 
@@ -49,7 +49,7 @@ class TargetWatch:
                 self.check_now(known.target)
 
     def check_now(self, target: str) -> None:
-        """Begin to check a target, unless a check of it is under way."""
+        """Begin to check a target, unless a check of it is in progress."""
         known = self._targets.find(target)
         with self._lock:
             if known is None or target in self._checking:

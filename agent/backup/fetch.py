@@ -1,7 +1,7 @@
 """Makes volumes from disks of a backup, and keeps those that are not complete yet connected.
 
-This node's QEMU reads the data from the vault through a relay. The work is held in memory only: an
-agent that has restarted begins it anew with the leader's next order.
+This node's QEMU reads the data from the vault through a relay. Jobs are held in memory only: after
+a restart, the agent starts a job again with the leader's next order.
 """
 
 from __future__ import annotations

@@ -36,7 +36,7 @@ LEFTOVERS_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 # Files of a disk are merged after a snapshot was deleted, which takes minutes for large ones.
 MERGES_LIMIT_S = 600.0 * TIMEOUT_FACTOR
 MERGES_PERIOD_S = 1.0
-# A fast disk fills less than the space that is kept free in this time.
+# In this time, even a fast disk writes less than the free space reserve.
 CHECK_PERIOD_S = 2.0
 # A leader that does not end a backup which no vault reads any more is gone for good, or has lost
 # the operation.
@@ -46,7 +46,7 @@ ANSWER_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 
 
 class _Sending:
-    """One backup under way. ``relays`` are the names of its relays."""
+    """One backup in progress. ``relays`` are the names of its relays."""
 
     def __init__(self, order: SendDisks) -> None:
         self.order = order
@@ -107,7 +107,7 @@ class DiskSendings:
         if not self._ready or order.vm in self._endings:
             return BackupJobState(stage=Stage.WAITING)
         if known is None and not order.generation and not self._is_here(order.vm):
-            return BackupJobState(stage=Stage.WAITING)  # This agent may not have heard of it yet.
+            return BackupJobState(stage=Stage.WAITING)  # This agent may not know the VM yet.
         if known is not None and known.order.work != order.work:
             # Its leader is gone, and the new one has given it up.
             self._begin_end(order.vm, order.domain_name, None)
@@ -212,7 +212,7 @@ class DiskSendings:
             raise StateConflict("the VM has left this node")
 
     async def _watch(self, sending: _Sending) -> None:
-        """Look after an open backup until cancelled; raise HypervisorError once it has to end."""
+        """Monitor an open backup until cancelled; raise HypervisorError once it has to end."""
         loop = asyncio.get_running_loop()
         read_s = loop.time()
         while loop.time() - read_s < UNREAD_LIMIT_S:
@@ -223,7 +223,7 @@ class DiskSendings:
         raise HypervisorError(f"no vault has read its disks for {UNREAD_LIMIT_S / 60:.0f} min")
 
     def _begin_end(self, vm_id: str, name: str, keep: Collection[str] | None) -> asyncio.Task[None]:
-        """Return the task that ends a VM's backup, which may be under way already."""
+        """Return the task that ends a VM's backup, which may be in progress already."""
         ending = self._endings.get(vm_id)
         if ending is None:
             ending = self._endings[vm_id] = asyncio.create_task(self._end(vm_id, name, keep))

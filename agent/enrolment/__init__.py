@@ -1,4 +1,4 @@
-"""Joins this node to a cell, and renews its certificates.
+"""Joins this node to a cluster, and renews its certificates.
 
 Keys never leave the node; only their certificate requests do.
 """

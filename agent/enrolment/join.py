@@ -1,4 +1,4 @@
-"""Joins this node to a cell, with a token that an operator made: `novacron-agent join`.
+"""Joins this node to a cluster, with a token that an operator made: `novacron-agent join`.
 
 The key is made here and never leaves the node. It is on the disk before the token is sent, so that
 an interrupted join can simply be run again.
@@ -28,7 +28,7 @@ __all__ = ("add_arguments", "join")
 
 
 def join(config: AgentConfig, arguments: argparse.Namespace) -> None:
-    """Join the cell and write the node's certificates. Raises NovacronError for a lasting fault."""
+    """Join the cluster and write the certificates. Raises NovacronError on permanent failure."""
     # Imported here: the daemon imports this module, but never needs the library.
     from shared.transport.certificate_request import make_request
 

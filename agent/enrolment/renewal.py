@@ -33,8 +33,8 @@ RENEW_COOLDOWN = 0.25
 LOG_ERROR_AT = 0.75
 # The clock may be set, so it is read this often. That sends no request.
 POLL_S = 60.0
-# Between attempts, doubling; the last half of a seven-day certificate has room for 80 of the
-# longest pauses.
+# The delay between attempts, which doubles. The last half of a seven-day certificate allows for 80
+# of the longest delays.
 RETRY_S, RETRY_MAX_S = 10.0, 3600.0
 
 Ask = Callable[[str, Renewal], Awaitable[RenewalAnswer]]

@@ -50,7 +50,7 @@ class FileOffers:
                     log.warning("the offer of files %s cannot be withdrawn now: %s", job_id, error)
 
     def known(self, job_id: str) -> FilesOffer | None:
-        """Return the offer for a work; None if there is none."""
+        """Return the offer for a job; None if there is none."""
         return self._offers.get(job_id)
 
     async def offer(self, job_id: str, peer: str) -> FilesOffer:

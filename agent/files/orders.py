@@ -245,7 +245,7 @@ class FileOrders:
     async def _have_images(self, order: FetchFiles) -> bool:
         orders = {image.id: image for image in order.images}
         needed = {file.image: orders.get(file.image) for file in order.files if file.image}
-        # Not in the VM's name: each look at a VM that does not start ends its downloads.
+        # Not under the VM's id: reconciling a VM that is not starting cancels its downloads.
         return not needed or await self._images.have(order.work, needed)
 
     async def _keep_images(self, fetch: FileFetch) -> None:

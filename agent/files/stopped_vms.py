@@ -127,7 +127,7 @@ def _files(
         if chain.disk not in disks:
             continue
         pool = pool_of[chain.disk]
-        # A start that nobody has heard of may have ended before it made the disks.
+        # An unreported start may have ended before it created the disks.
         is_made = desired.has_run or any(file.disk == chain.disk for file in desired.disks.files)
         if is_made or chain.files[-1] in pools[pool].sizes_bytes:
             yield from reversed(list(_down(pool, chain.files, images.get(chain.disk), pools[pool])))

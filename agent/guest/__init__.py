@@ -1,1 +1,1 @@
-"""Looks after running guests: their qemu-guest-agents, and their consoles for users."""
+"""Serves running guests: their qemu-guest-agents, and their consoles for users."""

@@ -1,7 +1,7 @@
 """Connects the open consoles of this node's guests with streams to a replica.
 
 The agent dials: a node accepts no connections for consoles. A stream outlives the session with the
-leader, and ends with the guest, with its user, or when the replica is silent.
+leader, and ends with the guest, with its user, or when the replica stops responding.
 """
 
 from __future__ import annotations

@@ -48,7 +48,7 @@ class UefiVariableWatcher:
         self._packed: dict[str, bytes] = {}
 
     async def run(self) -> None:
-        """Look for changes until cancelled."""
+        """Poll for changes until cancelled."""
         while True:
             try:
                 await self._check()

@@ -120,8 +120,8 @@ class GuestDisks(Protocol):
         ...
 
     async def end_early_merges(self, name: str, generation: int) -> None:
-        """End merges by ``merge_down`` that have only just begun, before a paused guest goes on:
-        they may miss what it writes. The next call begins them anew.
+        """End merges by ``merge_down`` that have only just begun, before a paused guest resumes:
+        they may miss what it writes. The next call restarts them.
         """
         ...
 
@@ -136,7 +136,7 @@ class GuestDisks(Protocol):
         ...
 
     async def copy_of(self, name: str, generation: int, target: str) -> DiskCopy | None:
-        """Return the copy of a guest's disk that is under way; None if there is none."""
+        """Return the active copy job of a guest's disk; None if there is none."""
         ...
 
     async def switch_to_copy(self, name: str, generation: int, target: str) -> None:

@@ -18,7 +18,7 @@ from shared.text.units import GIB
 
 # The pool usually shares its file system with guests' disks, and guests pause when it is full.
 RESERVE_BYTES = 2 * GIB
-# A fast disk fills less than the space that is kept free in this time.
+# In this time, even a fast disk writes less than the free space reserve.
 SPACE_CHECK_PERIOD_S = 2.0
 COPY_SUFFIX = ".img"
 

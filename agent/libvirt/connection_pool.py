@@ -25,7 +25,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 T = TypeVar("T")
 LibvirtCall = Callable[[libvirt.virConnect], T]
 
-# A libvirtd that is silent for 5 s x (3 + 1) counts as dead, and its calls fail.
+# A libvirtd that does not respond for 5 s x (3 + 1) counts as dead, and its calls fail.
 KEEPALIVE_INTERVAL_S = 5 * TIMEOUT_FACTOR
 KEEPALIVE_COUNT = 3
 DETACHED_THREAD = "libvirt-detached"

@@ -40,7 +40,7 @@ class _Fetch:
 
 
 class FileFetches:
-    """``wake(vm_id)`` has a VM looked at again; ``progress`` receives the progress of a fetch."""
+    """``wake(vm_id)`` requeues a VM; ``progress`` receives the progress of a fetch."""
 
     def __init__(
         self,

@@ -24,7 +24,7 @@ LOGGER = "agent.relay"
 READY = "ready"
 # The destination's end inherits its connection as the first descriptor after the standard ones.
 CONNECTION_FD = 3
-# A pipe with any room takes this much at once.
+# A writable pipe accepts this many bytes at once.
 LINE_BYTES_MAX = 4096
 PROGRAM = "novacron-agent"
 _PRIORITIES = {"error": 3, "warning": 4, "info": 6}

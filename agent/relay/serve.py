@@ -1,8 +1,8 @@
 """Runs the destination's end of one relay as a process, from an accepted connection to libvirt.
 
-The peer must have a certificate of this cell, present a token that is admitted for the node in it,
-and be the first to do so: the token is used up before libvirt is touched. Other peers are refused
-with a log line. Standard library only, since its start is part of a migration's time.
+The peer must have a certificate of this cluster, present a token that is admitted for the node in
+it, and be the first to do so: the token is used up before libvirt is touched. Other peers are
+refused with a log line. Standard library only, since its start is part of a migration's time.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Dials replicas: one long-lived mTLS channel to each, and a stream per conversation or image.
 
-The replica must present a certificate of this cell's CA for the dialled address.
+The replica must present a certificate of this cluster's CA for the dialled address.
 """
 
 from __future__ import annotations

@@ -73,8 +73,8 @@ from shared.transport.channel import Channel
 log = logging.getLogger(__name__)
 
 GREETING_TIMEOUT_S = 15.0
-# Shorter than the leader's silence limit, so that a replica's restart makes no node silent; the
-# jitter spreads agents out, since the leader greets a bounded number at once.
+# Shorter than the leader's heartbeat timeout, so that a replica's restart makes no node
+# unreachable; the jitter spreads agents out, since the leader greets a bounded number at once.
 RECONNECT_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 # Disk space and domains of others change slowly; an unchanged inventory is not sent.
 INVENTORY_PERIOD_S = 60.0
@@ -272,8 +272,8 @@ class Session:
     async def _describe_node(self) -> tuple[InventoryReport, tuple[VmReport, ...]]:
         """Return the inventory, or the last one and no domains while libvirt does not answer.
 
-        So a new leader still hears of this node, whose guests run on. Raises HypervisorUnavailable
-        if libvirt has not answered since the agent's start.
+        So this node, whose guests keep running, can still connect to a new leader. Raises
+        HypervisorUnavailable if libvirt has not answered since the agent's start.
         """
         try:
             return await self._read_inventory()
@@ -444,7 +444,7 @@ class Session:
 
 
 async def _receive_within(channel: LeaderChannel, idle_timeout_s: float) -> LeaderMessage:
-    """Return the next message; raise Disconnected if the leader is silent for too long."""
+    """Return the next message; raise Disconnected if the leader sends nothing for too long."""
     try:
         async with asyncio.timeout(idle_timeout_s):
             return await channel.receive()

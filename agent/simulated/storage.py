@@ -158,7 +158,7 @@ class SimulatedStorage:
         }
 
     def lose_checkpoints(self, files: Iterable[PoolFile]) -> None:
-        """Lose the marks of changes, as when a QEMU is killed that has the files open."""
+        """Lose the dirty bitmaps, as when a QEMU that has the files open is killed."""
         for file in files:
             self.content(file.pool, file.name).checkpoints.clear()
 

@@ -164,7 +164,7 @@ class SeriesStore:
         return StandbyJobState(stage=Stage.DONE)
 
     async def _delete_unneeded(self, order: KeepCopies, pools: Mapping[str, PoolVolumes]) -> bool:
-        """Delete the files that no kept copy reads; return whether all of them are gone."""
+        """Delete the files that no retained copy reads; return whether all of them are gone."""
         files = [
             PoolFile(pool=pool, name=name)
             for pool, content in pools.items()

@@ -54,7 +54,7 @@ def unneeded_files(series_id: str, keep: Collection[str], pool: PoolVolumes) -> 
 
 
 def next_merges(series_id: str, keep: Collection[str], pool: PoolVolumes) -> list[SeriesMerge]:
-    """Return one merge for each bottom that has a file over it in which no kept copy ends."""
+    """Return one merge for each base file with an overlay in which no retained copy ends."""
     files = files_of_series(series_id, pool)
     over = {name: [each for each in pool.below if pool.below[each] == name] for name in files}
     found = []

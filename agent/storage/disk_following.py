@@ -90,7 +90,7 @@ class DiskFollowing:
         )
 
     async def close(self) -> None:
-        """Stop copying; no copy at rest outlives this."""
+        """Stop copying; no offline copy outlives this."""
         for vm_id in list(self._offline_copies):
             await self.forget(vm_id)
 
@@ -114,7 +114,7 @@ class DiskFollowing:
         """Return whether a VM's guest can start now: what its disks lack is within reach.
 
         If the last change gives a disk a complete file, this copies all of it first. A vault that
-        does not answer is tried again when the VM is looked at again.
+        does not answer is tried again when the VM is next reconciled.
         """
         if not desired.disks.lazy:
             return True

@@ -1,8 +1,8 @@
 """Copies a disk into another pool while the VM's record has a move, and then switches to the copy.
 
-Files below the one that the guest writes to never change, and are copied at rest. That one is
-copied by the guest's QEMU, or at rest too while the VM is stopped; either copy is worthless once
-the guest starts or ends. The switch is that of ``disk_following.py``, with its entry in the fence.
+The backing files never change, and are copied offline. The active file is copied by the guest's
+QEMU, or offline too while the VM is stopped; either copy becomes invalid once the guest starts or
+stops. The switch is that of ``disk_following.py``, with its entry in the fence.
 
 The fence also has each move whose copies may exist. Once the record no longer has that move, for
 whatever reason and however long the node was away, the copies are deleted. Before the switch, an
@@ -101,7 +101,7 @@ class DiskMoves:
         return pack(copying.state(has_files=has_files))
 
     async def close(self) -> None:
-        """Stop working; no copy at rest outlives this."""
+        """Stop working; no offline copy outlives this."""
         for copying in list(self._copying.values()):
             await copying.stop()
 

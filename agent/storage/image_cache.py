@@ -31,7 +31,7 @@ PROGRESS_PERIOD_S = 0.5
 COLLECT_PERIOD_S = 600.0
 # VMs of one image are often created together: one created within the hour finds its copy here.
 UNUSED_LIMIT_S = 3600.0
-# Applies when there is no room for another image. A disk is created from a copy within a minute of
+# Applies when there is no space for another image. A disk is created from a copy within a minute of
 # the check that found it.
 UNUSED_LIMIT_FULL_S = 300.0
 

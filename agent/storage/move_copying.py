@@ -74,7 +74,7 @@ class MoveCopying:
         self._wake = wake
         self._task: asyncio.Task[None] | None = None
         self._problem: Problem | None = None
-        # The last file is copied by the guest of a generation, or at rest after the start of one.
+        # The last file is copied by a generation's QEMU, or offline after a generation's start.
         self._generation: int | None = None
         self._starts: int | None = None
         self._is_synchronous = False
@@ -145,7 +145,7 @@ class MoveCopying:
         return has_ended
 
     def has_offline_copy(self, starts: int) -> bool:
-        """Return whether the last file is being copied at rest, or has been, since a start."""
+        """Return whether the last file is being copied offline, or has been, since a start."""
         return self._starts == starts and (self._is_busy() or self.ready_or_failed.is_set())
 
     def is_ready_offline(self, starts: int) -> bool:
@@ -188,7 +188,7 @@ class MoveCopying:
         return True
 
     async def _watch(self, generation: int, target: str) -> None:
-        """Return once QEMU's copy has ended, or is outrun; raises HypervisorError for no room."""
+        """Wait until QEMU's copy ends or fails to converge. Raises HypervisorError on low space."""
         loop = asyncio.get_running_loop()
         earlier: DiskCopy | None = None
         compared_s = space_checked_s = loop.time()
@@ -215,7 +215,7 @@ class MoveCopying:
         try:
             return await self._disks.copy_of(self._domain, generation, target)
         except HypervisorError as error:
-            # The guest may have ended; the next look under the VM's lock tells.
+            # The guest may have stopped; the next check under the VM's lock detects that.
             raise HypervisorUnavailable(str(error)) from error
 
     async def _copy_lower_files(self) -> None:
@@ -271,7 +271,7 @@ class MoveCopying:
             self.ready_or_failed.clear()
 
     def _note_share(self, planned: PlannedCopy, done: int, total: int) -> None:
-        """Note the progress of a copy at rest, which counts holes too."""
+        """Record the progress of an offline copy, which counts holes too."""
         self.note_progress()
         size_bytes = planned.allocated_bytes
         self._bytes[planned.file.copy.name] = (size_bytes * done // max(total, 1), size_bytes)

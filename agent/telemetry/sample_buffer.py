@@ -1,9 +1,9 @@
 """Buffers samples that no replica has accepted yet, in a bounded queue of numbered batches.
 
-While no replica answers, the oldest batch makes room for the newest, and its samples are counted as
-dropped; the sampler never waits for room. A batch leaves the queue only once it is acknowledged or
-dropped, so a broken connection causes repetition, never a gap. The buffer is in memory only: unsent
-samples are lost with the process, and numbers start at 1 with each ``incarnation`` of it.
+While no replica answers, the oldest batch is evicted for the newest, and its samples are counted as
+dropped; the sampler never blocks. A batch leaves the queue only once it is acknowledged or dropped,
+so a broken connection causes repetition, never a gap. The buffer is in memory only: unsent samples
+are lost with the process, and numbers start at 1 with each ``incarnation`` of it.
 
 One task fills (``add``, ``close_batch``), one empties (``next_batch``, ``acknowledge``,
 ``rewind``).
@@ -21,8 +21,8 @@ from msgspec.structs import replace
 from shared.messages.samples import Sample
 from shared.messages.telemetry import Batch
 
-# A replica's restart or an election takes seconds, an upgrade with trouble minutes. Half of any
-# older samples would be outside the control plane's ten-minute windows anyway.
+# A replica's restart or an election takes seconds, and an upgrade with problems takes minutes. Half
+# of any older samples would be outside the control plane's ten-minute windows anyway.
 RETENTION_S = 300.0
 
 # A node with 500 VMs makes 30,000 samples in that time; at about 0.5 kB each this is 20 MB.
@@ -51,7 +51,7 @@ class SampleBuffer:
         return len(self._batches)
 
     def add(self, samples: Iterable[Sample]) -> None:
-        """Put samples into the open batch, which is sealed early when it is full."""
+        """Put samples into the open batch, which is closed early when it is full."""
         for sample in samples:
             self._open.append(sample)
             if len(self._open) >= BATCH_SAMPLES_MAX:

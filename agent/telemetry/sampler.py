@@ -1,4 +1,4 @@
-"""Samples the node and its VMs every period, and seals the samples as batches.
+"""Samples the node and its VMs every period, and groups the samples into batches.
 
 A source that fails or hangs does not stop the loop: it is skipped in this round and counted. The
 caller passes both sources in, so this module depends on neither libvirt nor /proc.

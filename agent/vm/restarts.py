@@ -1,9 +1,9 @@
 """Restarts a guest that its reboot has ended, if no leader could start it with its next size.
 
-That start has no permit: it continues the same attempt. It is safe because the leader has not heard
-of the end, so that it cannot have permitted a start elsewhere. Only an agent that has seen the
-guest run, and has reported nothing else since, knows that; an agent that is new, or in a new boot,
-does not (docs/decisions/0052-own-reboots.md).
+That start has no permit: it continues the same attempt. It is safe because the leader does not know
+that the guest has stopped, so it cannot have permitted a start elsewhere. Only an agent that has
+seen the guest run, and has reported nothing else since, knows that; an agent that is new, or in a
+new boot, does not (docs/decisions/0052-own-reboots.md).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Reports NovaCron's domains for which this node has no desired state, and never changes them.
 
-One that another tool has migrated here has the newest data of its VM. The leader has to know of it
-before it starts that VM again. The leader also sends no desired state while a VM's node is in
-doubt, so these reports tell it when the guest is back.
+A domain that another tool has migrated here has the newest data of its VM. The leader has to know
+of it before it starts that VM again. The leader also sends no desired state while a VM's node is
+uncertain, so these reports tell it when the guest is back.
 """
 
 from __future__ import annotations

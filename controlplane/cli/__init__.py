@@ -1,1 +1,1 @@
-"""The `novacron` command: a client of the HTTP API, and the maker of a cell's first files."""
+"""The `novacron` command: a client of the HTTP API, and the maker of a cluster's first files."""

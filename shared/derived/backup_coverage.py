@@ -1,4 +1,4 @@
-"""Decides which VMs a backup plan is for, and whether they have what it promises. Pure."""
+"""Decides which VMs a backup plan is for, and whether they have what it requires. Pure."""
 
 from __future__ import annotations
 

@@ -10,9 +10,9 @@ _POOL_PREFIX = "pool."
 
 
 def may_use(tenant: str, owner: str, share: Share | None) -> bool:
-    """Return whether a tenant may use an object; ``owner`` is empty if the whole cell owns it.
+    """Return whether a tenant may use an object; ``owner`` is empty if it is cluster-wide.
 
-    Without a share, all tenants may use what belongs to the cell or to the tenant ``default``.
+    Without a share, all tenants may use what belongs to the cluster or to the tenant ``default``.
     """
     if owner and owner == tenant:
         return True

@@ -21,7 +21,7 @@ from shared.errors import DiskElsewhere
 from shared.model import AttemptState, Node, Vm
 from shared.parts.spec_parts import Firmware
 
-# Agents look for changed UEFI variables once a minute.
+# Agents poll for changed UEFI variables once a minute.
 UEFI_READ_WITHIN = timedelta(seconds=130)
 # A node with this many failed starts of a VM in a row gets no more of them, for a while.
 FAILED_STARTS_MAX = 2
@@ -53,7 +53,7 @@ def is_proven_stopped(vm: Vm) -> bool:
 
 
 def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
-    """Return why a VM at rest can start on its node alone; empty if other nodes can have it."""
+    """Return why a stopped VM can start on its node alone; empty if other nodes can run it."""
     if tie := tie_beside_disks(vm, node):
         return tie
     if local := local_disks(vm, node):
@@ -65,7 +65,7 @@ def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
 
 
 def tie_beside_disks(vm: Vm, node: Node) -> str:
-    """Return why a VM at rest cannot leave its node even if its files are copied."""
+    """Return why a stopped VM cannot leave its node even if its files are copied."""
     if vm.adoption is not None:
         return "its definition is only there, since others have made it"
     if node.inventory is None or node.inventory.migration is None:
@@ -104,7 +104,7 @@ def unshared_disks(vm: Vm, node: Node) -> tuple[str, ...]:
 
 
 def disks_with_files(vm: Vm, node: Node) -> tuple[str, ...]:
-    """Return the local disks whose files move with a VM at rest; the others are made anew."""
+    """Return the local disks whose files move with a stopped VM; the others are recreated."""
     attempt = vm.status.attempt
     is_unknown = attempt is not None and attempt.ended_at is None
     recorded = {file.disk for file in vm.disks.files}
@@ -113,7 +113,7 @@ def disks_with_files(vm: Vm, node: Node) -> tuple[str, ...]:
 
 
 def abandoned_disks(vm: Vm, node: Node, new_node: Node | None) -> tuple[str, ...]:
-    """Return the disks that a VM leaves on a node, to be made anew on the next one.
+    """Return the disks that a VM leaves on a node, to be recreated on the next one.
 
     Whatever the node says of its pools by now: a disk with data is never among them. Nor is one in
     a pool that the new node shares, where both may mean the same file: a node does not name a pool

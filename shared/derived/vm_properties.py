@@ -13,13 +13,13 @@ from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile,
 from shared.parts.next_size import NextSize
 from shared.runtime.ids import looks_like_id, mac_address
 
-# This condition says whether a VM has room on a node. HELD_UP: it has, but something else there
+# This condition says whether a VM has capacity on a node. HELD_UP: it has, but something else there
 # keeps it from starting.
 PLACED = "Placed"
 # A condition that is false while no report can tell which node has the newest data of a VM.
 LOCATED = "Located"
 HELD_UP = "held_up"
-# The reason of a new VM that would fit, but leaves room for the loss of a node.
+# The reason for a new VM that would fit only by using the spare capacity for a node failure.
 HELD_BACK = "held_back"
 # This condition exists, and is False, while a VM's domain differs from its record.
 AS_RECORDED = "AsRecorded"
@@ -62,7 +62,7 @@ def condition(vm: Vm, kind: str) -> Condition | None:
 
 
 def keeps_reservation(vm: Vm) -> bool:
-    """Return whether the VM's node has reserved room for it since it was placed there.
+    """Return whether the VM's node has reserved capacity for it since it was placed there.
 
     Then it starts again even where no VM can be added: it takes only what it had before it crashed,
     or before its node booted.
@@ -76,7 +76,7 @@ def keeps_reservation(vm: Vm) -> bool:
 def fallback_size(vm: Vm) -> NextSize | None:
     """Return the size that a VM gets back if its first start with a new one, now open, fails.
 
-    Its node and its tenant's quota keep room for that until then.
+    Its node and its tenant's quota reserve capacity for that size until then.
     """
     earlier, attempt = vm.status.earlier_sizes, vm.status.attempt
     if not earlier or attempt is None or attempt.state is not AttemptState.PERMITTED:
@@ -107,7 +107,7 @@ def migration_of(vm: Vm) -> str | None:
 
 
 def cleanups_of(vm: Vm) -> list[Leftover]:
-    """Return a VM's pending cleanups, without the copies of a migration that is under way."""
+    """Return a VM's pending cleanups, without the copies of a migration that is in progress."""
     return [left for left in vm.status.leftovers if left.fetch != stopped_move_of(vm)]
 
 

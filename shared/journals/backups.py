@@ -1,4 +1,4 @@
-"""Defines what a VM's and an operation's record say about a backup or a restore under way."""
+"""Defines what a VM's and an operation's record say about a backup or a restore in progress."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Defines what is recorded and asked before a silent node is switched off.
+"""Defines what is recorded and asked before an unreachable node is switched off.
 
 ``shared/model.py`` puts the saga's journal into its operation's record, from schema level 4 on.
 """
@@ -13,7 +13,7 @@ from shared.text.open_enum import OpenEnum
 
 
 class Reached(OpenEnum):
-    """The result of a connection to a silent node's relay port; a refusal is an answer, too."""
+    """The result of connecting to an unreachable node's relay port; a refusal is an answer too."""
 
     ACCEPTS = "accepts"
     REFUSES = "refuses"

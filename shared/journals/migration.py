@@ -81,9 +81,9 @@ class Leftover(Struct, frozen=True, kw_only=True, gc=False):
 
     While there is one, the VM is not started on any node, since it might run there; unless the
     cleanup is ``empty``: only files are left there. ``arrival``: the VM was to migrate to that
-    node. ``at_rest``: the VM was proven stopped when it left, so that it need not wait for a node
-    that falls silent. ``fetch`` is the operation that copies a stopped VM's ``files`` to that node;
-    they stay while it has its claim.
+    node. ``at_rest`` (offline): the VM was proven stopped when it left, so that it need not wait
+    for a node that becomes unreachable. ``fetch`` is the operation that copies a stopped VM's
+    ``files`` to that node; they stay while it has its claim.
     """
 
     node: str

@@ -1,9 +1,9 @@
 """Defines what the leader asks of a node's agent for backups and restores.
 
 An order is the payload of a query of the kind ``BACKUP``. It can be repeated at any time, and is,
-about once a second: the agent begins the work once, and answers with its state. An agent that has
-restarted knows nothing of work under way and begins it anew; the vault then refuses its used
-tokens, and the work fails.
+about once a second: the agent starts the job once, and answers with its state. An agent that has
+restarted knows nothing of a job in progress and starts it again; the vault then refuses its used
+tokens, and the job fails.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class EndSending(Struct, frozen=True, kw_only=True, tag="end_sending"):
 
 
 class FetchDisks(Struct, frozen=True, kw_only=True, tag="fetch"):
-    """Make volumes from disks of a backup. A volume that exists already is made anew.
+    """Make volumes from disks of a backup. A volume that exists already is recreated.
 
     ``lazily``: the volumes are ready at once, and read from the vault what they lack, until
     ``FollowDisks`` has copied the rest.

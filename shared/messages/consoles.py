@@ -24,7 +24,7 @@ PART_BYTES_MAX = 64 * KIB
 
 
 class ConsoleKind(OpenEnum):
-    """SCREENSHOT is one picture of the screen, as a PNG, after which the stream ends."""
+    """SCREENSHOT is one image of the screen, as a PNG, after which the stream ends."""
 
     SERIAL = "serial"
     VNC = "vnc"

@@ -27,7 +27,7 @@ PROTOCOL_LEVEL = 1
 
 SESSION_METHOD = "/novacron.Agents/Session"
 
-# A hello of a node with 500 domains and a full inventory is 200 kB; the limit leaves room.
+# A hello of a node with 500 domains and a full inventory is 200 kB; the limit leaves headroom.
 MESSAGE_BYTES_MAX = 4 * 1024 * 1024
 # The most VMs in one message: a message costs more than its content, and a new leader sends the
 # desired state of every VM.
@@ -162,9 +162,10 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     the report (0 from agents that do not send it). ``removed``: the node has nothing left of the
     VM. ``disk_change`` is the last change of its disks that was made, or the one that failed with
     ``disk_fault``. ``disks_went_on``: that change cannot be reverted, since the guest writes to its
-    new files after all. ``merged_files`` were merged into their backing files. ``kept_gib`` is as
-    in ``VmStatus``, None before the first look; ``addresses`` are those that the guest reports,
-    None before its first report. ``request_fault`` is why the last answered request had no effect.
+    new files after all. ``merged_files`` were merged into their backing files. ``kept_gib``
+    (retained size) is as in ``VmStatus``, None before the first measurement; ``addresses`` are
+    those that the guest reports, None before its first report. ``request_fault`` is why the last
+    answered request had no effect.
 
     ``virtualization`` is that of a running guest; empty from agents before 0.5.
 

@@ -76,11 +76,12 @@ class ReleaseGuest(Struct, frozen=True, kw_only=True, tag="release_guest"):
 
 
 class CopyDisks(Struct, frozen=True, kw_only=True, tag="copy_disks"):
-    """Begin a backup of a VM at a source, or look at one. Answered with ``VaultJobState``.
+    """Begin a backup of a VM at a source, or poll it. Answered with ``VaultJobState``.
 
     ``vm`` is the import's id; ``record`` is as for ``SaveDisks``. Only what differs from the newest
-    copy is sent, also from one that broke off. A copy is of ``many_moments`` unless the guest was
-    not running and kept its stamp from beginning to end; with ``at_rest``, such a copy fails.
+    copy is sent, also from an interrupted copy. A copy is not crash-consistent (``many_moments``)
+    unless the guest was off and its stamp unchanged from beginning to end; with ``at_rest``
+    (offline), an inconsistent copy fails.
     """
 
     place: SourcePlace
@@ -110,8 +111,8 @@ class VmsFound(Struct, frozen=True, kw_only=True, tag="source_vms"):
 
 
 class GuestsSeen(Struct, frozen=True, kw_only=True, tag="guests"):
-    """``guests`` are by key. One that is missing no longer exists there for certain; of one that
-    could not be looked at, the power is unknown.
+    """``guests`` are by key. A missing guest is certain to no longer exist at the source; a guest
+    that could not be inspected has an unknown power state.
     """
 
     guests: dict[str, OldGuest]

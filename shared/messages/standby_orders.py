@@ -78,7 +78,7 @@ class ReceiveCopy(Struct, frozen=True, kw_only=True, tag="receive"):
 class KeepCopies(Struct, frozen=True, kw_only=True, tag="keep"):
     """End a series' fetch, and keep of its files in ``pools`` what the copies ``keep`` need.
 
-    Files that only lie below these copies are merged, and all others deleted; a kept copy's own
+    Files that only lie below these copies are merged, and all others deleted; a retained copy's own
     file stays. Without ``keep`` all files go. ``revision`` is that of the series' record.
 
     If the last of ``keep`` is not here, the record may be older than the files, as after a restore

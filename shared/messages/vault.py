@@ -69,7 +69,7 @@ class ForgetTarget(Struct, frozen=True, kw_only=True, tag="forget_target"):
 
 
 class SaveDisks(Struct, frozen=True, kw_only=True, tag="save"):
-    """Begin a backup, or look at one: answered with ``VaultJobState`` at any time.
+    """Begin a backup, or poll it: answered with ``VaultJobState`` at any time.
 
     ``base`` is the backup that unchanged parts are taken from; empty to read everything.
     ``sizes_bytes`` are the disks, by name; ``record`` is the VM's, as ``ArchivedVm`` in JSON;
@@ -139,9 +139,9 @@ class DeleteBackups(Struct, frozen=True, kw_only=True, tag="delete"):
 
 
 class KeepFile(Struct, frozen=True, kw_only=True, tag="keep_file"):
-    """Keep a small file in a target, encrypted as backups are: a backup of the control plane, or
-    the picture of a verified guest. Answered with ``Accepted``. The newest ``keep`` of its ``kind``
-    stay, and all that are younger than the vault's least age.
+    """Store a small file in a target, encrypted as backups are: a backup of the control plane, or
+    the screenshot of a verified guest. Answered with ``Accepted``. The newest ``keep`` of its
+    ``kind`` are retained, as are all that are younger than the vault's minimum age.
     """
 
     target: str
@@ -152,7 +152,7 @@ class KeepFile(Struct, frozen=True, kw_only=True, tag="keep_file"):
 
 
 class ReadFile(Struct, frozen=True, kw_only=True, tag="read_file"):
-    """Read what ``KeepFile`` has kept. Answered with ``FileRead``."""
+    """Read what ``KeepFile`` has stored. Answered with ``FileRead``."""
 
     target: str
     kind: str

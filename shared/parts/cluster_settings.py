@@ -64,7 +64,7 @@ AuditRetentionDays = Annotated[
 
 
 class AuditSettings(Struct, frozen=True, kw_only=True, gc=False):
-    """How long audit records are kept."""
+    """The retention period of audit records."""
 
     keep_days: AuditRetentionDays = 3653
 
@@ -94,7 +94,7 @@ TrustedProxies = Annotated[tuple[Annotated[str, Meta(max_length=64)], ...], Meta
 
 
 class ProxySettings(Struct, frozen=True, kw_only=True, gc=False):
-    """The one URL at which people reach the cell, and the subnets of the proxies before it."""
+    """The cluster's public URL, and the subnets of the proxies in front of it."""
 
     public_url: str = ""
     trusted_proxies: tuple[str, ...] = ()

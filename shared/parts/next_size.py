@@ -30,7 +30,8 @@ class NextSize(Struct, frozen=True, kw_only=True, gc=False):
 class EarlierSize(Struct, frozen=True, kw_only=True, gc=False):
     """The size of a VM's starts up to ``generation``, which libvirt may still carry out late.
 
-    ``has_room``: its node keeps room for this size until the next start has succeeded or failed.
+    ``has_room``: its node reserves capacity for this size until the next start has succeeded or
+    failed.
     """
 
     generation: int

@@ -146,7 +146,7 @@ class PowerTestJournal(Struct, frozen=True, kw_only=True, tag="power_test", gc=F
 
 
 class NodeLossSettings(Struct, frozen=True, kw_only=True, gc=False):
-    """The cluster's times and brakes for silent nodes. One that is silent alone is never spared."""
+    """HA timeouts and limits. ``silent_max`` never prevents fencing a single unreachable node."""
 
     off_after_s: OffAfter = 30
     left_alone_s: LeftAlone = 900

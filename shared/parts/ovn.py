@@ -16,7 +16,7 @@ from shared.text.open_enum import OpenEnum
 
 # Open vSwitch's bridge on each node, to which libvirt connects the NICs of all overlay networks.
 INTEGRATION_BRIDGE = "br-int"
-# OVN 23.03 computes everything anew for each change, which takes it 2 s with so many NICs.
+# OVN 23.03 recomputes everything for each change, which takes it 2 s with so many NICs.
 OVN_NICS_MAX = 5000
 # That of Debian 12.
 _FIRST_SERIES = (23, 3)

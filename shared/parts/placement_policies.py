@@ -1,4 +1,4 @@
-"""Names the policies by which VMs get nodes, and keep room on them."""
+"""Names the policies by which VMs are placed on nodes, and reserve capacity there."""
 
 from __future__ import annotations
 

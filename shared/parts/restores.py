@@ -27,7 +27,7 @@ class Restored(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Unproven(Struct, frozen=True, kw_only=True, gc=False):
-    """A VM whose node is in doubt: nothing is done to it until that is resolved.
+    """A VM whose node is uncertain: nothing is done to it until that is resolved.
 
     Its node is known only from a backup, or another tool has migrated its guest. ``nodes`` may have
     it. ``why`` says why it stays unproven although all of them have reported.

@@ -1,4 +1,4 @@
-"""Defines the records and messages by which a node joins a cell.
+"""Defines the records and messages by which a node joins a cluster.
 
 A **join token** admits one node or vault, once. An **admission** records the valid certificates of
 one node, by its name; any other certificate is refused. A certificate request (PKCS #10, PEM)

@@ -1,4 +1,4 @@
-"""Defines alerts, silences and the routes by which people hear of alerts, as records."""
+"""Defines the records of alerts, silences and notification routes."""
 
 from __future__ import annotations
 
@@ -33,9 +33,10 @@ class Severity(OpenEnum):
 class Alert(Record, frozen=True, kw_only=True):
     """A broken rule and its object, from the moment that people have to know of it.
 
-    The id follows from cell, rule and object. ``labels`` name the object. ``notified``: when each
-    route, by its id, was told of the present state; ``values``: with which value, as far as noted.
-    A resolved alert stays for those in ``to_notify``, the routes that were told only that it fired.
+    The id is derived from cell id, rule and object. ``labels`` name the object. ``notified``: when
+    each route, by its id, was told of the present state; ``values``: with which value, as far as
+    noted. A resolved alert stays for those in ``to_notify``, the routes that were told only that it
+    fired.
     """
 
     rule: str
@@ -89,7 +90,7 @@ class AlertRoute(Record, frozen=True, kw_only=True):
 
 
 def alert_id(cell: str, rule: str, labels: Mapping[str, str]) -> str:
-    """Return the id of a rule's alert about an object: the same on every replica of a cell."""
+    """Return the id of a rule's alert about an object: the same on every replica of a cluster."""
     named = "\0".join((rule, *(f"{key}={labels[key]}" for key in sorted(labels))))
     digest = int.from_bytes(hashlib.sha256(named.encode()).digest(), "big")
     return f"alert-{cell}{base32hex(digest % 32**UNIQUE_LENGTH, UNIQUE_LENGTH)}"

@@ -1,6 +1,6 @@
 """Defines the records of backups: vaults, targets, plans, and the index of what there is.
 
-The index can be built anew from a target alone (``AdoptTarget`` in ``shared/messages/vault.py``): a
+The index can be rebuilt from a target alone (``AdoptTarget`` in ``shared/messages/vault.py``): a
 backup contains the record of its VM.
 """
 

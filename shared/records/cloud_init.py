@@ -50,5 +50,5 @@ class SealedSeed(Record, frozen=True, kw_only=True):
 
 
 def owner_of(seed_id: str, tenant: str) -> str:
-    """Return the owner that a sealed seed is bound to: in another record it does not decrypt."""
+    """Return the owner that encrypted cloud-init data is bound to: it decrypts for no other."""
     return f"{tenant}/{seed_id}"

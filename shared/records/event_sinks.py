@@ -1,4 +1,4 @@
-"""Records sinks: log servers and streams of NATS that get the cell's history."""
+"""Records sinks: log servers and streams of NATS that get the cluster's history."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from shared.model import Record
 
 
 class Flavor(Record, frozen=True, kw_only=True):
-    """The size of VMs that are made with it; flavors belong to the cell, as networks do.
+    """The size of VMs that are made with it; flavors are cluster-wide, as networks are.
 
     A flavor never changes: to resize one, delete it and make another of that name. VMs keep the
     size that they got. ``root_gib`` is the size of a VM's first disk.

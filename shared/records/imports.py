@@ -1,4 +1,4 @@
-"""Defines the records of imports: places that VMs come from, and each VM on its way in.
+"""Defines the records of imports: their sources, and each VM being imported.
 
 A copy of such a VM is a backup, in the series whose ``vm`` is the import's id.
 """
@@ -32,7 +32,7 @@ class SourceKind(OpenEnum):
 
 
 class ImportSource(Record, frozen=True, kw_only=True):
-    """A machine outside the cell, which the vault of ``target`` reaches by ssh.
+    """A machine outside the cluster, which the vault of ``target`` reaches by ssh.
 
     ``networks`` gives the network here for each one there, as the default of new imports.
     ``authorized_line`` lets the vault in.

@@ -54,7 +54,7 @@ class PoolRoom(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
 
 
 class NodeCapacity(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
-    """What a node offers to VMs, after overcommit and reserve, and what is promised of it.
+    """A node's capacity after overcommit and reserve; ``promised_*`` is the allocated part.
 
     Both are as the scheduler counts: with the overhead of VMs, foreign domains and standbys.
     Memory includes huge pages. ``devices`` are those that it offers, in thousandths. ``is_ready``:
@@ -119,7 +119,7 @@ class Day(Struct, frozen=True, kw_only=True):
 
 
 class Seen(Struct, frozen=True, array_like=True, gc=False):
-    """The last entry of history that a reader has looked at, and when."""
+    """The last entry of history that a reader has processed, and when."""
 
     seq: int
     at_s: int
@@ -140,10 +140,11 @@ class Closing(Struct, frozen=True, kw_only=True, gc=False):
 class Note(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
     """What one transaction has changed of the ledger; it counts in the order of these fields.
 
-    ``lost`` are nodes whose attempts have all ended, each with the time at which it fell silent;
-    ``back`` are those that are connected again, or removed. ``running`` and ``resting`` are new
-    holdings, and ``gone`` the ids of deleted VMs and volumes. An opening balance is a series of
-    notes with all holdings, from one that ``begins`` it to one that ``completes`` it.
+    ``lost`` are nodes whose attempts have all ended, each with the time at which it became
+    unreachable; ``back`` are those that are connected again, or removed. ``running`` and
+    ``resting`` (not running) are new holdings, and ``gone`` the ids of deleted VMs and volumes. An
+    opening balance is a series of notes with all holdings, from one that ``begins`` it to one that
+    ``completes`` it.
     """
 
     at_s: int

@@ -14,7 +14,7 @@ DELETED_TENANTS_MAX = 2000
 
 
 class LedgerHead(Record, frozen=True, kw_only=True):
-    """The cell's one record about its ledger; transactions have notes from its first moment on.
+    """The ledger's singleton record; transactions have notes from its creation on.
 
     The first file is made of the notes after ``first_seq``, from ``begun_s`` on, which is 0 until
     the first opening balance is complete. ``epoch`` is the cluster's at the last one. ``day`` is

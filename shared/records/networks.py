@@ -11,14 +11,14 @@ from shared.parts.ovn import OvnNetwork
 class Network(Record, frozen=True, kw_only=True):
     """A named network that nodes connect guests to.
 
-    ``ovn``: it spans the nodes, and is for its ``tenant`` alone. All others belong to the cell.
+    ``ovn``: it spans the nodes, and is for its ``tenant`` alone. All others are cluster-wide.
     ``bridge``: the bridge of that name, on every node that has one; empty: each node's own
     configuration assigns one. ``nat``: each node makes a network of its own, whose guests reach out
     through the node but cannot be reached from outside. ``subnet``, such as ``10.0.4.0/24``: guests
     get addresses from ``first`` to ``last``; without it they get theirs elsewhere, by DHCP and
     router advertisements, and by DHCPv6 if ``dhcp6`` is set. ``guarded``: guests cannot use
-    addresses of others (anti-spoofing). ``kept`` are addresses of domains that were released: a VM
-    gets one of them only if it asks for it.
+    addresses of others (anti-spoofing). ``kept`` are the reserved addresses of domains that were
+    released: a VM gets one of them only if it asks for it.
     """
 
     name: str
@@ -40,5 +40,5 @@ class Network(Record, frozen=True, kw_only=True):
 
     @property
     def key(self) -> str:
-        """What its VMs are found by: a name of the cell is unique, and may be older than its id."""
+        """The lookup key for its VMs: a cluster-wide name is unique, and may predate the id."""
         return self.name if self.ovn is None else self.id

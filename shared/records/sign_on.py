@@ -103,7 +103,7 @@ class Person(Struct, frozen=True, kw_only=True, gc=False):
 class LogOut(Record, frozen=True, kw_only=True):
     """What a provider's log-out names: its session, a person, or both; and when it was issued.
 
-    It is kept until ``expires_at``, since it may have overtaken a sign-on that it ends.
+    It is retained until ``expires_at``, since it may arrive before an SSO login that it ends.
     """
 
     provider: str

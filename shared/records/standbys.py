@@ -82,11 +82,11 @@ class StandbyCopy(Struct, frozen=True, kw_only=True, gc=False):
 class StandbySeries(Record, frozen=True, kw_only=True):
     """The copies of one VM on one node, oldest first; ``standby`` is the id of what asks for them.
 
-    ``disks`` are those that the node has reserved room for. ``node`` is empty while no node can
+    ``disks`` are those that the node has reserved space for. ``node`` is empty while no node can
     take the copies. ``problem`` is why that is so, or why the last transfer has failed.
 
     A VM has two series while its standby moves: the earlier one is ``superseded``, and stays until
-    the later one has a copy. A series that is ``deleting`` counts for nothing but room.
+    the later one has a copy. A series that is ``deleting`` counts only towards allocated space.
     """
 
     vm: str
@@ -110,7 +110,7 @@ def copy_file(series_id: str, disk: str, copy_id: str) -> str:
 
 
 def gib_by_pool(disks: Iterable[StandbyDisk]) -> dict[str, int]:
-    """Return the room that copies of disks may take in each pool."""
+    """Return the space that copies of disks may take in each pool."""
     sizes: dict[str, int] = {}
     for disk in disks:
         sizes[disk.pool] = sizes.get(disk.pool, 0) + disk.size_gib

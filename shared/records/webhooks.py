@@ -75,7 +75,7 @@ class Webhook(Subscription, frozen=True, kw_only=True):
 
 
 class Positions(Record, frozen=True, kw_only=True):
-    """The cell's one record of how far its subscriptions are, by id; others are at their start."""
+    """The singleton record of subscription cursors, by id; unlisted ones are at their start."""
 
     id: str = POSITIONS
     of: dict[str, Position] = field(default_factory=dict)

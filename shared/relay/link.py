@@ -1,9 +1,9 @@
 """Opens and verifies the mTLS connection between the two ends of a relay, and exchanges greetings.
 
-TLS 1.3 only, with certificates of the cell's CA on both ends. Host names are not checked: a peer's
-certificate must contain the one expected identity. After the handshake the caller sends a magic
-word and the token, and the callee one byte once its own side is open; it closes to refuse. All
-faults are raised as OSError. Standard library only, since relay processes use it.
+TLS 1.3 only, with certificates of the cluster's CA on both ends. Host names are not checked: a
+peer's certificate must contain the one expected identity. After the handshake the caller sends a
+magic word and the token, and the callee one byte once its own side is open; it closes to refuse.
+All faults are raised as OSError. Standard library only, since relay processes use it.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ MAGIC = b"nvr1"
 ACCEPTED = b"\x01"
 
 
-# libvirt gives up on a silent connection after 30 s. The relay must not give up first.
+# libvirt gives up on an unresponsive connection after 30 s. The relay must not give up first.
 SILENCE_LIMIT_S = 60
 KEEPALIVE_IDLE_S = 15
 KEEPALIVE_PERIOD_S = 15

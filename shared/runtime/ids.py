@@ -1,6 +1,6 @@
 """Makes ids: ``<kind>-<cell><unique>``, lowercase base32hex, sortable by creation time.
 
-The cell (6 characters, drawn when the cluster is made) names the cluster that made the id. The
+The cell id (6 characters, drawn when the cluster is made) names the cluster that made the id. The
 unique part (20 characters, 100 bits) is 48 bits of Unix milliseconds and 52 random bits, so that
 ids sort by age and replicas need no coordination. Names must never look like ids.
 """

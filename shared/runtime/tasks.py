@@ -36,7 +36,7 @@ async def run_until_asked_to_stop(
 
     ``on_hangup`` is called for each SIGHUP, which otherwise ends the process. ``before_stop`` runs
     after the signal to stop, while all the work goes on. Re-raises the first failure; raises
-    RuntimeError if a task that should run for ever ended.
+    RuntimeError if a task that should run forever ended.
     """
     asked = asyncio.Event()
     loop = asyncio.get_running_loop()

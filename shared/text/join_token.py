@@ -1,7 +1,7 @@
 """Formats and parses join tokens: ``njt_<id>_<secret>_<fingerprint>``.
 
-The fingerprint is the SHA-256 of the cell's CA certificate (DER, hex): by it a node recognizes the
-control plane before it has any file of the cell.
+The fingerprint is the SHA-256 of the cluster's CA certificate (DER, hex): by it a node recognizes
+the control plane before it has any file of the cluster.
 """
 
 from __future__ import annotations

@@ -80,7 +80,7 @@ def read_bytes(path: Path, bytes_max: int = TEXT_BYTES_MAX) -> bytes:
     A pipe is read to its end if it has a writer.
     """
     try:
-        # Non-blocking: opening a pipe without a writer would otherwise block for ever.
+        # Non-blocking: opening a pipe without a writer would otherwise block forever.
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         with os.fdopen(descriptor, "rb") as file:
             is_pipe = stat.S_ISFIFO(os.fstat(descriptor).st_mode)

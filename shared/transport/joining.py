@@ -1,7 +1,7 @@
 """Asks a control plane for certificates with a join token, for agents and vaults.
 
-The token contains the fingerprint of the cell's CA. So this reads the CA from any replica without
-trusting it, and makes all other requests over connections that this CA verifies.
+The token contains the fingerprint of the cluster's CA. So this reads the CA from any replica
+without trusting it, and makes all other requests over connections that this CA verifies.
 """
 
 from __future__ import annotations

@@ -82,7 +82,7 @@ def read_record(place: Place, vm: str, backup: str) -> str:
 
 @contextlib.contextmanager
 def _explain_lack_of_space(place: Place) -> Iterator[None]:
-    """Say how much room a deletion lacks, since "delete something" would be no help."""
+    """Report how much space a deletion lacks, since "delete something" would be no help."""
     try:
         yield
     except Exception as error:

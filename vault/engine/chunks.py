@@ -13,7 +13,7 @@ from vault.engine.repositories import Opened
 
 
 class ChunkStore:
-    """``damaged`` has the ids of the chunks that are written anew when their data comes."""
+    """``damaged`` has the ids of the chunks that are rewritten when their data arrives."""
 
     def __init__(self, opened: Opened) -> None:
         self._opened = opened
@@ -32,7 +32,7 @@ class ChunkStore:
         return entry
 
     def note_repairs(self) -> None:
-        """Take what was written anew from the list of damaged chunks; for after a commit."""
+        """Remove the rewritten chunks from the list of damaged chunks; call after a commit."""
         damage.note(self._opened.repository, repaired=self._repaired)
 
 

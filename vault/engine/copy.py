@@ -199,7 +199,7 @@ class _Copy:
                 self._commit_unfinished()
 
     def _take_result(self, connection: SourceConnection) -> bool:
-        """Return whether the copy is of many moments."""
+        """Return whether the copy is not crash-consistent."""
         kind, body, _ = self._next_frame()
         try:
             is_inconsistent = json.loads(body)["many_moments"] if kind == frames.RESULT else None

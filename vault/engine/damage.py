@@ -1,4 +1,4 @@
-"""Finds and remembers the damaged chunks of a repository, which the next backup writes anew.
+"""Finds and remembers the damaged chunks of a repository, which the next backup rewrites.
 
 borg takes a chunk that it knows for stored. Without this list, not even a backup that reads
 everything would replace a damaged one; with it, one good backup also repairs the earlier ones.

@@ -15,7 +15,7 @@ from vault.engine.repositories import Opened
 
 _ID_BYTES = 32
 MIB = 1024 * 1024
-# Clients ask for parts of a chunk, one after another; each chunk is kept decompressed for a while.
+# Clients read a chunk in consecutive parts, so decompressed chunks are cached.
 CACHED_CHUNKS_MAX = 64
 # From a repository behind ssh, the next chunks come along with one that follows its neighbour.
 AHEAD = 8
@@ -35,8 +35,8 @@ class TargetGone(Exception):
 class ArchivedDisk:
     """Safe to use from several threads, with one lock for all disks of a repository.
 
-    ``report`` hears of damage before a reader does. With ``allow_damaged``, lost parts are zeros.
-    ``lost`` has the numbers of those that were read.
+    ``report`` is notified of damage before a reader is. With ``allow_damaged``, lost parts are
+    zeros. ``lost`` has the numbers of those that were read.
     """
 
     def __init__(

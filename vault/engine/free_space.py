@@ -22,16 +22,16 @@ _DRAFT = f"{RESERVE}.draft"
 # Enough to delete backups of VMs with terabytes; of a small file system only a small part.
 RESERVE_BYTES_MAX = 1024 * MIB
 RESERVE_PART = 16
-# With so much room, borg works as it always does.
+# With this much free space, borg's default behaviour is used.
 PLENTY_BYTES = 2048 * MIB
 # Parts of a file that have to be unused before its rest is copied: the emptiest files go first.
 THRESHOLDS = (0.95, 0.5, 0.1)
-# The files that it copies to are ended, and the old ones deleted, after this part of the free room.
+# Compaction closes a new segment, and deletes the old ones, after this fraction of the free space.
 _COPIED_PART = 8
 
 
 class DirectoryRepository(Repository):  # type: ignore[misc]
-    """A repository in a directory. While ``threshold`` is set, commits ask for the room they need.
+    """A repository in a directory. With ``threshold`` set, commits check for the space they need.
 
     ``threshold`` is the part of a file that has to be unused for its rest to be copied; with 1, no
     file is.
@@ -49,7 +49,7 @@ class DirectoryRepository(Repository):  # type: ignore[misc]
         return bool(self.io.get_latest_segment() != self._latest)
 
     def check_free_space(self) -> None:
-        """Raise InsufficientFreeSpaceError before a commit that would run out of room."""
+        """Raise InsufficientFreeSpaceError before a commit that would run out of space."""
         if self.threshold is None:
             super().check_free_space()
             return
@@ -74,7 +74,7 @@ class DirectoryRepository(Repository):  # type: ignore[misc]
 def compact(repository: Any, begin: Callable[[], object]) -> None:
     """Free the space of what was deleted; ``begin`` opens the transaction that a commit needs.
 
-    Raises InsufficientFreeSpaceError after it has freed what the room allows.
+    Raises InsufficientFreeSpaceError after it has freed as much as the available space allows.
     """
     in_directory = isinstance(repository, DirectoryRepository)
     if not in_directory or shutil.disk_usage(repository.path).free > PLENTY_BYTES:
@@ -88,14 +88,14 @@ def compact(repository: Any, begin: Callable[[], object]) -> None:
 
 
 def release_reserve(url: str) -> None:
-    """Delete a target's reserve if its room is needed."""
+    """Delete a target's reserve if its space is needed."""
     if shutil.disk_usage(url).free < PLENTY_BYTES:
         for path in (Path(url) / RESERVE, Path(url) / _DRAFT):
             path.unlink(missing_ok=True)
 
 
 def keep_reserve(url: str) -> None:
-    """Make a target's reserve, if it has none and there is plenty of room for it."""
+    """Make a target's reserve, if it has none and there is plenty of space for it."""
     path, size = Path(url) / RESERVE, _reserve_bytes(url)
     if path.exists() or shutil.disk_usage(url).free < 4 * size:
         return
@@ -104,12 +104,12 @@ def keep_reserve(url: str) -> None:
         with draft.open("wb") as file:
             os.posix_fallocate(file.fileno(), 0, size)
         draft.replace(path)
-    except OSError:  # the room has gone meanwhile
+    except OSError:  # the free space was used up meanwhile
         draft.unlink(missing_ok=True)
 
 
 def lacking(url: str) -> str:
-    """Return how much more room a directory needs for a deletion."""
+    """Return how much more space a directory needs for a deletion."""
     missing = _reserve_bytes(url) - shutil.disk_usage(url).free
     return str(format_file_size(max(missing, MIB)))
 

@@ -13,7 +13,7 @@ from vault.engine.faults import name_of
 from vault.engine.repositories import Opened, Place, compact, drop_unfinished, writing
 from vault.engine.settings import settings
 
-# A repository that ends without a commit may be a copy under way, whose last files are yet to come.
+# A repository without a final commit may be a copy in progress that still lacks its last files.
 IDLE_MIN_S = 86400.0
 
 

@@ -1,4 +1,4 @@
-"""Reads a disk from an NBD server, with several requests under way at a time.
+"""Reads a disk from an NBD server, with several requests in flight at a time.
 
 It speaks the fixed newstyle handshake with structured replies, and asks for two maps of the disk:
 what holds data, and what has changed (QEMU's dirty bitmap).
@@ -59,7 +59,7 @@ class Extent(NamedTuple):
 
 
 class _Reading:
-    """A request to read under way. ``is_hole`` until any data has come."""
+    """A read request in flight. ``is_hole`` until any data has come."""
 
     def __init__(self, offset: int, length: int) -> None:
         self.offset = offset

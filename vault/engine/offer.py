@@ -63,7 +63,7 @@ def offer(place: Place, order: OfferOrder, channel: Channel) -> NoReturn:
                 except (EOFError, OSError):
                     raise
                 except Exception as error:
-                    # The target has gone. A new process opens it anew for the node's next attempt.
+                    # The target has gone. A new process reopens it for the node's next attempt.
                     sys.stderr.write(f"disk {name} of {backup} cannot be read: {error}\n")
                     os._exit(1)
 

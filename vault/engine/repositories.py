@@ -1,9 +1,9 @@
 """Opens borg repositories, and lets the engines of one vault take turns in each.
 
-A writer keeps its turn for its whole work, readers share theirs, and both wait for the moment in
-which a writer commits. The turns are locks of the kernel on files of this machine, so that one
-never outlives its process. borg's own lock, which other machines see too, is left behind by a
-writer that was killed: the next one removes it, since the turn proves that the holder is dead.
+A writer holds its lock for its whole job, readers share their lock, and both wait while a writer
+commits. These are kernel locks on local files, so a lock never outlives its process. borg's own
+lock, which other machines see too, is left behind by a writer that was killed: the next writer
+removes it, since holding the local lock proves that the previous holder is dead.
 """
 
 from __future__ import annotations
@@ -42,8 +42,8 @@ DELETED_PREFIX = ".deleted-"
 
 # Of borg's own lock, which nobody else should hold.
 LOCK_WAIT_S = 2
-# A writer shows on its lock that it lives; one on another machine that has been silent for so long
-# is dead, or cut off from the target.
+# A writer touches its lock as a heartbeat; a writer on another machine without a heartbeat for
+# ``IDLE_TIMEOUT_S`` is dead, or cut off from the target.
 HEARTBEAT_PERIOD_S = 20.0
 IDLE_TIMEOUT_S = 120.0
 LOCK_POLL_S = 0.1
@@ -278,7 +278,7 @@ def _destroy(url: str, repository: Any) -> bool:
 def _open_cache(repository: Any, key: Any, manifest: Any) -> Any:
     """Open borg's index of a repository's chunks, which counts their users.
 
-    One that was damaged by a power failure is made anew from the repository.
+    An index that was damaged by a power failure is rebuilt from the repository.
     """
     try:
         return _open_own_cache(repository, key, manifest)
@@ -302,7 +302,7 @@ def _open_own_cache(repository: Any, key: Any, manifest: Any) -> Any:
 
 @contextlib.contextmanager
 def _lock(url: str, kind: str, mode: int, wait_s: float | None) -> Iterator[None]:
-    """Hold a lock on a file of this machine. Raises Fault after ``wait_s``; None waits for ever."""
+    """Hold a lock on a file of this machine. Raises Fault after ``wait_s``; None waits forever."""
     directory = settings.home / "turns"
     directory.mkdir(exist_ok=True)
     deadline_s = None if wait_s is None else time.monotonic() + wait_s
@@ -325,7 +325,7 @@ def _file_name(url: str) -> str:
 
 
 def _remove_dead_lock(path: Path) -> None:
-    """Remove borg's lock if its holder is dead; the caller has the turn to write.
+    """Remove borg's lock if its holder is dead; the caller holds the local write lock.
 
     That proves the death of this vault's own processes. A vault on another machine is dead if it
     gives no sign of life. Locks of other programs stay.
@@ -348,7 +348,7 @@ def _remove_dead_lock(path: Path) -> None:
 @contextlib.contextmanager
 def _heartbeat(repository: Any) -> Iterator[None]:
     """Touch borg's lock in a directory again and again, for vaults on other machines."""
-    if isinstance(repository, RemoteRepository):  # borg over there looks after its lock itself
+    if isinstance(repository, RemoteRepository):  # the remote borg manages its own lock
         yield
         return
     ended = threading.Event()

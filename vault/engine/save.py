@@ -149,7 +149,7 @@ class _Copy:
     def _changed(
         self, disk: str, client: NbdClient, old: Any, marked: list[Extent] | None
     ) -> bytearray:
-        """Return for each chunk whether it has to be read anew."""
+        """Return for each chunk whether it has to be read again."""
         count = -(-client.size // CHUNK_BYTES)
         whole = bytearray(b"\1" * count)
         if old is None or marked is None:

@@ -1,8 +1,8 @@
 """Remembers the repositories in which a backup was begun and has not ended.
 
-What such a backup has written is of no use, and takes room until it is freed. The engine that saves
-makes a mark and removes it; the vault has another engine free what belongs to the marks that are
-left, also after it was killed itself. Both use this module: standard library only.
+What such a backup has written is of no use, and takes space until it is freed. The engine that
+saves creates a marker and removes it; the vault has another engine free what belongs to the
+remaining markers, also after it was killed itself. Both use this module: standard library only.
 """
 
 from __future__ import annotations

@@ -40,7 +40,7 @@ def verify(place: Place, vm: str, backup: str, report: Report) -> Mapping[str, A
 def _read_where_it_is(place: Place, vm: str, backup: str, report: Report) -> int:
     """Read a backup, and once more if others have moved its data meanwhile, as `borg compact` does.
 
-    Only a repository that is opened anew knows where the data is then.
+    The repository must be reopened to find the moved data.
     """
     with reading(place, vm) as opened:
         try:

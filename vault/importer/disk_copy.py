@@ -27,14 +27,14 @@ _ZEROS = bytes(PART_BYTES)
 
 
 def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, Any]:
-    """Send all disks of the order, and return whether they are of many moments."""
+    """Send all disks of the order, and return whether the copy is not crash-consistent."""
     key, is_final = order["key"], order["at_rest"]
     if shutil.which("qemu-nbd") is None:
         raise SourceRequestFailed(NO_QEMU_NBD)
     before = _poll(host, key)
     images = _find_images(host, order, before)
-    # A look reads the power and then the stamp. Only a second one shows that the guest was off
-    # while it had this stamp.
+    # A poll reads the power state and then the stamp. Only a second poll shows that the guest was
+    # off while it had this stamp.
     is_off = _is_off(host, before) and _stayed_off(host, before, _poll(host, key))
     if is_final and not is_off:
         raise SourceRequestFailed(

@@ -1,7 +1,7 @@
 """Carries out one order of the vault at a source, and ends.
 
-An order that was decided from the cell's records takes the VM's mutex, and then asks the vault
-whether it is still the newest. So each earlier order has either ended before a later one looks at
+An order that was decided from the cluster's records takes the VM's mutex, and then asks the vault
+whether it is still the newest. So each earlier order has either ended before a later one inspects
 the VM, or never acts: a start that was delayed cannot follow the answer "off".
 """
 

@@ -13,8 +13,8 @@ Word = Union[str, bytes]
 
 CHECK_LIMIT_S = 20.0
 STDERR_CHARACTERS_MAX = 600
-# So many VMs are looked at together. One that takes longer than ``PATIENCE_S`` no longer counts,
-# so that the VMs of a storage that hangs do not hold up the others.
+# The number of VMs inspected concurrently. A VM that takes longer than ``PATIENCE_S`` no longer
+# counts, so that the VMs of a storage that hangs do not hold up the others.
 AT_ONCE = 6
 PATIENCE_S = 1.5
 
@@ -82,7 +82,7 @@ def changing() -> threading.Lock:
 
 
 def end_all() -> None:
-    """Wait for a change under way, allow no other, and kill the programs that only read."""
+    """Wait for a change in progress, allow no other, and kill the programs that only read."""
     _changing.acquire()
     for process in tuple(_running):
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):

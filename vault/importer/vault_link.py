@@ -16,7 +16,7 @@ IDLE_TIMEOUT_S = 90.0
 
 
 class VaultLink:
-    """Calls ``on_loss``, from a thread of its own, when the vault has gone or is silent."""
+    """Calls ``on_loss``, from a thread of its own, when the vault disconnects or times out."""
 
     def __init__(self, on_loss: Callable[[], None]) -> None:
         self._on_loss = on_loss

@@ -79,8 +79,8 @@ class LibvirtReleases:
     async def _keep_seed(self, definition: DomainDefinition) -> str | None:
         """Copy a domain's cloud-init disk to the pool of its other disks; return the copy's path.
 
-        cloud-init looks for it at every boot, and takes a machine without one for a new one. None
-        for a domain that has none.
+        cloud-init reads the disk at every boot, and treats a machine without it as a new instance.
+        Returns None for a domain without such a disk.
         """
         if not definition.seeded:
             return None
@@ -174,7 +174,7 @@ def _let_go(
 
 
 def _delete_checkpoints(domain: libvirt.virDomain) -> None:
-    """Delete the marks of backups and standbys, which cost a guest some time for each write."""
+    """Delete the dirty bitmaps of backups and standbys, which slow down each guest write."""
     try:
         for kind in KINDS:
             delete_all_but(domain, read_disks(domain), (), kind)

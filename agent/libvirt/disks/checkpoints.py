@@ -1,9 +1,9 @@
 """Finds, records and deletes the checkpoints of a running domain's disks.
 
-Blocks; runs in the driver's threads. A checkpoint is a bitmap in the files of each disk. libvirt's
-own record of it is needed only while a backup begins, and in the way at any other time: libvirt
-neither migrates nor undefines a domain with such records, and loses them at each restart. So they
-are made anew for each backup, and deleted right after it has begun.
+Blocks; runs in the driver's threads. A checkpoint is a dirty bitmap in the files of each disk.
+libvirt's own record of it is needed only while a backup begins, and is an obstacle at any other
+time: libvirt neither migrates nor undefines a domain with such records, and loses them at each
+restart. So the records are recreated for each backup, and deleted right after it has begun.
 """
 
 from __future__ import annotations
@@ -50,8 +50,8 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
     each of them is still whole. ``is_fully_allocated``: its lowest file is a raw image of its size,
     as when it reads from a vault, so that no place of it is without data or zeros.
 
-    ``allocated_bytes`` is the room that all its files take, and ``changed_bytes`` has, by
-    checkpoint, how much is marked in the topmost one.
+    ``allocated_bytes`` is the space that all its files take, and ``changed_bytes`` has, by
+    checkpoint, how much is dirty in the topmost file.
     """
 
     target: str

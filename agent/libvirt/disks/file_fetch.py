@@ -118,7 +118,7 @@ class LibvirtFetch:
             await asyncio.shield(asyncio.to_thread(close_quietly, peer))
 
     async def _check_space(self, pool: str, size_bytes: int = 0) -> None:
-        """Raise HypervisorError unless a pool has room for more: guests pause when it is full."""
+        """Raise HypervisorError unless a pool has enough space: guests pause on a full pool."""
         free_bytes = await self._pools.call(pool, functools.partial(volumes.free_bytes, pool=pool))
         if free_bytes - RESERVE_BYTES < size_bytes:
             size_text = f", and the files take {size_bytes / GIB:.1f}" if size_bytes else " by now"
@@ -169,7 +169,7 @@ class LibvirtFetch:
     async def _through(
         self, peer: libvirt.virConnect, function: Callable[[libvirt.virConnect], T], pool: str = ""
     ) -> T:
-        """Run ``function``, which takes long, and watch the room in the pool that it writes to.
+        """Run the slow ``function``, and monitor the free space of the pool that it writes to.
 
         A cancelled caller still waits until it has ended.
         """

@@ -466,8 +466,8 @@ def _snapshot_xml(disks: list[_LiveDisk], paths: Mapping[str, str]) -> str:
 def _delete_broken_checkpoints(connection: libvirt.virConnect, path: str, volume: str) -> None:
     """Delete what a killed QEMU has left in a file that no guest uses.
 
-    Only QEMU can tell it from the marks of a QEMU that runs, and opens no file that another one
-    writes to.
+    Only QEMU can tell these dirty bitmaps from those of a running QEMU, and it opens no file that
+    another QEMU writes to.
     """
     disk = disk_element(disk_target(0), path, volume, IoLimits())
     with running_helper(connection, f"{HELPER_PREFIX}mend-{volume}", disk) as domain:

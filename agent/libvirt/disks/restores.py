@@ -41,7 +41,7 @@ _POLL_PERIOD_S = 0.1
 
 
 class _Copying:
-    """``cancelled`` ends a copy, which looks at it all the time."""
+    """Setting ``cancelled`` aborts the copy, which polls the flag."""
 
     def __init__(self) -> None:
         self.cancelled = False

@@ -161,7 +161,7 @@ def _prepare(domain: libvirt.virDomain, source: CaptureSource) -> dict[str, Disk
     needs, suffix = {}, backups.profile_suffix(domain)
     for name, disk in disks.items():
         why = why_whole.get(name, "") if name in based else NO_BASE
-        # A guest that discards all its free space changes much, and that takes no room.
+        # A guest that discards all its free space dirties many blocks, which need no storage.
         changed_bytes = disk.size_bytes if why else disk.changed_bytes[base]
         needed_bytes = min(changed_bytes, disk.allocated_bytes)
         needs[name] = DiskNeed(needed_bytes=needed_bytes, why_whole=why, suffix=suffix)

@@ -31,8 +31,8 @@ async def forbid_autostart(link: LibvirtLink) -> None:
 def turn_off(connection: libvirt.virConnect) -> tuple[str, ...]:
     """Turn off the autostart of NovaCron's own domains; return the names of those that had it.
 
-    That of an adopted one is turned off with the next look at its VM, which also notes it for its
-    release.
+    An adopted domain's autostart is turned off when its VM is next reconciled, which also records
+    the setting for the domain's release.
     """
     changed = []
     for domain in connection.listAllDomains(libvirt.VIR_CONNECT_LIST_DOMAINS_AUTOSTART):

@@ -25,7 +25,7 @@ from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.consoles import PART_BYTES_MAX
 from shared.text.units import KIB, MIB
 
-# Unread output that is kept for a slow reader of a serial port.
+# Unread output that is buffered for a slow reader of a serial port.
 BEHIND_BYTES_MAX = 256 * KIB
 # Pieces of input that libvirt has not accepted yet; further input is lost.
 INPUT_PIECES_MAX = 64

@@ -31,7 +31,8 @@ _NANOSECONDS = 1e9
 SAMPLES_TIMEOUT_S = 2.0 * TIMEOUT_FACTOR
 # A QEMU that has just hung may block the first call; libvirt leaves it out of later ones.
 SAMPLES_ATTEMPTS = 2
-# QEMU repeats a guest's last figures for ever, and recommendations would take memory away by them.
+# QEMU repeats a guest's last statistics forever; stale values would lead to recommendations to
+# reduce its memory.
 GUEST_FIGURES_OLD_S = 600
 
 # libvirt numbers each start of a domain.

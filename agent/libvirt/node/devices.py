@@ -1,8 +1,8 @@
 """Chooses the PCI devices that a guest gets, and counts those that guests can have.
 
-The domains' definitions are the record of who has which. NovaCron defines a domain anew before each
-start, so a stopped domain's devices are free for others. Every function blocks and runs in a thread
-of the driver.
+The domains' definitions record which device is assigned to which guest. NovaCron redefines a domain
+before each start, so a stopped domain's devices are free for others. Every function blocks and runs
+in a thread of the driver.
 """
 
 from __future__ import annotations

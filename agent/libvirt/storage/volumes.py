@@ -390,8 +390,8 @@ def sized_volume_xml(name: str, size_bytes: int, over: Backing | None = None) ->
     etree.SubElement(root, "allocation").text = "0"
     target = etree.SubElement(root, "target")
     etree.SubElement(target, "format", type="qcow2")
-    # The older format has no room for checkpoints, and an overlay in it does not free the space
-    # that a guest discards.
+    # The older format cannot store checkpoints, and an overlay in it does not free the space that a
+    # guest discards.
     etree.SubElement(target, "compat").text = "1.1"
     if over is not None:
         below = etree.SubElement(root, "backingStore")

@@ -1,4 +1,4 @@
-"""Implements `novacron backup plan`: which VMs are backed up, when, where to, and what is kept."""
+"""Implements `novacron backup plan`: the VMs, schedule, targets and retention of backups."""
 
 from __future__ import annotations
 

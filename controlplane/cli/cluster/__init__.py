@@ -1,1 +1,1 @@
-"""Implements the commands about the cell as a whole: `cluster`, `init`, `up`, `doctor`, `top`."""
+"""Implements the commands for the whole cluster: `cluster`, `init`, `up`, `doctor`, `top`."""

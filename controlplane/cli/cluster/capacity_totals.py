@@ -1,4 +1,4 @@
-"""Prints the room on all nodes."""
+"""Prints the total capacity of all nodes."""
 
 from __future__ import annotations
 

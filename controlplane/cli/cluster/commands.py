@@ -206,7 +206,7 @@ def _overlay_networks(seen: ClusterView) -> list[tuple[str, str]]:
 
 
 def _not_switched_off(seen: ClusterView) -> list[tuple[str, str]]:
-    """Return the silent nodes whose VMs wait for a person."""
+    """Return the unreachable nodes whose VMs wait for an operator."""
     lines = [f"{each.node}: {each.why}" for each in seen.not_switched_off]
     return [("Not switched off", "\n".join(lines))] if lines else []
 

@@ -1,4 +1,4 @@
-"""Implements `novacron doctor`, which finds current and coming problems of a cell.
+"""Implements `novacron doctor`, which finds current and coming problems of a cluster.
 
 It changes nothing: it prints what the control plane finds, and connects to the ports that users and
 agents need. `novacron-agent doctor` checks what is visible only on a node.

@@ -1,4 +1,4 @@
-"""Implements `novacron init`, which creates a cell's files, or another administrator's token."""
+"""Implements `novacron init`, which creates a cluster's files, or another administrator's token."""
 
 from __future__ import annotations
 

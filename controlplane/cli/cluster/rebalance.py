@@ -120,7 +120,7 @@ def _post(invocation: Invocation, body: object, query: Query = ()) -> Response:
 
 
 def _show_plan(output: Output, answer: Response, for_vm: str | None) -> None:
-    """Print a plan. Raises Unschedulable if it makes no room for ``for_vm``."""
+    """Print a plan. Raises Unschedulable if it frees no capacity for ``for_vm``."""
     plan = answer.decode(RebalancePlanView)
     if output.form is Format.JSON:
         output.json(answer.body)

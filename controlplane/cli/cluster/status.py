@@ -1,4 +1,4 @@
-"""Implements `novacron status`: the state of the whole cell on one screen."""
+"""Implements `novacron status`: the state of the whole cluster on one screen."""
 
 from __future__ import annotations
 

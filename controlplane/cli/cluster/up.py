@@ -1,4 +1,4 @@
-"""Implements `novacron up`, which runs a whole cell on this machine."""
+"""Implements `novacron up`, which runs a whole cluster on this machine."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def up(
     if simulated and (address or api_port is not None or how is not None):
         raise click.UsageError("--simulated takes no other option: its ports are free ones")
     try:
-        # Imported here: nodes of a larger cell have this command, but not all packages for a cell.
+        # Imported here: nodes of a larger cluster have this command, but not all packages it needs.
         if simulated:
             _check_cpu()
             from standalone import simulated_up

@@ -1,4 +1,4 @@
-"""Sends requests to the API over HTTPS, one at a time, trusting only the cell's CA.
+"""Sends requests to the API over HTTPS, one at a time, trusting only the cluster's CA.
 
 It uses only the standard library, so that the command starts quickly. Each write has an
 idempotency key and is repeated with the same key, so that the control plane makes the change only
@@ -63,7 +63,7 @@ STREAM_IDLE_TIMEOUT_S = 45.0
 # An event is below 10 kB.
 LINE_BYTES_MAX = 1024 * 1024
 PAGE_LIMIT = 500
-# 500 pages are 250,000 objects, more than twice what a cell is built for.
+# 500 pages are 250,000 objects, more than twice what a cluster is built for.
 PAGES_MAX = 500
 # After so many attempts the list changes faster than the client can read it.
 WALKS_MAX = 3

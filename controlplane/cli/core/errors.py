@@ -72,7 +72,7 @@ class Interrupted(Unreachable):
 
 
 class Untrusted(Unreachable):
-    """The endpoint's certificate does not belong to a replica of this cell."""
+    """The endpoint's certificate does not belong to a replica of this cluster."""
 
     exit_code = Exit.AUTH
 

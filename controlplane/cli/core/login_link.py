@@ -1,4 +1,4 @@
-"""Asks for links that log a browser in, and shows them below the first steps with a cell."""
+"""Asks for links that log a browser in, and shows them below the first steps with a cluster."""
 
 from __future__ import annotations
 

@@ -115,7 +115,7 @@ def render_table(table: Table, *, coloured: bool = False) -> str:
 def tint(text: str) -> str:
     """Return ``text`` in the colour of the state that it names; other text stays plain.
 
-    A good state with a doubt, such as "Running, node silent", is not green.
+    A healthy state with a warning, such as "Running, node silent", is not green.
     """
     state, *notes = text.lower().split(", ")
     colour = _COLOUR_OF.get(state.split(",")[0].split(" ")[0])

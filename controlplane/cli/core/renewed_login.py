@@ -1,8 +1,8 @@
 """Renews the access token of a user's saved login, once for all commands that use it.
 
-A refresh token works once. So a command renews under the lock of the file, after it has looked
-whether another one did; and the old refresh token stays there until the answer has arrived, since
-the control plane gives it again to a client that missed it.
+A refresh token works once. So a command renews under the lock of the file, after checking whether
+another command already has; and the old refresh token stays there until the answer has arrived,
+since the control plane gives it again to a client that missed it.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class RenewedLogin:
 
 
 def provider_logins(client: Client) -> list[str]:
-    """Return the command that logs in at each of a cell's providers; none if it does not tell."""
+    """Return the login command for each identity provider; none if the request fails."""
     try:
         options = client.get_once(path_of("login-options")).decode(LoginOptions)
     except CliError:

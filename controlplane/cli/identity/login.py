@@ -148,7 +148,7 @@ def login(
     )
     known = config.contexts.get(chosen)
     if known is None and config.current in config.contexts:
-        # Another login at the same cell.
+        # Another login at the same cluster.
         known = replace(config.contexts[config.current], tenant="")
     place = _place(invocation, endpoints, ca, known)
     if method.terminal_code is not None and not place.ca:
@@ -179,7 +179,7 @@ def _place(
     ca: Path | None,
     known: ClientContext | None,
 ) -> ClientContext:
-    """Return the cell to log in to, without a token. Raises UsageError if it is unknown."""
+    """Return the cluster to log in to, without a token. Raises UsageError if it is unknown."""
     tenant = check_tenant(invocation.tenant or "")
     environ = invocation.environ
     if ca is None and (ca_file := environ.get("NOVACRON_CA")):
@@ -207,7 +207,7 @@ def _saved_ca(config: ConfigFile, place: ClientContext) -> str:
 
 
 def _check(invocation: Invocation, context: ClientContext, token: str) -> str:
-    """Return which cell a token is for. Raises ApiProblem if it is refused."""
+    """Return which cluster a token is for. Raises ApiProblem if it is refused."""
     client = invocation.client_with(context, lambda: token)
     try:
         cluster = client.get_as(ClusterView, f"{BASE}/cluster")

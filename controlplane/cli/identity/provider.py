@@ -231,7 +231,7 @@ def _next_step(seen: IdentityProviderView) -> str:
 
 
 def _to_register(seen: IdentityProviderView) -> list[tuple[str, str]]:
-    """Return what the provider, or a program, has to know of this cell."""
+    """Return what the provider, or a program, has to know of this cluster."""
     setup = seen.setup or ProviderSetup()
     if seen.kind == "programs" and setup.audience:
         return [("Audience of tokens", setup.audience)]

@@ -1,4 +1,4 @@
-"""Implements `novacron import rm`, which ends an import and its way back."""
+"""Implements `novacron import rm`, which ends an import; rollback is then impossible."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def _obstacle(
     remedy = "if its old guest is off for good, say so (--confirm-off)"
     path = path_of("imports", seen.id, "actions", "back")
     try:
-        # The plan of the way back tells what the source says of the old guest now.
+        # The rollback plan has the old guest's current state at the source.
         plan = invocation.client.post(path, None, DRY_RUN, SOURCE_TIMEOUT_S).decode(ImportPlanView)
     except ApiProblem as error:
         if error.problem.code not in ("source_unreachable", "source_failed"):

@@ -204,7 +204,7 @@ def _state(each: NodeView) -> str:
 
 
 def _power(each: NodeView) -> str:
-    """Return the node's state, where a silent node that is proven off is "off"."""
+    """Return the node's state, where an unreachable node that is proven off is "off"."""
     return each.state if each.off is None else "off"
 
 
@@ -302,7 +302,7 @@ def _cordon(seen: NodeView) -> str:
 
 
 def _hold(seen: NodeView) -> list[tuple[str, str]]:
-    """Return why a silent node is not switched off, if it is not."""
+    """Return why an unreachable node is not switched off, if it is not."""
     hold = seen.not_switched_off
     return [] if hold is None else [("Not switched off", hold.why)]
 

@@ -1,4 +1,4 @@
-"""Implements `novacron node fence`, which switches silent nodes off by their power devices."""
+"""Implements `novacron node fence`, which switches unreachable nodes off by their power devices."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Implements `novacron capacity`: the room for VMs, also after the loss of nodes."""
+"""Implements `novacron capacity`: the capacity for VMs, also after node failures."""
 
 from __future__ import annotations
 

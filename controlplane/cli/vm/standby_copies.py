@@ -71,7 +71,7 @@ def standby_fields(vm: VmView, seen: VmCopiesView, now: datetime) -> list[tuple[
 
 
 def explain_copies(output: Output, vm: VmView, seen: VmCopiesView) -> None:
-    """Print what is wrong with a VM's standby, and for a VM in trouble how to start from a copy."""
+    """Print the problems of a VM's standby and, if the VM needs it, how to start from a copy."""
     status, standby = vm.status, seen.standby
     if standby is not None and standby.state not in ("current", "first_copy", "no_copies"):
         output.line("")

@@ -16,7 +16,7 @@ from controlplane.cli.core.client import decode
 
 
 def state_of(vm: VmView) -> str:
-    """Return the phase, with notes on a migration, a silent node and an adoption."""
+    """Return the phase, with notes on a migration, an unreachable node and an adoption."""
     status, adoption = vm.status, vm.adoption
     waits = status.node_off_since is not None and status.phase == "Starting"
     unreachable = "node silent" if status.node_silent_since else ""

@@ -14,7 +14,7 @@ UNRECORDED = (NO_LEADER, "store_full")
 
 
 def alert_of(cell: str, fault: Fault) -> Alert:
-    """Return the alert of a fault; its id is the same on every replica of the cell."""
+    """Return the alert of a fault; its id is the same on every replica of the cluster."""
     rule = RULE_BY_NAME[fault.rule]
     labels = dict(zip(rule.by, fault.subject, strict=True))
     return Alert(

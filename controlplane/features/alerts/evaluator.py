@@ -1,7 +1,7 @@
 """Judges by the alert rules which objects have a fault, and since when. Pure.
 
-It does what Prometheus does with the generated rules: a fault counts from the first look that finds
-it, and one look without it ends it.
+As in Prometheus with the generated rules, a fault counts from the first evaluation that finds it,
+and ends with the first evaluation that does not.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from controlplane.features.alerts.rules import (
 )
 from controlplane.telemetry.figure_table import FigureTable
 
-# Values that are kept of a window; Prometheus has more, which changes a mean or a line little.
+# Samples retained per window; Prometheus has more, which barely changes a mean or a trend line.
 SAMPLES_PER_WINDOW = 30
 
 Labels = tuple[str, ...]
@@ -41,7 +41,7 @@ class Fault(Struct, frozen=True):
 
 
 class RuleEvaluator:
-    """``faults`` are those of the last look, also the ones that are too new to tell people of.
+    """``faults`` are those of the last evaluation, including pending ones that do not fire yet.
 
     ``judged`` are the rules for which enough was known in it: without a fault, all was well.
     """

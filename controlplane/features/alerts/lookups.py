@@ -15,7 +15,8 @@ from ipaddress import ip_address
 
 from shared.records.webhooks import WEBHOOKS_MAX
 
-# One for each webhook, and room for those of deleted ones, which end when the resolver gives up.
+# One for each webhook, plus headroom for lookups of deleted webhooks, which end when the resolver
+# times out.
 LOOKUPS_MAX = 4 * WEBHOOKS_MAX
 
 # Blocks. Raises OSError, UnicodeError.
@@ -29,7 +30,7 @@ def system_resolver(name: str) -> list[str]:
 
 
 class NameLookups:
-    """Callers that ask for a name at the same time share its lookup; no result is kept."""
+    """Callers that ask for a name at the same time share its lookup; no result is cached."""
 
     def __init__(self, resolver: Resolver = system_resolver) -> None:
         self._resolver = resolver

@@ -25,7 +25,7 @@ from shared.errors import TextUnreadable
 from shared.text.addresses import host_and_port
 from shared.text.text_files import read_text
 
-# Until the server has let us in.
+# Until the server has accepted the connection and any login.
 TIME_LIMIT_S = 30.0
 # For the mail itself: what RFC 5321 grants a server that scans it. Who gives up before sends it
 # again, and people get it several times.

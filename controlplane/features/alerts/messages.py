@@ -39,7 +39,7 @@ class Message(Struct, frozen=True, kw_only=True):
     """What one route is sent: all new alerts that fire, or all that were resolved.
 
     ``id`` follows from ``route`` and content, so that retries, and other replicas, have the same.
-    ``console`` is the cell's public URL, or that of a replica.
+    ``console`` is the cluster's public URL, or that of a replica.
     """
 
     id: str

@@ -51,9 +51,9 @@ class AlertRule(Struct, frozen=True, kw_only=True):
 
     ``by`` are the labels that name the object; without any, the rule is about the cluster.
     ``where`` selects series by their labels. ``above`` or ``below`` is the limit, and the other one
-    is None. ``ahead_s`` is how far a forecast looks. ``summary`` is for people, with the labels and
-    the ``value`` in braces; a part in brackets is left out if its label is empty. ``hidden_by`` is
-    the rule whose alert says enough: this one's are not sent while it fires for the same object.
+    is None. ``ahead_s`` is the forecast horizon. ``summary`` is for people, with the labels and the
+    ``value`` in braces; a part in brackets is left out if its label is empty. ``hidden_by`` is the
+    inhibiting rule: this rule's alerts are not sent while that rule fires for the same object.
 
     Every replica has the figures of records, and those of the leader count. ``each_its_own``: every
     replica has other values, such as those of the nodes that send their samples to it; then all
@@ -185,8 +185,8 @@ RULES: tuple[AlertRule, ...] = (
         figure="novacron_node_cannot_run_guests",
         by=("node",),
         above=0,
-        # Agents report a libvirt that has been silent for 15 s: a restart takes less. The update of
-        # a slow machine may take this long.
+        # Agents report a libvirt that has been unresponsive for 15 s: a restart takes less. The
+        # update of a slow machine may take this long.
         for_s=MINUTE_S,
         severity=Severity.WARNING,
         summary="Node {node} gets no VMs: libvirt there does not answer, or starts no guests",

@@ -2,8 +2,8 @@
 
 Nearly all figures follow from the records, so the leader finds their faults by itself. A few are
 known to one replica alone, such as those of the nodes that send it their samples: followers send
-such faults to the leader after each look. No clocks are compared: a fault is sent with the time
-that it has lasted.
+such faults to the leader after each evaluation. No clocks are compared: a fault is sent with the
+time that it has lasted.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from shared.records.alerts import ALERTS_OF_RULE_MAX, Alert
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
 
-# Three looks. A follower that has sent nothing for longer is gone, and what it knew is unknown.
+# Three evaluations. A follower that has sent nothing for longer counts as gone, and its faults as
+# unknown.
 REPORT_TTL_S = 45.0
 
 # The rules whose figures the leader does not have from the records.
@@ -43,10 +44,10 @@ class FaultState(enum.Enum):
 
 
 class AlertWatch:
-    """``mine`` is what the leader has to hear from this replica: replaced, and never changed."""
+    """``mine`` is this replica's report to the leader: replaced, never mutated."""
 
     name = "alert rules"
-    # New figures come every 15 s; to look for them costs nothing.
+    # New figures come every 15 s; polling for them is cheap.
     period_s = 5.0
 
     def __init__(

@@ -135,7 +135,7 @@ class SimulatedVault:
         self._tokens = 0
 
     def restart(self) -> None:
-        """Lose the work under way, as a process does; what is complete stays, and so do offers."""
+        """Lose the jobs in progress, as a process does; completed work and offers remain."""
         for job in self._jobs.values():
             for link in job.links.values():
                 link.close()

@@ -1,6 +1,6 @@
 """Simulates import sources in memory, as a simulated vault reaches them.
 
-Guests shut down and copies end by the event loop's clock, whenever somebody looks.
+Guests shut down and copies end by the event loop's clock, evaluated whenever they are queried.
 """
 
 from __future__ import annotations

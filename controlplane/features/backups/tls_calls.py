@@ -1,6 +1,6 @@
 """Calls vaults over mTLS: a connection, a request and its answer for each call.
 
-A vault is recognised by its certificate, whatever its address: the CA of the cell or the one of
+A vault is recognised by its certificate, whatever its address: the cluster's CA or the CA for
 enrolled machines has signed it for a vault of this name.
 """
 

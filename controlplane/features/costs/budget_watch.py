@@ -21,7 +21,7 @@ from shared.records.identity import Tenant
 from shared.records.price_lists import PriceList
 from shared.runtime.clock import Clock
 
-# A look reads a month of the ledger, which takes a thread for about a second with 5,000 VMs.
+# A check reads a month of the ledger, which takes a thread for about a second with 5,000 VMs.
 CACHE_TTL_S = 900.0
 RETRY_S = 60.0
 

@@ -1,4 +1,4 @@
-"""Adds up the room that nodes and pools offered in a month, and that nothing held."""
+"""Adds up the capacity of nodes and pools that was unallocated in a month."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _VCPU, _MEMORY = Item(ItemKind.VCPU), Item(ItemKind.MEMORY)
 
 
 class UnusedCapacity:
-    """Counts in the units of a holding times seconds, and only days whose room is known."""
+    """Counts in the units of a holding times seconds, and only days whose capacity is known."""
 
     def __init__(self) -> None:
         self.days_unknown = 0
@@ -30,7 +30,7 @@ class UnusedCapacity:
             self._offered[item] += count * known_s
 
     def less(self, holdings: Iterable[tuple[Holding, int, int]]) -> dict[Item, int]:
-        """Return the room less the holdings of all days, each with its ``held_s`` and ``run_s``."""
+        """Return the capacity minus all days' holdings, each with its ``held_s`` and ``run_s``."""
         allocated = _allocated(holdings) - self._left_out
         return {
             item: max(0, offered - allocated[item])
@@ -56,7 +56,7 @@ def _capacity(nodes: Room) -> Counter[Item]:
 
 
 def _allocated(holdings: Iterable[tuple[Holding, int, int]]) -> Counter[Item]:
-    """Return the room that holdings take; snapshots take that of their pool's disks."""
+    """Return the capacity allocated to holdings; snapshots count as disk space of their pool."""
     vcpu_s = memory_mib_s = 0
     devices, pools = Counter[str](), Counter[str]()
     for holding, held_s, run_s in holdings:

@@ -1,4 +1,4 @@
-"""Adds the room of nodes up: what is taken of memory, vCPUs and each pool, and their limits."""
+"""Adds up node capacity: the allocations and limits of memory, vCPUs and each pool."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class Subject(Struct, frozen=True, order=True):
 
 
 class Amount(Struct, frozen=True):
-    """``limit`` lacks the ``spare`` room for a lost node. Only a pool has ``used``."""
+    """``limit`` excludes the ``spare`` capacity for a node failure. Only a pool has ``used``."""
 
     allocated: int
     limit: int

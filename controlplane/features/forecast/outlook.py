@@ -30,7 +30,7 @@ GROWTH_PART_MIN = 0.01
 # Of the futures in the order in which they are full: the last of the first tenth, and of the half.
 _EARLIEST, _PROBABLE = PATHS // 10 - 1, PATHS // 2 - 1
 
-# The earliest date and the probable one; None: later than the forecast looks.
+# The earliest date and the probable one; None: beyond the forecast horizon.
 Dates = tuple[date | None, date | None]
 
 
@@ -63,13 +63,13 @@ class Outlook(Struct, frozen=True, kw_only=True):
 
 
 def outlook_of(history: DemandHistory, limit: int, step: Step) -> Outlook:
-    """Return the forecast of what is promised, or that of what is used if this is full first."""
+    """Return the forecast of allocation, or that of usage if usage reaches the limit first."""
     series, is_of_use = history.allocated, False
     if not series.horizon_days:
         return Outlook(series=series)
     dates = steady_dates(series, limit, step)
     if history.used.horizon_days:
-        # New disks are thin: they promise much and use little.
+        # New disks are thin-provisioned: much is allocated and little is used.
         by_use = steady_dates(history.used, limit, Step())
         if _urgency(history.used, by_use) < _urgency(series, dates):
             series, dates, step, is_of_use = history.used, by_use, Step(), True
@@ -118,7 +118,7 @@ def _held(before: date | None, drawn: date | None, then: Series) -> date | None:
 def simulated_dates(series: Series, limit: int, step: Step) -> Dates:
     """Return the dates of one day's futures.
 
-    They look a week past the horizon, so that a date near it does not come and go.
+    The simulations run a week past the horizon, so that a date near it does not flap.
     """
     days = series.horizon_days + WEEK
     is_full = _paths_with(series, days, step) >= limit

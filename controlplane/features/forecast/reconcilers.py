@@ -39,7 +39,7 @@ class DueOrders:
         return {} if self.rows is None else {"novacron_order_due": self.rows}
 
     async def reconcile(self) -> None:
-        """Look at the day's forecast; without one, no alert begins and none ends."""
+        """Evaluate the day's forecast; without a forecast, no alert fires or is resolved."""
         context = self._context()
         try:
             due = await _due(context)

@@ -20,7 +20,7 @@ Floats = npt.NDArray[np.float64]
 WEEK = 7
 YEAR = 365
 HALF_YEAR = 182
-# Fewer than four weeks show no second way in which a week can go.
+# Fewer than four weeks do not show how weeks vary.
 DAYS_MIN = 4 * WEEK
 PATHS = 400
 # The trend goes on by a random part of it. With all of it, the range holds the truth after half a
@@ -43,7 +43,7 @@ class Series(Struct, frozen=True):
 
     @property
     def horizon_days(self) -> int:
-        """How far a forecast may look: half of the days with figures, and half a year."""
+        """The forecast horizon: half of the days with data, and at most half a year."""
         known = self.known_days
         return 0 if known < DAYS_MIN else min(known // 2, HALF_YEAR)
 
@@ -91,7 +91,7 @@ class Trial(Struct, frozen=True, kw_only=True):
 
 
 def try_forecast(series: Series, days_ago: int) -> Iterator[Trial]:
-    """Yield how the forecast of an earlier day has come out, as far as it might look."""
+    """Yield how the forecast of an earlier day compares with actual values, up to its horizon."""
     then = series.before(days_ago)
     reach = min(then.horizon_days, days_ago)
     truths = {

@@ -127,7 +127,7 @@ class WatchOldGuests:
         return (cluster.epoch, stored.revision)
 
     async def _is_locked_off(self, source: ImportSource, record: Import) -> bool:
-        """Look once more, after any order from before the restore that is to start it."""
+        """Check the old guest again, after any start order issued before the restore."""
         if (decided := self._decided(record)) is None:
             return False
         request = InspectGuests(place=source.place, keys=(record.key,), decided=decided)

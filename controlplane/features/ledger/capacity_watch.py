@@ -1,4 +1,4 @@
-"""Watches the room of the nodes, and remembers that of each day's fullest hour."""
+"""Monitors the capacity of the nodes, and retains that of each day's peak hour."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ class CapacityWatch:
         return capacity
 
     async def of(self, day: date) -> Room:
-        """Return the room of a day that is not closed; the present one if it was not seen."""
+        """Return the capacity of an open day; the current capacity if the day was not observed."""
         present = await self.now()
         return self._fullest.get(day) or present
 

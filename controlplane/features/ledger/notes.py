@@ -40,7 +40,7 @@ class Notes:
             self.after, self.seen = seq, max(seq, self.seen)
 
     async def catch_up(self, until: int, *, past_losses: bool = True) -> None:
-        """Read up to a ``seq`` that this replica has heard of, or else to the first loss."""
+        """Read up to a ``seq`` that this replica knows of, or else to the first loss."""
         await self._retry_gaps()
         while self.seen < until and (past_losses or self.first_loss() is None):
             entries = await self._reader.next(self.seen, until)
@@ -58,7 +58,7 @@ class Notes:
             self.seen = entries[-1].seq
 
     async def _retry_gaps(self) -> None:
-        """Go back to a hole of which some replica has entries after all."""
+        """Rewind to a gap for which some replica has entries after all."""
         for hole in self._holes:
             if await self._can_be_filled(hole):
                 self.steps = [step for step in self.steps if step.seq <= hole.after]

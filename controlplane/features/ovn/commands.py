@@ -70,7 +70,7 @@ class NoteOvnNode(Struct, frozen=True, kw_only=True):
 class NoteConnection(Struct, frozen=True, kw_only=True):
     """Says why a VM's NICs are not connected, or removes that condition without a ``reason``.
 
-    It does nothing unless the VM still has the ``attempt`` that was looked at.
+    It does nothing unless the VM still has the ``attempt`` that was checked.
     """
 
     vm_id: str

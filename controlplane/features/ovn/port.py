@@ -1,7 +1,8 @@
 """Hides OVN's databases and ``ovn-northd`` from the control plane.
 
-They hold no truth. The north database is written anew for each service. The south database, which
-nodes read, stays on the replica's disk only so that nodes find their flows unchanged.
+The databases are not a source of truth. The north database is rebuilt each time a leader starts
+serving. The south database, which nodes read, stays on the replica's disk only so that nodes find
+their flows unchanged.
 """
 
 from __future__ import annotations

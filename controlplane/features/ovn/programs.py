@@ -24,7 +24,7 @@ _NEEDED = ("ovn-northd", "ovsdb-server", "ovsdb-tool")
 
 
 class Programs:
-    """Looks at each call, so that OVN can be installed beside a running replica.
+    """Locates programs on every call, so that OVN can be installed beside a running replica.
 
     Calls raise Unavailable.
     """

@@ -1,4 +1,4 @@
-"""Simulates OVN in memory, for clusters of simulated nodes: the databases of a cell's replicas.
+"""Simulates OVN in memory, for clusters of simulated nodes: the databases of the replicas.
 
 Nothing happens while no replica serves. While one does, a timer lets nodes and copies follow it.
 ``simulated_nodes.py`` has the nodes and their packets.
@@ -29,7 +29,7 @@ BEAT_LIMIT_S = 3.0
 
 
 class OvnTimes(Struct, frozen=True, kw_only=True):
-    """Nodes look every ``follow_s``, and need ``reconnect_s`` to find another replica."""
+    """Nodes poll every ``follow_s``, and need ``reconnect_s`` to find another replica."""
 
     follow_s: float = 0.2
     reconnect_s: float = 0.0
@@ -42,7 +42,7 @@ def _always(*_: str) -> bool:
 
 
 class SimulatedOvn:
-    """The OVN of one cell. ``linked`` says whether two machines reach each other."""
+    """The OVN of one cluster. ``linked`` says whether two machines reach each other."""
 
     def __init__(self, linked: Linked = _always, times: OvnTimes | None = None) -> None:
         self.linked = linked

@@ -18,11 +18,12 @@ from controlplane.features.ovn.wiring import Wiring
 log = logging.getLogger("controlplane.ovn.south")
 
 DATABASE = "OVN_Southbound"
-# The rows in which the database finds its TCP ports, once it is told to look there.
+# The rows from which the database reads its TCP ports, once it is configured to.
 LISTENERS = f"db:{DATABASE},SB_Global,connections"
-# The database drops a peer after twice this silence. A node is silent while it computes flows.
+# The database drops a peer that is idle for twice this time. A node sends nothing while it computes
+# flows.
 PROBE_MS = 30_000
-# A node writes its own number, and could leave no room above it.
+# A node writes its own ``nb_cfg``, and could set it so high that no higher value fits.
 NUMBER_MAX = 2**60
 
 _FOLLOWED = {

@@ -36,8 +36,8 @@ SUPERSEDED_BY = {
 class Recommendation(Struct, frozen=True, kw_only=True):
     """An object has the holding ``before``, and would have the holding ``after``.
 
-    ``snapshots`` are the old ones; ``at_most``: there are newer ones too, whose files keep an
-    unknown part of the room.
+    ``snapshots`` are the old ones; ``at_most``: there are newer ones too, whose files occupy an
+    unknown part of the space.
     """
 
     premise: Premise

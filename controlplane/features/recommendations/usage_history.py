@@ -23,7 +23,7 @@ class ObjectHistory(Struct, gc=False):
 
 
 class UsageHistory(Struct, frozen=True, kw_only=True):
-    """``length_s`` is the time looked at, of which the ledger lacks ``unknown_s``."""
+    """``length_s`` is the period examined, of which the ledger lacks ``unknown_s``."""
 
     length_s: int
     unknown_s: int

@@ -39,7 +39,7 @@ _NOT_ANONYMOUS = (48, 50, 53)
 # Results of a bind that concern one account: 389 and FreeIPA answer 19 or 53 for a locked one.
 _ACCOUNT_REFUSALS = (19, 48, 50, 53)
 _ROOT_DSE = ["-s", "base", "-b", "", "1.1"]
-# The attributes that identify an entry for ever, and what precedes each in a subject. Only the
+# The attributes that permanently identify an entry, and what precedes each in a subject. Only the
 # server sets the first two. The prefix keeps a written ipaUniqueID from matching one of those.
 _SUBJECTS = {"entryUUID": "", "nsUniqueId": "", "ipaUniqueID": "ipaUniqueID="}
 _LOCKED = "775"

@@ -1,6 +1,6 @@
 """Signs people on at a provider of OpenID Connect: by a code in a browser, or by the device grant.
 
-Nothing that the provider issues is kept: its tokens only prove who has signed on.
+Nothing that the provider issues is stored: its tokens only prove who has signed on.
 """
 
 from __future__ import annotations

@@ -28,6 +28,6 @@ class CheckProviders:
         await asyncio.gather(*map(self._check, known))
 
     async def _check(self, provider: IdentityProvider) -> None:
-        # The cause is kept for findings.
+        # The cause is retained for findings.
         with suppress(ProviderFailed), self._providers.asking(provider) as contact:
             await contact.probe()

@@ -41,7 +41,8 @@ class JetStream:
         self._streams = self._client.jetstream(timeout=2 * TIME_LIMIT_S)
         self._origin = ""
         self._is_connecting = True
-        # Of the request under way: the client lets it wait even after the connection has ended.
+        # The timeout of the pending request, which the client leaves waiting even after the
+        # connection has closed.
         self._limit: asyncio.Timeout | None = None
         self._why = ""
 

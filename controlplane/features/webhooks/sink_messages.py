@@ -32,7 +32,7 @@ _SEQ = re.compile(r"[0-9]{1,18}")
 
 
 def syslog_message(priority: int, at: datetime, cell: str, word: str, content: object) -> bytes:
-    """Return a message whose text is JSON; the cell stands for the host, ``word`` is the MSGID."""
+    """Return a message whose text is JSON; the cell id is the host, ``word`` is the MSGID."""
     stamp = at.astimezone(UTC).isoformat(timespec="microseconds").replace("+00:00", "Z")
     head = f"<{priority}>1 {stamp} {cell} novacron - {word} - ".encode()
     return head + fitted(content, SYSLOG_BYTES_MAX - len(head))

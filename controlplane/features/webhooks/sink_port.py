@@ -22,7 +22,7 @@ class SyslogConnection(Protocol):
     """One connection to a log server."""
 
     async def send(self, messages: Sequence[bytes]) -> None:
-        """Return when the messages are under way; they may never arrive."""
+        """Return when the messages have been sent; they may never arrive."""
         ...
 
     def check(self) -> None:

@@ -247,7 +247,7 @@ def _add_nics(draft: Draft, settings: Settings) -> None:
         network = ".".join(filter(None, (nic.get("bridge", "user"), nic.get("tag"), trunk)))
         slot = _FIRST_SLOT + index if index < _SLOTS else None
         # On q35 the card is behind a bridge. There it is enp6s18 or ens18, by the versions of QEMU
-        # and systemd; only the second can be kept.
+        # and systemd; only the second can be preserved.
         guest_name = "" if slot is None or is_q35 else f"ens{slot}"
         draft.add_nic(card, network, nic.get(card) or nic.get("macaddr", ""), slot, guest_name)
         draft.lose(losses.FIREWALL, _is_on(nic.get("firewall")))

@@ -185,7 +185,7 @@ def open_file(place: Place, root: Optional[str]) -> Iterator[SourceFile]:
     if any("\ud800" <= letter <= "\udfff" for letter in place.path):
         raise Unfit("unreadable", f"the name {place.path} is not in UTF-8: rename it")
     try:
-        # The open of a pipe would wait for ever, and that of a tape or watchdog has effects.
+        # Opening a pipe would block forever, and opening a tape or watchdog has side effects.
         mode = os.stat(encode_path(place.path)).st_mode
         if not (stat.S_ISREG(mode) or (stat.S_ISBLK(mode) and root is None)):
             raise Unfit("unreadable", f"{place.path} is not a plain file: put its data into one")

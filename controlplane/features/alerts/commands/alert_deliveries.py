@@ -13,8 +13,9 @@ from shared.records.alerts import GIVEN_UP, Alert, AlertRoute
 class NoteDelivery(Struct, frozen=True, kw_only=True):
     """Notes that a route has got a message about ``alerts``, which are as the message had them.
 
-    ``problem`` says which of its mail addresses were refused. An alert that ended while the message
-    was on its way is kept, or recorded again, so that the route also hears of the end.
+    ``problem`` says which of its mail addresses were refused. An alert that was resolved while the
+    message was in flight is retained, or recorded again, so that the route is also notified of the
+    resolution.
     """
 
     route_id: str
@@ -111,7 +112,7 @@ def _note_resolved(transaction: Transaction, route_id: str, sent: Alert) -> None
     if alert.resolved_at is not None:
         transaction.put(_without(alert, route_id))
     else:
-        # It fires again, and the route has just heard the contrary.
+        # The alert fires again, but the route was just notified that it is resolved.
         notified = {route: at for route, at in alert.notified.items() if route != route_id}
         transaction.put(replace(alert, notified=notified))
 

@@ -1,4 +1,4 @@
-"""Creates and deletes the routes by which people hear of alerts."""
+"""Creates and deletes the notification routes of alerts."""
 
 from __future__ import annotations
 

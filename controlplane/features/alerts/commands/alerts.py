@@ -1,7 +1,7 @@
 """Records alerts and their end.
 
-An alert is kept for as long as a route waits to hear of its end; without one it is deleted when it
-is resolved. The events ``alert.fired`` and ``alert.resolved`` stay.
+A resolved alert is retained while a route has yet to be notified of the resolution; otherwise it is
+deleted at once. The events ``alert.fired`` and ``alert.resolved`` stay.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from shared.records.alerts import GIVEN_UP, Alert, AlertRoute
 
-# Each is a write with its event; a transaction has room for 128 writes, with others' commands.
+# Each alert is a write with its event; a transaction holds 128 writes, shared with other commands.
 ALERTS_AT_ONCE = 50
 
 
@@ -35,7 +35,7 @@ class FireAlerts(Struct, frozen=True, kw_only=True):
             if known is not None and known.resolved_at is None:
                 transaction.put(replace(known, value=alert.value, summary=alert.summary))
                 continue
-            # These routes have not heard of its end, so for them it goes on.
+            # These routes were not notified of the resolution, so for them the alert still fires.
             waiting = () if known is None else known.to_notify
             transaction.put(replace(alert, notified=dict.fromkeys(waiting, transaction.now)))
             _record_event(transaction, "fired", alert, self.by)
@@ -82,7 +82,7 @@ class ForgetAlerts(Struct, frozen=True, kw_only=True):
 
 
 def is_forgotten(records: Records, alert: Alert) -> bool:
-    """Return whether an alert is resolved and no route waits to hear of it."""
+    """Return whether an alert is resolved and no route has yet to be notified."""
     routes = (records.find(AlertRoute, route) for route in alert.to_notify)
     is_awaited = any(route is not None and not route.is_gone for route in routes)
     return alert.resolved_at is not None and not is_awaited

@@ -3,8 +3,8 @@
 What a route was told, and when, is in the alerts' records, so a new leader goes on where the last
 one stopped.
 
-A route that was told of an alert hears of it again once a day, in one message with all others that
-last, and when its value has become much worse.
+A route is reminded of its firing alerts once a day, in one message, and is notified again when an
+alert's value has become much worse.
 """
 
 from __future__ import annotations
@@ -28,10 +28,10 @@ from controlplane.state import ClusterState
 from shared.records.alerts import GIVEN_UP, Alert, AlertRoute, Silence, known_labels
 from shared.runtime.clock import Clock
 
-# Each is a write; a transaction has room for 128 of them, with others' commands.
+# Each alert is a write; a transaction holds 128 writes, shared with other commands.
 ALERTS_AT_ONCE = 50
 REMINDER = timedelta(days=1)
-# "3 nodes are silent" is told again at 9, 27, 81 and 243, but no sooner than this after the last
+# "3 nodes are silent" is sent again at 9, 27, 81 and 243, but no sooner than this after the last
 # message to the route.
 WORSE_FACTOR = 3.0
 WORSE_PAUSE = timedelta(minutes=5)
@@ -114,7 +114,7 @@ def present_silences(state: ClusterState, clock: Clock) -> Iterator[Silence]:
 
 
 def _news(route: AlertRoute, alerts: Sequence[Alert], now: datetime) -> dict[str, Alert]:
-    """Return what a route is due to hear of ``alerts``, which all fire."""
+    """Return the notifications due to a route for ``alerts``, which all fire."""
     known = [alert for alert in alerts if alert.notified.get(route.id, GIVEN_UP) != GIVEN_UP]
     sent_at = [alert.notified[route.id] for alert in known]
     found = {f"{each.id} fires {each.began_at}": each for each in alerts if _lacks(route, each)}

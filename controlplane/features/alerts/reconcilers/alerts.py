@@ -24,8 +24,8 @@ from shared.records.alerts import Alert, Silence
 T = TypeVar("T")
 
 LEADER = Author("leader")
-# 10,000 agents that all connect at once have done so in a minute. A node that is silent for longer
-# does not hold up its own alert.
+# 10,000 agents that all connect at once have done so in a minute. A node that is unreachable for
+# longer does not delay its own alert.
 AGENTS_WITHIN_S = 60.0
 # A fault whose object has no figure any more, such as the memory of a node that was switched off.
 MISSING_MAX_S = 20 * 60.0

@@ -1,4 +1,4 @@
-"""Sends the alerts that cannot be recorded: that there is no leader, or no room in etcd.
+"""Sends the alerts that cannot be recorded: that there is no leader, or no space in etcd.
 
 Every replica sends them by itself. The messages of all replicas have the same ids, by which
 receivers drop those that they know.

@@ -1,4 +1,4 @@
-"""Serves the routes by which people hear of alerts, and tests them."""
+"""Serves and tests the notification routes of alerts."""
 
 from __future__ import annotations
 

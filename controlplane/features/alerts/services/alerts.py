@@ -1,6 +1,6 @@
 """Lists and shows alerts, with who has silenced them.
 
-They are about nodes, pools and the control plane, so they are for those who may see the cell.
+Alerts concern nodes, pools and the control plane, so they need cluster-wide read access.
 """
 
 from __future__ import annotations

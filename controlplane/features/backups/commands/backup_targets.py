@@ -27,7 +27,7 @@ from shared.records.backups import (
 from shared.records.identity import Tenant
 from shared.records.imports import ImportSource
 
-# Of one command: a transaction has room for 128 writes, with others' commands.
+# Per command: a transaction holds 128 writes, shared with other commands.
 SERIES_DROPPED_AT_ONCE = 50
 # A series of 400 backups has some 80 kB, and a request to etcd at most 1.5 MiB.
 SERIES_INDEXED_AT_ONCE = 10
@@ -53,7 +53,7 @@ class CreateBackupTarget(Struct, frozen=True, kw_only=True, tag="create_backup_t
 
 
 class MoveBackupTarget(Struct, frozen=True, kw_only=True, tag="move_backup_target"):
-    """Records that another vault has taken over a target, or the same one anew.
+    """Records that a vault has taken over a target; it may be the same vault as before.
 
     Returns the target's id. Raises NotFound, StateConflict.
     """
@@ -104,8 +104,7 @@ class DeleteBackupTarget(Struct, frozen=True, kw_only=True, tag="delete_backup_t
 class IndexBackups(Struct, frozen=True, kw_only=True, tag="index_backups"):
     """Records what an adopted target contains of some VMs. Returns the target's id.
 
-    ``as_of`` is when the vault began to look: what was backed up later stays as it is. Raises
-    NotFound.
+    ``as_of`` is when the vault began its scan: later backups are left unchanged. Raises NotFound.
     """
 
     target_id: str
@@ -122,7 +121,7 @@ class IndexBackups(Struct, frozen=True, kw_only=True, tag="index_backups"):
                 id=series,
                 vm=found.vm,
                 vm_name=found.vm_name,
-                # The tenants of a cluster that was set up anew have other ids.
+                # The tenants of a reinstalled cluster have different ids.
                 tenant=found.tenant if is_known else DEFAULT_TENANT,
                 target=target.id,
             )

@@ -55,7 +55,7 @@ class RequestBackup(Struct, frozen=True, kw_only=True, tag="request_backup"):
     """Begins a backup of a VM. Returns the operation's id.
 
     ``plan`` is the id of the plan that asks; without one, the backup stays until somebody deletes
-    it. A repeated request returns the operation under way. Raises NotFound, UpgradeUnfinished,
+    it. A repeated request returns the operation in progress. Raises NotFound, UpgradeUnfinished,
     StateConflict.
     """
 

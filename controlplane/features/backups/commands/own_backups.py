@@ -1,4 +1,4 @@
-"""Records the backups of the control plane that are kept in backup targets."""
+"""Records the backups of the control plane that are stored in backup targets."""
 
 from __future__ import annotations
 

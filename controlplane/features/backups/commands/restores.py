@@ -206,7 +206,7 @@ def note_fetching(transaction: Transaction, operation: Operation) -> Operation:
 
 
 def release_vm(transaction: Transaction, operation: Operation) -> Operation:
-    """Let a VM start, whose disks are all there: from now on its node never makes them anew.
+    """Allow a VM with complete disks to start: from now on its node never recreates them.
 
     While some of them still read from the vault, the restore keeps it from moving.
     """

@@ -42,7 +42,7 @@ VERIFY_DEADLINE = timedelta(days=2)
 class RequestVerify(Struct, frozen=True, kw_only=True, tag="request_verify"):
     """Begins the check of a backup; ``boots``: also by starting a VM of it.
 
-    Returns the operation's id, also that of a check under way. Raises NotFound.
+    Returns the operation's id, also that of a check in progress. Raises NotFound.
     """
 
     series_id: str

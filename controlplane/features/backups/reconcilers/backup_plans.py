@@ -1,6 +1,6 @@
 """Begins the backups and checks that plans ask for, as soon as they are due and there is a slot.
 
-Nothing is queued: what cannot begin now is looked at again in the next pass, until the plan's
+Nothing is queued: a job that cannot begin now is reconsidered in the next pass, until the plan's
 window ends. So the VMs without a backup for longest come first, however long each one takes.
 """
 
@@ -38,7 +38,7 @@ from shared.runtime.retry import backoff_delay
 log = logging.getLogger("controlplane.reconcilers.backup.backup_plans")
 
 BY = Author("leader")
-# VMs that are looked at without a pause: a few milliseconds.
+# VMs checked without yielding to the event loop: a few milliseconds.
 VMS_AT_ONCE = 2000
 SERIES_AT_ONCE = 200
 # After a failure, which doubles with each further one.

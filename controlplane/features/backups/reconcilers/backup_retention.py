@@ -20,7 +20,7 @@ from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 
 log = logging.getLogger("controlplane.reconcilers.backup.backup_retention")
 
-# Series that are looked at without a pause: some milliseconds.
+# Series checked without yielding to the event loop: a few milliseconds.
 SERIES_AT_ONCE = 200
 # Backups grow old by the day.
 RECHECK_AFTER = timedelta(hours=6)
@@ -34,7 +34,7 @@ class DeleteSurplusBackups:
 
     def __init__(self, term: TermParts) -> None:
         self._term = term
-        # For each series: the revision that was looked at, and until when that is enough.
+        # For each series: the revision that was checked, and until when the result is valid.
         self._checked: dict[str, tuple[int, datetime]] = {}
 
     async def reconcile(self) -> None:
@@ -65,7 +65,7 @@ class DeleteSurplusBackups:
                 await asyncio.sleep(0)
 
     def _busy(self) -> set[tuple[str, str]]:
-        """Return the VMs and targets between which something is under way."""
+        """Return the VMs and targets between which an operation is in progress."""
         journals = (
             self._term.state.operations[each].record for each in self._term.state.saga_ids()
         )

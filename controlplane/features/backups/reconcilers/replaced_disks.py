@@ -13,13 +13,13 @@ from shared.model import AttemptState, ObservedPower, Vm
 
 log = logging.getLogger("controlplane.reconcilers.backup.replaced_disks")
 
-# A user who looks at the restored guest has time to go back to the disks before.
+# Gives a user time to inspect the restored guest and revert to the previous disks.
 RETENTION = timedelta(minutes=10)
 
 
 class ForgetReplaced:
     name = "replaced disks"
-    # A look at 50,000 VMs takes some milliseconds.
+    # A scan of 50,000 VMs takes some milliseconds.
     period_s = 30.0
 
     def __init__(self, term: TermParts) -> None:

@@ -1,4 +1,4 @@
-"""Lets a vault take over a backup target that has backups, and writes their index anew."""
+"""Lets a vault take over a backup target that has backups, and rebuilds their index."""
 
 from __future__ import annotations
 

@@ -89,7 +89,7 @@ async def get_backup(context: Context, principal: Principal, reference: str) -> 
 async def get_screenshot(context: Context, principal: Principal, reference: str) -> bytes:
     """Return the screen of the guest that a check has started from a backup, as a PNG.
 
-    Raises Forbidden, NotFound, StateConflict without a picture, Unavailable.
+    Raises Forbidden, NotFound, StateConflict without a screenshot, Unavailable.
     """
     series, backup = await find_backup(context, principal, reference)
     if backup.verification is None or not backup.verification.screenshot:

@@ -1,4 +1,4 @@
-"""Serves backup plans: which VMs are backed up, when, where to, and what is kept."""
+"""Serves backup plans: the VMs, schedule, targets and retention of backups."""
 
 from __future__ import annotations
 

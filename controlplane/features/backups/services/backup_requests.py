@@ -20,7 +20,7 @@ from shared.records.backups import BackupPlan, BackupTarget
 async def back_up_vm(
     context: Context, principal: Principal, reference: str, order: NewBackup
 ) -> OperationView:
-    """Start a backup of a VM, or return the one under way.
+    """Start a backup of a VM, or return the one in progress.
 
     Raises Forbidden, NotFound, ValidationFailed without a target, StateConflict, and what
     committing raises.

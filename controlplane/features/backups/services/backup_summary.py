@@ -21,7 +21,7 @@ from shared.derived.vm_properties import is_deleted, may_have_run
 from shared.model import Vm
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, series_id
 
-# A person who has made a backup sees it at the next look.
+# Short, so that a user sees a new backup at the next refresh.
 CACHE_TTL_S = 3.0
 # More than a person reads; the counts are of all.
 ITEMS_MAX = 200
@@ -96,7 +96,7 @@ async def get_backup_summary(context: Context, principal: Principal) -> BackupSu
 
 
 class _Summary:
-    """Looks at the records as they were when it was made, also in another thread."""
+    """Reads a snapshot of the records taken at its creation, so it can run in another thread."""
 
     def __init__(self, state: ClusterState, now: datetime) -> None:
         self._now = now
@@ -150,7 +150,7 @@ class _Summary:
         return last if is_open else next_due(plan.schedule, self._now)
 
     def _lacking(self, vm: Vm, plans: Sequence[BackupPlan]) -> LackingVm | None:
-        """Return what a VM lacks; None if it has what its plans promise."""
+        """Return what a VM lacks; None if it has what its plans require."""
         if not plans:
             is_backed_up = vm.id in self._backed_up
             return None if is_backed_up else _item(BackupLack.NO_PLAN, vm, (), ())

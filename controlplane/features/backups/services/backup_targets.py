@@ -174,7 +174,7 @@ def _view(context: Context, versioned: Versioned[BackupTarget]) -> BackupTargetV
 
 
 def _narrowed(_: Context, principal: Principal, view: BackupTargetView) -> BackupTargetView:
-    """Leave out where a target is for who does not see the cell."""
+    """Hide a target's location from callers without cluster-wide read access."""
     if principal.sees_cell:
         return view
     return replace(view, vault="", vault_name="", url="", free_bytes=None)

@@ -274,7 +274,7 @@ def _with_remedy(fault: FieldError, order: RestoreOrder) -> FieldError:
 
 
 def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> RestoreOver:
-    """Return the command. Raises NotFound, ValidationFailed, StateConflict without room."""
+    """Return the command. Raises NotFound, ValidationFailed, StateConflict if out of space."""
     stored = context.state.vms.get(found.series.vm)
     if stored is None or stored.record.deleting:
         raise NotFound(_deleted(context.state, found.series))
@@ -288,7 +288,7 @@ def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> R
         raise ValidationFailed(faults)
     vm = stored.record
     volumes = {name: volume for name in names if (volume := then[name].volume) is not None}
-    # A leader of an earlier release does not look.
+    # A leader of an earlier release does not check this.
     check_same_disks(vm, names, volumes, lambda found: context.state.find(Volume, found))
     needed: dict[str, int] = {}
     for disk in vm.spec.disks:
@@ -321,7 +321,7 @@ def _deleted(state: ClusterState, series: BackupSeries) -> str:
 
 
 def _as_volume(context: Context, found: _Found, order: RestoreOrder) -> RestoreDisk:
-    """Return the command. Raises NotFound, ValidationFailed, StateConflict without room."""
+    """Return the command. Raises NotFound, ValidationFailed, StateConflict if out of space."""
     state, disks = context.state, found.backup.disks
     wanted = order.disk or (disks[0] if len(disks) == 1 else "")
     spec = next((disk for disk in found.archived.spec.disks if disk.name == wanted), None)

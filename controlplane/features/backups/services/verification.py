@@ -16,7 +16,7 @@ from controlplane.services.scope import needs
 async def verify_backup(
     context: Context, principal: Principal, reference: str, order: VerifyOrder
 ) -> OperationView:
-    """Start the check of a backup, or return the one under way.
+    """Start the check of a backup, or return the one in progress.
 
     Raises Forbidden, NotFound, and what committing raises.
     """

@@ -1,4 +1,4 @@
-"""Keeps what forecasts have read and worked out, so that most requests only look it up."""
+"""Caches the inputs and results of forecasts, so that most requests need only a lookup."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from controlplane.features.forecast.outlook import Outlook
 
 Value = TypeVar("Value")
 
-# Different questions whose answers are kept: the alert's, and those of a few people.
+# Distinct queries whose results are cached: the alert's, and those of a few users.
 ANSWERS_MAX = 8
 
 

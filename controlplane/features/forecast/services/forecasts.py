@@ -36,9 +36,9 @@ from shared.parts.spec_parts import DEFAULT_POOL
 from shared.records.flavors import Flavor
 from shared.records.ledger import ONE_DAY, Room, seconds_of
 
-# A day is closed six hours after its end. From then on, all replicas have the same room for it.
+# A day is closed six hours after its end. From then on, all replicas have the same capacity for it.
 MADE_AT = timedelta(hours=7)
-# A silent node keeps a day open for longer, so the days are read again after this time.
+# An unreachable node keeps a day open for longer, so the days are read again after this time.
 READ_AGAIN_S = 3600
 # Values of a label. Each takes 0.1 s, and up to a second if its dates are near.
 GROUPS_MAX = 50

@@ -1,4 +1,4 @@
-"""Says in words what forecasts mean and how far they look, for the command and the console."""
+"""Describes forecasts and their horizon in words, for the CLI and the console."""
 
 from __future__ import annotations
 

@@ -45,7 +45,7 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
     """Begins a copy of a VM at a source; the first one makes its import.
 
     ``wanted`` is the import as it should be. The source remembers ``networks`` and ``pool``.
-    Returns the operation's id, also that of the same copy under way. Raises NotFound, NameTaken,
+    Returns the operation's id, also that of the same copy in progress. Raises NotFound, NameTaken,
     StateConflict, UpgradeUnfinished.
     """
 

@@ -78,7 +78,7 @@ class ConfirmOldOff(Struct, frozen=True, kw_only=True, tag="confirm_old_off"):
 
 
 class EndImport(Struct, frozen=True, kw_only=True, tag="end_import"):
-    """Deletes an import, and with it the way back. Returns its id.
+    """Deletes an import, after which rollback is impossible. Returns its id.
 
     ``off_for`` is the VM here for which its source has just said that the old guest is off. Raises
     NotFound, StateConflict.
@@ -96,7 +96,7 @@ class EndImport(Struct, frozen=True, kw_only=True, tag="end_import"):
         if vm is not None and hold_of(vm) is Hold.NONE:
             put_vm(transaction, replace(vm, old_self=None))
         if (series := series_of(transaction, record)) is not None:
-            # No copy goes on from it any more, so that it is deleted if it is of many moments.
+            # No further copy builds on the base, so it is deleted if it is not crash-consistent.
             transaction.put(replace(series, base=""))
         return delete_named(transaction, record, self.by)
 

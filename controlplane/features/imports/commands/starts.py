@@ -46,7 +46,7 @@ from shared.records.imports import Blueprint, Import, Runs
 class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
     """Makes the VM of an import, which must not start yet, and begins the operation.
 
-    Returns the operation's id, also that of a start under way. Raises NotFound, StateConflict,
+    Returns the operation's id, also that of a start in progress. Raises NotFound, StateConflict,
     and what ``CreateVm`` raises.
     """
 
@@ -132,7 +132,7 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
 
 
 def confirm_off(transaction: Transaction, record: Import, by: Author) -> None:
-    """Record a person's word that an old guest is off, also for a start under way."""
+    """Record a user's confirmation that an old guest is off, also for a start in progress."""
     transaction.audit("import.confirm_off", record.id, by)
     transaction.event("import.confirmed_off", record.id, by)
     operation = transaction.find(Operation, record.operation)

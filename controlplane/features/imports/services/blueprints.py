@@ -95,7 +95,7 @@ def name_here(old_name: str) -> str:
 
 
 def translate(state: ClusterState, found: FoundVm, options: ImportOptions) -> Translation:
-    """Return the VM here with every fault, of the VM there and of the wishes."""
+    """Return the translated VM with every error in the source VM and in the options."""
     faults = [FieldError("/vm", obstacle.code, obstacle.message) for obstacle in found.obstacles]
     if not found.disks:
         none = FieldError("/vm", "no_disks", "it has no disk that could be copied")

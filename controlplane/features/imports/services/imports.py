@@ -1,4 +1,4 @@
-"""Serves imports: their copies, their start, the way back, and their end.
+"""Serves imports: their copies, start, rollback and removal.
 
 Each of these can be planned first. A plan has all faults at once; the request itself is refused
 with the same ones.
@@ -185,7 +185,7 @@ async def _start(
     in_progress = context.state.find(Operation, record.operation)
     blueprint: Blueprint | None = record.blueprint
     if in_progress is not None:
-        # The command answers with a start under way, and refuses beside anything else.
+        # The command returns a start in progress, and refuses during any other operation.
         plan = _recorded(context, record, START)
     else:
         try:
@@ -250,7 +250,7 @@ def _without_source(
     )
 
 
-# The way back, and the end.
+# Rollback and removal.
 
 
 @needs(_WRITES)
@@ -266,7 +266,7 @@ async def roll_back(
 async def plan_rollback(
     context: Context, principal: Principal, reference: str, order: ImportBack
 ) -> ImportPlanView:
-    """Return what the way back would do. Raises Forbidden, NotFound, Unavailable, SourceFailed."""
+    """Return what a rollback would do. Raises Forbidden, NotFound, Unavailable, SourceFailed."""
     record = find_item(context, principal, IMPORTS, reference).record
     source = source_of(context.state, record)
     plan = replace(
@@ -306,8 +306,8 @@ async def confirm_off(context: Context, principal: Principal, reference: str) ->
     """
     stored = find_item(context, principal, IMPORTS, reference)
     record = stored.record
-    # The vault then drops any order to start the old guest that is still on its way. An operation
-    # under way sees to that itself.
+    # The vault then drops any order to start the old guest that is still in flight. An operation in
+    # progress ensures that itself.
     is_idle = context.state.find(Operation, record.operation) is None
     decided = (epoch_of(context.state), stored.revision) if is_idle else None
     with contextlib.suppress(Unavailable, SourceFailed):

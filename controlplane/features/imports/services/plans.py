@@ -1,4 +1,4 @@
-"""Plans the copy and the start of a VM at an import source: every fault, room and times."""
+"""Plans the copy and the start of a VM at an import source: all errors, capacity and times."""
 
 from __future__ import annotations
 

@@ -131,7 +131,7 @@ async def list_source_vms(context: Context, principal: Principal, reference: str
         tenant = principal.scope.tenant if record is None else record.for_tenant
         options = options_for(source, vm, record, NewImport(source=source.id, vm=vm.key), tenant)
         plans.append(plan_vm(context.state, source, vm, record, options).view)
-        await asyncio.sleep(0)  # Each plan looks at all VMs and nodes.
+        await asyncio.sleep(0)  # Each plan scans all VMs and nodes.
     return SourceVmList(items=tuple(plans))
 
 

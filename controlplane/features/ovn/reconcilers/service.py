@@ -1,7 +1,8 @@
 """Serves OVN's databases to the nodes for one term, and writes them from the records.
 
-While it does not serve, nodes keep the flows that they have: guests go on, and changes wait. The
-leader never steps down because of that: replicas with the same fault would take turns for ever.
+While it does not serve, nodes keep the flows that they have: guests keep running, and changes wait.
+The leader never steps down because of that: replicas with the same fault would pass leadership
+around forever.
 """
 
 from __future__ import annotations
@@ -29,12 +30,12 @@ log = logging.getLogger("controlplane.reconcilers.ovn.service")
 AGAIN_S = 5.0
 # A service that breaks after so long begins again at once.
 STEADY_S = 5.0
-# A leader that cannot reach etcd never hears of its successor, and nodes stay with it while it
-# serves. So it stops once its lease may have ended, this long after its commits.
+# A leader that cannot reach etcd never learns of its successor, and nodes stay with it while it
+# serves. So it stops once its lease may have expired, this long after its commits.
 UNCONFIRMED_S = 2.0
 # The writer's own timers are checked at this interval.
 POLL_S = 1.0
-# Every node answers every write, and each look costs time for all nodes.
+# Every node answers every write, and each check takes time for every node.
 PAUSE_S = 0.05
 
 Reserve = Callable[[], AbstractAsyncContextManager[None]]

@@ -24,7 +24,7 @@ from shared.parts.ovn import OvnState
 BEHIND_AFTER_S = 30.0
 # A NIC is on no node for a moment when its guest has migrated, or a database was lost.
 LOOSE_AFTER_S = 10.0
-# Each pass looks at all VMs in overlay networks: 500 of them in 2 ms.
+# Each pass checks all VMs in overlay networks: 500 of them in 2 ms.
 VMS_AT_ONCE = 500
 PAUSE_S = 0.2
 
@@ -84,7 +84,7 @@ class RecordOvnStatus:
         number, since_s = self._awaited.pop(node.id, (writer.number, now_s))
         if writer.nodes.get(node.name, -1) >= number:
             return False
-        if node.state is NodeState.READY:  # A silent one may be rebooting.
+        if node.state is NodeState.READY:  # An unreachable node may be rebooting.
             self._awaited[node.id] = number, since_s
         return node.ovn_behind_since is not None or now_s - since_s >= BEHIND_AFTER_S
 

@@ -36,7 +36,7 @@ def note_plan(
     left_out: bool,
     warnings: tuple[str, ...] = (),
 ) -> Effect:
-    """Record the plan; from now on ``freed_node`` is kept for the order's VM."""
+    """Record the plan; from now on ``freed_node`` is reserved for the order's VM."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         journal = RebalanceJournal(
@@ -112,7 +112,7 @@ def _check_move(transaction: Transaction, move: PlannedMove, check: NodeCheck) -
 
 
 def why_obsolete(records: ClusterState | Transaction, move: PlannedMove) -> str:
-    """Return why a move need not wait for its turn to be dropped; empty if it may yet be made."""
+    """Return why a queued move can be dropped at once; empty if it may yet be made."""
     vm = records.find(Vm, move.vm)
     if vm is None or vm.deleting or is_deleted(vm):
         return "it was deleted"

@@ -24,7 +24,7 @@ class RequestRebalance(Struct, frozen=True, kw_only=True, tag="request_rebalance
     """Returns the id of the operation, whose target is the cluster.
 
     Raises UpgradeUnfinished, NotFound, and StateConflict while another run is open or when the
-    order's VM needs no room.
+    order's VM needs no capacity.
     """
 
     order: RebalanceOrder
@@ -75,7 +75,7 @@ def check_order(records: ClusterState | Transaction, order: RebalanceOrder) -> C
 
 
 def why_no_capacity_needed(records: Records, vm: Vm) -> str:
-    """Return why no room is made for a VM; empty for one that waits for a node."""
+    """Return why no capacity is freed for a VM; empty for one that waits for a node."""
     if vm.deleting:
         return "it is being deleted"
     if vm.spec.power is Power.STOPPED:
@@ -84,7 +84,7 @@ def why_no_capacity_needed(records: Records, vm: Vm) -> str:
 
 
 def has_place(records: Records, vm: Vm) -> bool:
-    """Return whether a VM should run, and has its room on a node."""
+    """Return whether a VM should run, and has capacity reserved on a node."""
     if vm.deleting or vm.spec.power is Power.STOPPED:
         return False
     return not waits_for_capacity(vm, records.find(Node, vm.status.node or ""))

@@ -27,7 +27,8 @@ from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings
 
 LEADER = Author("leader")
 PERIOD_S = 60.0
-# A new leader plans once the agents have connected to it: until then their nodes count as silent.
+# A new leader plans once the agents have connected to it: until then their nodes count as
+# unreachable.
 CONNECTED_S = 120.0
 # After a plan without moves. At night, backups may have held the VMs.
 PLAN_AGAIN_S = 900.0

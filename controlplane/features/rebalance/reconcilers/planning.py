@@ -21,12 +21,12 @@ def balanced_cluster(term: TermParts) -> Cluster | None:
 
 
 def open_run(state: ClusterState) -> RebalanceJournal | None:
-    """Return the journal of the rebalancing that is under way."""
+    """Return the journal of the rebalancing that is in progress."""
     journals = (state.operations[each].record.saga for each in state.saga_ids())
     return next((journal for journal in journals if isinstance(journal, RebalanceJournal)), None)
 
 
 async def situation_now(term: TermParts, capacity: Capacity, order: RebalanceOrder) -> Situation:
-    """Return what a run of an order would look at."""
+    """Return the current planning input for an order."""
     moments, recent = await cpu_figures(term.state, term.cpu_use, order)
     return situation_of(term.state, capacity.planner(), order, term.clock.now(), moments, recent)

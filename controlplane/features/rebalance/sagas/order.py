@@ -1,7 +1,8 @@
 """Decides which moves of a rebalancing wait for earlier ones of its plan. Pure.
 
 The plan holds if its moves are made one after the other. Several may run at once, and one may
-overtake another, as long as none counts on a move that may yet fail, or takes another one's room.
+overtake another, as long as none depends on a move that may yet fail, or takes capacity meant for
+another move.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from collections.abc import Iterator, Sequence
 from controlplane.commands.rebalance_journal import OPEN
 from shared.journals.rebalancing import MoveState, PlannedMove
 
-# The outcomes of a waiting move that did not fit or help when it was checked ahead of its turn.
+# The outcomes of a waiting move that did not fit or help when it was checked out of order.
 AFTER_NEIGHBOURS = "it waits for earlier moves of its nodes"
 AFTER_ALL = "it waits for all earlier moves"
 
@@ -33,7 +34,7 @@ class EarlierMoves:
         """Return whether a move has to wait for one of them."""
         if move.vm in self._vms or self._prepare(move, MoveState.MOVING):
             return True
-        # The node takes turns at getting and giving VMs, so its room is meant for the earlier one.
+        # The node alternately receives and sends VMs, so its capacity is for the earlier move.
         gives = move.destination in self._sources[MoveState.WAITING]
         if gives and move.destination in self._destinations[MoveState.WAITING]:
             return True
@@ -42,13 +43,13 @@ class EarlierMoves:
         return move.outcome == AFTER_ALL and bool(self._vms)
 
     def to_wait_for(self, move: PlannedMove) -> str:
-        """Return after which moves a refused one gets another check; empty if it is its turn."""
+        """Return after which moves a refused move is checked again; empty if none precedes it."""
         if self._prepare(move, MoveState.WAITING):
             return AFTER_NEIGHBOURS
         return AFTER_ALL if self._vms else ""
 
     def _prepare(self, move: PlannedMove, state: MoveState) -> bool:
-        """Return whether one in a state makes room on the destination, or fills the source."""
+        """Return whether a move in ``state`` leaves the destination or arrives at the source."""
         return move.destination in self._sources[state] or move.source in self._destinations[state]
 
 

@@ -321,7 +321,7 @@ def _tariff(context: Context, principal: Principal) -> Tariff | None:
 
 
 def _notes(principal: Principal, made: Survey) -> Iterator[str]:
-    """Yield what could not be judged; only those who see the cell learn of its replicas."""
+    """Yield what could not be evaluated; replica names need cluster-wide read access."""
     if made.unanswered and principal.sees_cell:
         yield (
             f"No figures came from replica {', '.join(made.unanswered)}: VMs whose figures are "

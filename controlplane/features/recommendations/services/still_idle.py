@@ -1,4 +1,4 @@
-"""Looks at the last hours of an idle VM before it is shut down: its recommendation lacks them."""
+"""Checks an idle VM's last hours before shutdown: its recommendation does not cover them."""
 
 from __future__ import annotations
 

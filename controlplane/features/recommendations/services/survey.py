@@ -1,4 +1,4 @@
-"""Makes the recommendations of the whole cell, and keeps them for an hour.
+"""Computes the recommendations of the whole cluster, and caches them for an hour.
 
 Each replica does so when it is asked. All read the same ledger and figures, and an id follows from
 kind and object, so nothing is stored and a new leader has nothing to take over.
@@ -73,7 +73,7 @@ _surveys: WeakKeyDictionary[ClusterState, _Surveys] = WeakKeyDictionary()
 
 
 async def survey(context: Context) -> Survey:
-    """Return the cell's recommendations, also those outdated since. Raises Unavailable."""
+    """Return the cluster's recommendations, also those outdated since. Raises Unavailable."""
     return await _surveys.setdefault(context.state, _Surveys()).get(context)
 
 

@@ -36,7 +36,7 @@ _OURS = frozenset({"leader", "system", "anonymous"})
 
 
 class Joining(Struct, frozen=True, kw_only=True):
-    """The wish of a user, in one of their sessions, to log in at a provider from now on."""
+    """A user's request, in one of their sessions, to log in at a provider from now on."""
 
     user: str
     session: str

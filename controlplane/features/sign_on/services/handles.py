@@ -1,4 +1,4 @@
-"""Seals the state of a sign-on into a text that its client keeps.
+"""Encrypts the state of an SSO login into a handle that the client stores.
 
 So nothing is written before somebody has proved who they are, and any replica finishes what another
 has begun.
@@ -23,7 +23,7 @@ _OWNER = "a sign-on"
 
 
 class PendingSignOn(Struct, frozen=True, kw_only=True):
-    """A sign-on under way: in a browser it has a ``redirect_uri``, otherwise a ``device_code``."""
+    """A pending SSO login: in a browser it has a ``redirect_uri``, otherwise a ``device_code``."""
 
     provider: str
     browser: bool
@@ -41,7 +41,7 @@ def handle_of(context: Context, pending: PendingSignOn) -> str:
 
 
 def pending_sign_on(context: Context, handle: str) -> PendingSignOn:
-    """Return a sign-on that is still under way. Raises SignOnRefused, Unavailable."""
+    """Return an SSO login that is still in progress. Raises SignOnRefused, Unavailable."""
     encryptor = available(context.encryptor, WHAT)
     key_id, _, data = handle.partition(".")
     try:

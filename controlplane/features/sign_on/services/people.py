@@ -77,7 +77,7 @@ async def add_login(context: Context, principal: Principal, new: NewLogin) -> Si
     Raises what ``begin_sign_on`` does; ValidationFailed without the present password.
     """
     provider, user = find_provider(context, new.provider), own_user(context, principal)
-    # A copied session must not give its thief a way in for ever.
+    # A stolen session must not give the thief permanent access.
     if user.password:
         if new.password is None:
             message = "is required: the present password of your account"
@@ -241,7 +241,7 @@ def _has_just_signed_on(context: Context, principal: Principal) -> bool:
 
 @contextmanager
 def _console_hint(joining: Joining | None) -> Iterator[None]:
-    """Let a refused device grant name the console's page that adds a login, if that is the wish."""
+    """If a login is being added, make a refused device grant name the console's page for that."""
     try:
         yield
     except SignOnRefused as refused:

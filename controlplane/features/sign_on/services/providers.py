@@ -156,7 +156,7 @@ def find_provider(context: Context, reference: str) -> IdentityProvider:
 
 
 def audience_of(context: Context) -> str:
-    """Return for whom the tokens of programs must be made: this cell."""
+    """Return the audience that the tokens of programs must have: this cluster."""
     cluster = context.state.cluster()
     return issuer_of("" if cluster is None else cluster.cell)
 

@@ -1,4 +1,4 @@
-"""Writes the series of a VM's copies: where they are kept, and which of them count.
+"""Writes the series of a VM's copies: where they are stored, and which of them count.
 
 A copy is in its series only once its node has all of it.
 """
@@ -30,7 +30,7 @@ CapacityCheck = Callable[[Transaction, str, dict[str, int]], None]
 
 
 class PlaceSeries(Struct, frozen=True, kw_only=True):
-    """Reserves room on a node for the next copies of a VM; those elsewhere stay until one is there.
+    """Reserves space on a node for a VM's next copies; those elsewhere stay until one arrives.
 
     Raises NotFound, StateConflict, QuotaExceeded.
     """

@@ -105,7 +105,7 @@ def _check_vm(transaction: Transaction, standby: Standby) -> None:
 def _check_quota(transaction: Transaction, standby: Standby, before: Standby | None = None) -> None:
     """Raise QuotaExceeded if the VMs that get their first copies now are too large for the quota.
 
-    VMs that come later are counted when the leader reserves their room.
+    VMs that come later are counted when the leader reserves their space.
     """
     tenant = transaction.find(Tenant, standby.tenant)
     if tenant is None or tenant.quota.disk_gib is None:

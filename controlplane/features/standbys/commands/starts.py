@@ -62,7 +62,7 @@ class RequestStandbyStart(Struct, frozen=True, kw_only=True, tag="request_standb
     """Begins a VM's start from a copy, by default its newest. Returns the operation's id.
 
     Without ``asked`` no person has chosen it, and the VM's standby has to allow it. A repeated
-    request returns the operation under way. Raises NotFound, UpgradeUnfinished, StateConflict.
+    request returns the operation in progress. Raises NotFound, UpgradeUnfinished, StateConflict.
     """
 
     vm_id: str

@@ -46,9 +46,10 @@ from shared.records.standbys import Standby, StandbySeries
 
 log = logging.getLogger("controlplane.reconcilers.standby.placement")
 
-# A look at a VM that needs nothing takes some ten microseconds; the next pass goes on from here.
+# Checking a VM that needs nothing takes some ten microseconds; the next pass resumes after this
+# many.
 CHECKS_MAX = 1000
-# A search looks at every node.
+# A search scans every node.
 SEARCH_AGAIN = timedelta(seconds=15)
 # In a full cluster, every VM with a standby waits for a better node: one of them searches in this
 # time.
@@ -66,7 +67,7 @@ class PlaceStandbys:
         self._refusals = StartRefusals(term, capacity, self._rules)
         self._since = term.clock.now()
         self._round: deque[str] = deque()
-        # By VM: no node is looked for before then.
+        # By VM: the earliest time of the next search for a node.
         self._searched: dict[str, datetime] = {}
         # The same for a VM whose copies may stay on a node that could not start it.
         self._paced: dict[str, datetime] = {}
@@ -124,7 +125,7 @@ class PlaceStandbys:
     async def _follow(
         self, standby: Standby, vm: Vm, node: Node, series: StandbySeries | None
     ) -> None:
-        """Place a VM's copies, move them to a better node, or reserve room for its disks."""
+        """Place a VM's copies, move them to a better node, or reserve space for its disks."""
         there = None if series is None else self._term.state.find(Node, series.node)
         if series is None or there is None:
             await self._search(standby, vm, node, None, "")
@@ -186,7 +187,7 @@ class PlaceStandbys:
     async def _search(
         self, standby: Standby, vm: Vm, own: Node, present: Node | None, why: str
     ) -> bool:
-        """Look for a node, and return whether the copies go there from now on.
+        """Search for a node, and return whether the copies go there from now on.
 
         ``why`` they cannot stay on the ``present`` one; if that is empty, only a better one counts:
         one that could start the VM, and is the wished one or in another rack unless the present

@@ -41,7 +41,7 @@ log = logging.getLogger("controlplane.reconcilers.standby.transfers")
 PERIOD_S = 1.0
 # A node answers four queries at once, and guests need its disks and links.
 TRANSFERS_OF_NODE_MAX = 3
-# Whole copies take hours, and must leave room for the others.
+# Full copies take hours, and must leave slots for incremental copies.
 WHOLE_OF_NODE_MAX = 1
 # In one period. A new leader tidies every series, and must leave the nodes time for other queries.
 TIDIED_OF_NODE_MAX = 4
@@ -214,7 +214,7 @@ class TransferCopies:
         known.is_broken, known.failures, known.not_before = False, 0, None
 
     def _may_tidy(self, series: StandbySeries) -> bool:
-        """Return whether no start from the copies can be under way, which needs them unchanged."""
+        """Return whether no start from the copies can be in progress: it needs them unchanged."""
         vm = self._term.state.find(Vm, series.vm)
         node = None if vm is None else self._term.state.find(Node, vm.status.node or "")
         if vm is None or starts_from_copy(self._term.state, vm.id):

@@ -1,4 +1,4 @@
-"""Gives a node an order for a standby. Nothing is kept here: the node answers with its state."""
+"""Gives a node an order for a standby. Stateless: the node answers with the job's state."""
 
 from __future__ import annotations
 

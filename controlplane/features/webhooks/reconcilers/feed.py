@@ -23,7 +23,7 @@ log = logging.getLogger("controlplane.reconcilers.outbound.feed")
 Entry = Event | AuditRecord
 Selects = Callable[[Entry], bool]
 
-# After a change, further ones are waited for: 200 feeds must not each look at every commit.
+# Changes are batched for this long: 200 feeds must not each process every commit.
 GATHER_S = 0.05
 AGAIN_S = 5.0
 # For a replica that is away and may be the only one with entries that are not old yet.

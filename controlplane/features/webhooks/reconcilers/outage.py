@@ -85,7 +85,7 @@ class Outage:
             self.last, self._outage, self._again_s = None, None, _now_s()
 
     async def wait(self) -> None:
-        """Wait until the receiver is to be asked again; for ever if it is gone."""
+        """Wait until the receiver is to be asked again; forever if it is gone."""
         if self.is_gone:
             await asyncio.Event().wait()
         if (left_s := self.due_s - _now_s()) > 0:

@@ -130,7 +130,7 @@ def _behind_since(
     position = position_of(subscription, state.find(Positions, POSITIONS))
     if position.seq >= state.last_seq:
         return None
-    # In a quiet cell, the position has the time of an entry from long before the next one.
+    # In a quiet cluster, the position has the time of an entry from long before the next one.
     following = state.history.get(position.seq + 1)
     since = position.at if following is None else time_of(following)
     return since if now - since >= BEHIND_MIN else None
