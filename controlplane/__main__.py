@@ -238,8 +238,8 @@ def _api_settings(config: ControlPlaneConfig) -> ApiServerSettings:
 async def _served(replica: ControlPlane, api: ApiServer) -> None:
     """Run a replica and its API until cancelled, or until one of them ends.
 
-    Requests under way then complete normally: this replica gives up leading, and keeps following
-    the new leader until they have.
+    Requests in progress then complete normally: this replica resigns as leader, and follows the new
+    leader until they have completed.
     """
     following, serving = asyncio.ensure_future(replica.run()), asyncio.ensure_future(api.run())
     try:

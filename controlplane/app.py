@@ -70,10 +70,12 @@ log = logging.getLogger(__name__)
 # A replica's registration is for operators; it may outlive its process for a while.
 REGISTRATION_TTL_S = 15
 REGISTRATION_PERIOD_S = 5.0
-# etcd's watch seldom skips a change. Until the next look, a new VM may wait for its image.
+# In rare cases etcd's watch misses a change. A new VM may then wait for its image until the next
+# poll.
 REPLICAS_PERIOD_S = 20.0
 EXPIRE_PERIOD_S = 60.0
-# A person turns pages within minutes. Earlier versions are kept for one to two of these periods.
+# Users request the next page within minutes. Earlier record versions are retained for one to two of
+# these periods.
 RECORD_HISTORY_PERIOD_S = 300.0
 
 
@@ -299,7 +301,7 @@ class ControlPlane:
             tasks.create_task(self._read_replicas())
 
     def hand_over(self) -> None:
-        """Let another replica lead; this one keeps following, for requests under way."""
+        """Resign as leader, but keep following so that requests in progress can complete."""
         self._election.retire()
         self.leader.give_up()
 

@@ -1,4 +1,4 @@
-"""Creates the directory of ``novacron init``: the cell's identity, its CAs, and all certificates.
+"""Creates the directory of ``novacron init``: the cluster's identity, CAs and certificates.
 
     cluster.json                 id, cell, created_at
     ca.crt  ca.key               the CA; the key leaves this directory only as a copy to replicas
@@ -15,7 +15,7 @@
     nodes/NAME/peers.crt         the CAs that the node's agent trusts for other agents
     nodes/NAME/qemu/             the contents of the node's /etc/pki/qemu, by QEMU's file names
 
-Agents recognize a replica by its address and the cell's CA. A node's address is in its own
+Agents recognize a replica by its address and the cluster's CA. A node's address is in its own
 certificate and in its QEMU's, and a guest may break out into QEMU. So agents that join get
 certificates of a CA that signs no replica, and QEMUs those of a CA that agents never use. etcd
 gives every holder of a certificate of its CA full access, so only replicas and members get one.
@@ -108,7 +108,7 @@ class CellFiles:
         return self.root / "admin.token"
 
     def ensure_cell(self, token_ttl: timedelta | None = None) -> ClusterFile:
-        """Create the cell's name, its CAs and the first admin's token.
+        """Create the cell id, the CAs and the first admin's token.
 
         Raises ValidationFailed when existing files do not fit each other.
         """

@@ -166,7 +166,7 @@ class Issuer:
             certificate=certificate.decode(),
             qemu_certificate=qemu_certificate.decode(),
             ca=self._trust.ca.decode(),
-            # Nodes set up by ``novacron init`` have certificates of the cell's own CA.
+            # Nodes set up by ``novacron init`` have certificates from the cluster CA.
             peers_ca=(self._trust.agents_ca + self._trust.ca).decode(),
             qemu_ca=self._trust.qemu_ca.decode(),
             expires_at=plan.expires_at,

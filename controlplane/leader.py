@@ -15,10 +15,10 @@ gets from its creation to a running guest, and from a node that dies to another 
 | ``vm.status.attempt`` is permitted | AgentSessions, which send it to the agent | |
 | Reports of the agent | AgentSessions | ``vm.status`` and its operations |
 | ``vm.ports`` in overlay networks, or where they may be | ServeOvn | OVN's databases |
-| Its node refuses the start, or has no room | SeekOtherNodes | ``vm.status.node``, once free |
+| Its node refuses the start, or is full | SeekOtherNodes | ``vm.status.node``, once free |
 | ``vm.status.migration``, and other journals of sagas | SagaEngine | what the saga's steps say |
 | An agent is unreachable | MarkUnreachableNodes | ``node.state`` |
-| ``node.state`` is silent, with power devices | FenceUnreachableNodes | ``node.off``, by a saga |
+| A node with power devices is unreachable | FenceUnreachableNodes | ``node.off``, by a saga |
 | ``node.off``: it is proven off | RestartLostVms | ``vm.status.node`` |
 | ``node.off``, or a new ``boot_id`` | EndLostAttempts | ``vm.status.attempt`` ends |
 | ``vm.deleting``, and its node is off | FinishLostDeletions | the VM is gone |
@@ -160,7 +160,7 @@ class Leader:
         return self._applier is not None
 
     def give_up(self) -> None:
-        """End the present term, if there is one, soon: commits under way complete first."""
+        """End the present term, if there is one, soon: commits in progress complete first."""
         if self._applier is not None:
             self._applier.stepping_down.set()
 

@@ -1,4 +1,4 @@
-"""Makes another administrator's token (`novacron init --new-admin-token`), while the cell runs.
+"""Creates another admin token (`novacron init --new-admin-token`) while the cluster runs.
 
 The leader commits it, as it does every change: nothing else may write to etcd beside it. Replicas
 hand each other's commands to the leader, and prove with a certificate that they may. A machine with

@@ -1,4 +1,4 @@
-"""Creates the cell's certificate authorities, and certificates for replicas, agents and QEMUs.
+"""Creates the cluster's certificate authorities, and certificates for replicas, agents and QEMUs.
 
 It writes all private keys and sets the modes of their files, and holds a key only during a call.
 Agents do not import this module: ``cryptography`` stays out of their memory.
@@ -35,7 +35,7 @@ KEY_DIRECTORY_MODE = 0o700
 
 
 class Authority(Struct, frozen=True):
-    """A CA of one cell."""
+    """A CA of one cluster."""
 
     certificate: x509.Certificate
     key: ec.EllipticCurvePrivateKey

@@ -39,7 +39,7 @@ class RecordHistory(Generic[Value]):
         self._rotated_at = 0
 
     def note(self, kind: type, record_id: str, before: Value | None) -> None:
-        """Store a record's value before the change under way; None for a new record."""
+        """Store a record's value before the change in progress; None for a new record."""
         self._pending.setdefault((kind, record_id), before)
 
     def end_revision(self, since: int, revision: int, *, is_whole: bool = True) -> None:

@@ -65,7 +65,7 @@ _CELL_OPERATORS = Access(_ADMIN, Role.OPERATOR)
 _CELL_ADMINS = Access(_ADMIN, _ADMIN)
 
 # The resource kinds: named records that users create for their VMs. A kind that is added here is
-# stored, indexed by name and kept for paging; ``services/resource_kinds.py`` serves it.
+# stored, indexed by name and retained for pagination; ``services/resource_kinds.py`` serves it.
 REGISTERED: dict[type[Record], Registration] = {
     Image: Registration("image", _VIEWERS, _OPERATORS),
     Network: Registration("network", _VIEWERS, _CELL_OPERATORS),

@@ -38,8 +38,8 @@ from shared.runtime.executor import Offload, inline
 class ReplicaSettings(Struct, frozen=True, kw_only=True):
     """Identity and timing of a replica; ``incarnation`` is new for each process.
 
-    ``boot_id`` is that of its machine, which is never switched off for a silent agent.
-    ``certificate_ends_at`` is the end of its TLS certificate, ``keys_file`` an encrypted copy of
+    ``boot_id`` is that of its machine, which is never fenced because of an unreachable agent.
+    ``certificate_ends_at`` is the expiry of its TLS certificate, ``keys_file`` an encrypted copy of
     the CAs' keys.
     """
 

@@ -164,7 +164,7 @@ class ClusterState:
         return self._vm_index.unbound_changes
 
     def id_by_name(self, kind: type[Record], name: str, tenant: str = "") -> str | None:
-        """Return the id of the record with a name; what belongs to the cell has no tenant."""
+        """Return the id of the record with a name; cluster-scoped records have no tenant."""
         return self._names.get((kind, tenant, name))
 
     def named(self, kind: type[R], reference: str, tenant: str = "") -> R | None:
@@ -319,7 +319,7 @@ class ClusterState:
             yield self.vms[vm_id]
 
     def cluster(self) -> Cluster | None:
-        """Return the cell's record about itself; None until the cluster has been made."""
+        """Return the cluster record; None until the cluster has been bootstrapped."""
         # Each request calls this several times, and a generator would be slower.
         for versioned in self.clusters.values():
             return versioned.record
@@ -497,8 +497,8 @@ class ClusterState:
 
 
 def name_of(record: Record) -> tuple[type[Record], str, str]:
-    """Return the kind, tenant and name of a record of ``NAMED``; without a tenant of its own it
-    belongs to the whole cell.
+    """Return the kind, tenant and name of a record of ``NAMED``; without a tenant of its own it is
+    cluster-scoped.
     """
     kind: Any = record
     return type(record), getattr(kind, "tenant", ""), kind.name

@@ -11,8 +11,8 @@ from controlplane.services.context import EVERY_TENANT
 from controlplane.state import ClusterState
 from shared.errors import FieldError, Forbidden, Unauthenticated, Unavailable, ValidationFailed
 
-# Browsers send a host's cookies to all of its ports, so each cell has its own: behind two tunnels,
-# two cells have one host name. The plain name is that of older logins, which go on.
+# Browsers send a host's cookies to all of its ports, so each cluster has its own cookie name: two
+# tunneled clusters share one host name. Older logins use the plain name and stay valid.
 COOKIE = "__Host-novacron"
 CONSOLE_HEADER = "X-Novacron-Console"
 READS = frozenset({"GET", "HEAD"})
@@ -33,7 +33,8 @@ def shown_by(
     """Return what the headers of a request to a ``cell`` show.
 
     Raises Unauthenticated; Forbidden for a write that another site's page may have sent;
-    ValidationFailed for a write to all tenants; Unavailable for a cookie while the cell is unknown.
+    ValidationFailed for a write to all tenants; Unavailable for a cookie while the cell id is
+    unknown.
     """
     wanted = "" if tenant is None else tenant.decode("latin-1").strip()
     writes = method not in READS
@@ -47,7 +48,7 @@ def shown_by(
         return Shown(text.strip(), wanted, writes)
     token = _cookie(cookie, cell)
     if token is None and not cell and COOKIE.encode() in (cookie or b""):
-        # It may be this cell's: "no token" would log the browser out.
+        # The cookie may belong to this cluster: answering "no token" would log the browser out.
         raise Unavailable(NOT_READ_YET)
     if token is None:
         raise Unauthenticated(
@@ -73,7 +74,7 @@ def cell_of(state: ClusterState) -> str:
 
 
 def cookie_name(cell: str) -> str:
-    """Return the name of the cookie that a cell's logins have."""
+    """Return the name of the login cookie for a cell id."""
     return f"{COOKIE}-{cell}" if cell else COOKIE
 
 

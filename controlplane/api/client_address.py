@@ -21,7 +21,7 @@ FROM_UNTRUSTED_PROXY = "novacron.from_untrusted_proxy"
 HOPS_MAX = 8
 # The longest address with brackets, zone and port.
 ENTRY_MAX = 80
-# Reading an address takes some microseconds, so the recent ones are kept.
+# Parsing an address takes a few microseconds, so recent results are cached.
 REMEMBERED_MAX = 4096
 _WITH_PORT = re.compile(r"\[(.+)\](?::[0-9]+)?|([0-9.]+):[0-9]+")
 

@@ -33,7 +33,7 @@ READS = ("GET", "HEAD")
 
 _PAGE = re.compile(rf"/(?:(?:{'|'.join(SECTIONS)})(?:/.*)?)?")
 _NOT_PAGES = ("/api/", "/console/")
-# Text, styles and pictures of this replica, and nothing that runs.
+# Allows text, styles and images from this replica, and no scripts.
 _MANUAL_POLICY = (
     b"default-src 'none'; style-src 'self'; img-src 'self'; "
     b"frame-ancestors 'none'; base-uri 'none'; form-action 'none'"
@@ -83,7 +83,7 @@ class ConsolePages:
         await send_answer(send, answer, with_body=method == "GET")
 
     async def _page_of_manual(self, path: str) -> ConsoleFile:
-        """Return a page or a picture. Raises NotFound."""
+        """Return a page or an image. Raises NotFound."""
         if self._manual.console is not self.files:
             self._manual = Manual(self.files)
         manual = self._manual
@@ -100,7 +100,7 @@ class ConsolePages:
     def _find(self, path: str, *, wants_page: bool) -> tuple[str, ConsoleFile, Headers]:
         """Return the route of a path, the file that is there, and its headers. Raises NotFound.
 
-        A browser that looks for a page which does not exist gets the console, which says so.
+        A browser that requests an unknown page gets the console, which shows the error.
         """
         if path.startswith(FILES_PATH):
             found = self.files.at(path)
@@ -125,7 +125,7 @@ class ConsolePages:
             "default-src": "'none'",
             "script-src": "'self'",
             "style-src": "'self' 'unsafe-inline'" if is_terminal else "'self'",
-            # A VM's screen arrives as pictures in ``data:``, and so does its pointer.
+            # A VM's screen and mouse pointer arrive as images in ``data:`` URLs.
             "img-src": "'self' blob: data:",
             "font-src": "'self'",
             "connect-src": " ".join(("'self'", *sockets)),

@@ -1,8 +1,8 @@
-"""Paces the requests of each account, and those without a login by their address.
+"""Rate-limits requests by account, and unauthenticated requests by client address.
 
-Each name has an allowance in this replica's memory, which grows by ``requests.per_second`` up to
-``requests.at_once``. A request that finds it used up waits for its turn. It is not refused at once,
-since its client would ask again at once, and reading a request is most of what one costs.
+Each name has a token bucket in this replica's memory, refilled at ``requests.per_second`` up to
+``requests.at_once``. A request that finds the bucket empty is queued. It is not rejected at once,
+since its client would retry immediately, and reading a request is most of its cost.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class RateLimiter:
     async def admit(
         self, exchange: Exchange, address: str, rate_class: RateClass = RateClass.USUAL
     ) -> bool:
-        """Count a request, once it is its turn; return whether it had to wait.
+        """Count a request once the rate limit allows it; return whether it had to wait.
 
         It counts for the principal of ``exchange``, or without one for ``address``. Raises
         TooManyRequests, which counts nothing.
@@ -102,7 +102,7 @@ class RateLimiter:
             allowance.left -= rows // ROWS_PER_REQUEST
 
     async def _wait(self, allowance: _Allowance, limits: RequestLimits) -> bool:
-        """Wait behind the earlier requests of a name; return whether the turn came in time."""
+        """Queue behind a name's earlier requests; return whether a token was acquired in time."""
         allowance.waiting += 1
         try:
             async with asyncio.timeout(WAIT_S), allowance.lock:

@@ -24,7 +24,7 @@ from controlplane.api.endpoint import ABORT
 from shared.errors import ConfigInvalid, FieldError
 from shared.text.units import KIB
 
-# Connections at once; further ones get 503. A cell's CLI, consoles and monitoring need tens.
+# Concurrent connections; more get 503. A cluster's CLI, consoles and monitoring need tens.
 CONNECTIONS_MAX = 4096
 BACKLOG = 1024
 KEEP_ALIVE_S = 75

@@ -53,7 +53,7 @@ log = logging.getLogger(__name__)
 T = TypeVar("T")
 
 EVENT_STREAM = "text/event-stream"
-# Proxies cut connections that are silent for 30 s or more.
+# Proxies close connections that are idle for 30 s or more.
 HEARTBEAT_S = 15.0
 HEARTBEAT = b": heartbeat\n"
 # Interval of the check for a login that expires; all others end by a commit.

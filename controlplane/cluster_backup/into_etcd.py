@@ -109,7 +109,7 @@ async def inspect_store(store: Store) -> Present:
 def refusals(
     header: Header | None, present: Present, own: Cluster, now: datetime, *, replace: bool
 ) -> Iterator[FieldError]:
-    """Yield every reason against restoring a backup; ``own`` is the cell of this machine.
+    """Yield every reason against restoring a backup; ``own`` is this machine's cluster.
 
     Without a header the backup is damaged, and the other reasons are still reported.
     """
@@ -128,7 +128,7 @@ def refusals(
 
 
 def _misfits(header: Header, own: Cluster, now: datetime) -> Iterator[FieldError]:
-    """Yield why a backup does not match this cell, release or time."""
+    """Yield why a backup does not match this cluster, release or time."""
     if (header.cell, header.cluster) != (own.cell, own.id):
         message = f"is a backup of cell {header.cell}, but this replica belongs to cell {own.cell}"
         yield FieldError("/file", "other_cell", message)

@@ -235,7 +235,7 @@ class _RestorationBuilder:
         )
 
     def _node(self, node: Node) -> Node:
-        """Keep a node's settings. One that was off may have returned since: that is asked anew."""
+        """Keep a node's settings but clear its off state: it may have booted since the backup."""
         ended = ended_boot(node.boot_id)
         return replace(
             node,

@@ -40,7 +40,7 @@ async def take(
         async for page in pages:
             head = b"" if started else writing.header(_header(cluster, page.revision, release, now))
             started = True
-            # A page may hold no key that is kept; an empty piece would mean the end.
+            # A page may have no key to back up; an empty chunk would signal the end of the stream.
             if piece := head + reading.page(writing, page):
                 yield piece
     reading.check()

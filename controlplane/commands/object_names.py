@@ -1,7 +1,7 @@
 """Finds the kind and the name of the object of an event, audit record or operation.
 
-These have the object's id only, and its record may be deleted later. So a transaction writes the
-name into them when it is sealed.
+These entries have only the object's id, and its record may be deleted later. So a transaction adds
+the name to them when it is finalized.
 """
 
 from __future__ import annotations
@@ -21,8 +21,8 @@ _NAMED: dict[str, type[Record]] = {
     "api-key": ApiKey,
     **{word: kind for kind, word in RESOURCES.items()},
 }
-# Begins the kinds of entries about overlay networks. History takes an entry ``network.…`` of the
-# tenant default for one of the whole cell, as release 0.4 wrote it.
+# Kind prefix of entries about overlay networks. History treats a ``network.…`` entry of the default
+# tenant as cluster-scoped, because release 0.4 wrote such entries that way.
 TENANT_NETWORK = "tenant_network"
 _WITHOUT_NAME = frozenset({"alert", "backup", "cluster", "join-token", "session"})
 
@@ -47,7 +47,7 @@ def object_kind(entry_kind: str) -> str:
 def name_in(records: Records, entry_kind: str, object_id: str, tenant: str | None = None) -> str:
     """Return the name that an entry's object has in some records; empty if it has none there.
 
-    With a ``tenant``, only an object of that tenant or of the whole cell is found.
+    With a ``tenant``, only that tenant's objects and cluster-scoped objects are found.
     """
     kind = _NAMED.get(object_kind(entry_kind))
     if kind is None:

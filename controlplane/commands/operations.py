@@ -46,7 +46,7 @@ from shared.records.cloud_init import SealedSeed
 from shared.records.volumes import Volume
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
-# A create may wait for room; everything else either happens soon or has gone wrong.
+# A create may wait for capacity; everything else either happens soon or has gone wrong.
 CREATE_DEADLINE = timedelta(days=1)
 ACTION_DEADLINE = timedelta(minutes=15) * TIMEOUT_FACTOR
 # Starts that libvirt refused in a row before the operation (not the VM) gives up.
@@ -188,7 +188,7 @@ def record_done(transaction: Transaction, kind: str, vm: Vm, by: Author) -> str:
 
 
 def open_operation_id(transaction: Transaction, kind: str, vm: Vm) -> str | None:
-    """Return the operation of this kind that is under way on a VM."""
+    """Return the operation of this kind that is in progress on a VM."""
     return next((op.id for op in transaction.operations_on(vm.id) if op.kind == kind), None)
 
 
@@ -279,8 +279,8 @@ def note_retained_files(
 def vm_gone_from_node(transaction: Transaction, vm: Vm, by: Author) -> None:
     """Unbind a VM that is being deleted, and delete its record once no cleanup is pending.
 
-    Ready nodes with an older console log delete it as well; a log is not worth waiting for a silent
-    node.
+    Ready nodes with an older console log delete it as well; a log is not worth waiting for an
+    unreachable node.
     """
     logs = tuple(
         Leftover(node=node_id, generation=vm.status.generation)

@@ -24,7 +24,7 @@ RETENTION = timedelta(hours=24)
 # 25 MB in etcd and 55 MB in a replica. Beyond that a new key is refused rather than an old one
 # forgotten: its request could then be executed twice.
 KEYS_MAX = 100_000
-# One transaction holds 128 writes; the commit marker and other commands need room too.
+# One transaction holds 128 writes; the commit marker and other commands need some too.
 FORGET_MAX = 100
 
 

@@ -24,7 +24,7 @@ class Records(Protocol):
     def find(self, kind: type[R], record_id: str) -> R | None: ...
 
     def named(self, kind: type[R], reference: str, tenant: str = "") -> R | None:
-        """Return the record with a name or an id; what belongs to the cell has no tenant."""
+        """Return the record with a name or an id; cluster-scoped records have no tenant."""
         ...
 
     def shares(self) -> Iterable[Share]: ...
@@ -46,12 +46,12 @@ def usable(records: Records, kind: type[R], reference: str, tenant: str) -> R | 
 
 
 def is_of_cell(kind: type[Record]) -> bool:
-    """Return whether the cell owns records of a kind; of networks, all but overlay networks."""
+    """Return whether a kind is cluster-scoped; networks are, except for overlay networks."""
     return kind is Network or "tenant" not in kind.__struct_fields__
 
 
 def own_or_common(records: Records, kind: type[R], reference: str, tenant: str) -> R | None:
-    """Return a tenant's record with a name or an id, or else the cell's; shares do not count."""
+    """Return a tenant's record by name or id, or else a cluster-scoped one; ignore shares."""
     own = records.named(kind, reference, tenant)
     return records.named(kind, reference) if own is None and is_of_cell(kind) else own
 

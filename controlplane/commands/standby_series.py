@@ -1,6 +1,6 @@
-"""Puts and deletes the series of standbys, together with the room that their nodes promise.
+"""Puts and deletes standby series, together with the space allocated on their nodes.
 
-It has what commands of other subjects need of standbys.
+These are the standby helpers that commands of other subsystems need.
 """
 
 from __future__ import annotations

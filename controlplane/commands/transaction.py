@@ -1,8 +1,8 @@
 """Collects the changes of one group of commands over the current state, in memory.
 
 A command reads through the transaction, so that it sees the changes of the commands before it in
-the same group. A refused command is rolled back without a trace; sequence numbers are given out
-only when the group is sealed. The state below is never modified.
+the same group. A refused command is rolled back without a trace; sequence numbers are assigned only
+when the group is finalized. The underlying state is never modified.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ R = TypeVar("R", bound=Record)
 Result_co = TypeVar("Result_co", covariant=True)
 
 
-# Since this level, what belongs to the whole cell has no tenant in history; release 0.4 shows only
-# entries of the default tenant.
+# Since this level, cluster-scoped objects have no tenant in history; release 0.4 shows only entries
+# of the default tenant.
 OWNERS_LEVEL = 4
 
 
@@ -146,7 +146,7 @@ class Transaction:
         return next(self._changed(Cluster), None) or self._state.cluster()
 
     def tenant_of_cell(self) -> str:
-        """Return the tenant that history has for what belongs to the whole cell."""
+        """Return the tenant that history entries record for cluster-scoped objects."""
         cluster = self.cluster()
         is_finalized = cluster is not None and cluster.schema_level >= OWNERS_LEVEL
         return "" if is_finalized else DEFAULT_TENANT
@@ -179,7 +179,7 @@ class Transaction:
         return self.by_name(Node, name)
 
     def by_name(self, kind: type[R], name: str, tenant: str = "") -> R | None:
-        """Return the record with a name; what belongs to the cell has no tenant."""
+        """Return the record with a name; cluster-scoped records have no tenant."""
         for record in self._changed(kind):
             if name_of(record) == (kind, tenant, name):
                 return record
@@ -370,7 +370,7 @@ class Transaction:
         tenant: str | None = None,
         **data: Any,
     ) -> None:
-        """Add an event; without a ``tenant`` it belongs to the whole cell."""
+        """Add an event; without a ``tenant`` it is cluster-scoped."""
         self._history.append(
             Event(
                 seq=0,
@@ -394,7 +394,7 @@ class Transaction:
         refused: str = "",
         count: int = 0,
     ) -> None:
-        """Add an audit record; without a ``tenant`` it belongs to the whole cell."""
+        """Add an audit record; without a ``tenant`` it is cluster-scoped."""
         detailed = self._has_audit_level()
         self._history.append(
             AuditRecord(

@@ -1,8 +1,8 @@
 """Reads the files of the web console, and names them by a hash of all of them.
 
-A file's path contains that hash, so browsers keep it for ever; the documents name the files. To be
-shown quickly, a document also names every module that its first one imports, and gets its styles as
-one file.
+A file's path contains that hash, so browsers cache it indefinitely; the documents name the files.
+To load quickly, a document also names every module that its entry module imports, and gets its
+styles as one file.
 """
 
 from __future__ import annotations

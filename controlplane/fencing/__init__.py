@@ -1,1 +1,1 @@
-"""Decides when a silent node is switched off."""
+"""Decides when an unreachable node is fenced."""

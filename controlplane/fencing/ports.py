@@ -1,4 +1,4 @@
-"""Defines the connections, besides records, of the saga that switches silent nodes off."""
+"""Defines the dependencies, other than records, of the saga that fences unreachable nodes."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from shared.records.coordination import Replica
 class Fencing(Struct, frozen=True, kw_only=True):
     """``term`` is the leader's present term, ``boot_id`` that of its machine ("" if unknown).
 
-    A node is recorded as silent ``silence_limit_s`` after its last heartbeat. ``replicas`` returns
-    the registered replicas, ``agents`` the versions of the connected agents by node id,
-    ``count_unreachable`` how many nodes are silent at once, and how many there are.
+    A node is recorded as unreachable ``silence_limit_s`` after its last heartbeat. ``replicas``
+    returns the registered replicas, ``agents`` the versions of the connected agents by node id,
+    ``count_unreachable`` how many nodes are unreachable at once, and how many there are.
     """
 
     power: PowerSwitch

@@ -1,4 +1,4 @@
-"""Decides whether a silent node may be switched off, from plain facts.
+"""Decides from plain facts whether an unreachable node may be fenced.
 
 The rules stand in three tables, by the effort that their facts cost: records, questions to etcd,
 questions to other nodes. Each rule returns the reason against it, for users: the cause, and what to
@@ -23,10 +23,10 @@ from shared.text.machine_addresses import in_url, without_port
 AFTER_ELECTION_S = 15.0
 # Agents try less and less often to reach a new leader, at last every 30 s.
 AGENTS_CONNECT_S = 35.0
-# A read of one key takes milliseconds. An etcd that needs this long has trouble, and so may the
-# network between the leader and the nodes.
+# Reading one key takes milliseconds. If it takes this long, etcd is degraded, and the network
+# between the leader and the nodes may be too.
 SLOW_STORE_S = 1.0
-# The nodes that have to find a silent one unreachable.
+# Number of other nodes that must confirm that a node is unreachable.
 WITNESSES = 2
 
 F = TypeVar("F")
@@ -36,7 +36,7 @@ class RecordFacts(Struct, frozen=True, kw_only=True):
     """Facts from the leader's memory.
 
     ``silent_s`` is the time since the node's last heartbeat, ``leads_s`` the age of the leader's
-    term. ``silent`` of the cluster's ``nodes`` are silent at once, this one included.
+    term. ``silent`` of the cluster's ``nodes`` are unreachable at once, this one included.
     """
 
     node: str
@@ -116,8 +116,8 @@ def same_machine(one: str, other: str) -> bool:
 
 
 def witnesses_needed(nodes: int) -> int:
-    """Return how many nodes have to find a silent one unreachable; a cluster of two has only one
-    left.
+    """Return how many nodes must confirm that a node is unreachable; a two-node cluster has only
+    one left.
     """
     return 1 if nodes <= 2 else WITNESSES
 
@@ -172,7 +172,7 @@ def _elected(facts: RecordFacts) -> str:
 
 
 def _connecting(facts: RecordFacts) -> str:
-    """Hold without an alarm while living nodes still look for the new leader."""
+    """Defer fencing without an alarm while healthy nodes are reconnecting to the new leader."""
     if facts.leads_s >= AGENTS_CONNECT_S or not _are_many_unreachable(facts):
         return ""
     return (

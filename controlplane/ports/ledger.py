@@ -33,22 +33,22 @@ class LedgerReader(Protocol):
     async def read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
         """Return what ``work`` makes of the days from ``first`` to ``last``, oldest first.
 
-        It runs off the event loop, and each day is read when its turn comes. Days before the
-        ledger's begin and after today are left out.
+        ``work`` runs off the event loop, and days are read lazily. Days before the start of the
+        ledger and after today are omitted.
         """
         ...
 
     async def read_capacities(
         self, first: date, work: Callable[[Iterator[tuple[date, Room]]], T]
     ) -> T:
-        """Return what ``work`` makes of each day's room since ``first``, as ``read`` does.
+        """Apply ``work`` to each day's capacity since ``first``, as ``read`` does.
 
-        It is much quicker, and leaves out days whose room nobody has seen.
+        This is much faster than ``read``, and omits days with no recorded capacity.
         """
         ...
 
     async def current_capacity(self) -> Room:
-        """Return each node's room as it is."""
+        """Return each node's current capacity."""
         ...
 
     def faults(self) -> LedgerFaults: ...

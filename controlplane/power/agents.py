@@ -41,7 +41,7 @@ _DOMAIN = Form(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", "a domain's name: letters, digits
 _PASSWORD = Form(r"[^\x00-\x1f\x7f\ud800-\udfff]*", "text in one line")
 
 _FLAG = Form("[01]", "0 or 1")
-# Agents look only whether these are there.
+# Fence agents check only whether these options are present.
 _SWITCH = Form("1", "1, or left out")
 _SECONDS = Form("[1-9][0-9]?", "a number from 1 to 99")
 _CIPHER = Form("[0-9]|1[0-7]", "a number from 0 to 17: mostly 17, on older controllers 3")

@@ -17,7 +17,7 @@ from controlplane.rules.facts import LOOPS, NODE_FACTS, TEXTS, VM_FACTS, Fact, U
 from shared.errors import FieldError, ValidationFailed
 from shared.records.placement_rules import RULES_MAX
 
-# Answers that are kept for each expression: some 2 MB.
+# Results cached for each expression: about 2 MB.
 ANSWERS_MAX = 10_000
 _LIMITS = """
 stdlib:
@@ -77,8 +77,8 @@ class Expression:
     def fault(self, facts: Mapping[str, Any]) -> str | None:
         """Return None if the expression is true, an empty text if it is false, else its error.
 
-        Answers are kept: the transaction that binds a VM, on the leader's loop, finds what a thread
-        has worked out for the plan. Threads share them, so that each is read and written at once.
+        Results are cached: the transaction that binds a VM, on the leader's loop, reuses what a
+        thread computed for the plan. Threads share the cache, so each access is a single operation.
         """
         key = key_of(facts)
         answer = self._answers.get(key)

@@ -1,7 +1,7 @@
 """Lists what a placement rule can read of a VM and of a node. Pure.
 
-The names are those of the API. Nothing here changes with the load of a node, since answers are kept
-until a fact changes; and nothing names a single VM or node, since many then share an answer.
+The names are those of the API. Nothing here changes with the load of a node, since results are
+cached until a fact changes; and nothing names a single VM or node, since many then share a result.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Hands the administrators' placement rules to the scheduler: for each VM a mask of refused nodes.
 
-A rule is asked once for all VMs that are equal in what it reads, and for all nodes that are. So in
-a cell of 10,000 nodes in 100 racks, a rule on racks and tenants takes 100 answers for each tenant.
+A rule is evaluated once for all VMs, and all nodes, that are equal in the facts it reads. So with
+10,000 nodes in 100 racks, a rule on racks and tenants takes 100 evaluations for each tenant.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from shared.model import Node, Vm
 from shared.records.identity import Tenant
 from shared.records.placement_rules import PlacementRule
 
-# Masks for this many kinds of VMs are kept for each rule.
+# Masks for this many kinds of VMs are cached for each rule.
 MASKS_MAX = 1000
 _numbers = count(1)
 

@@ -1,4 +1,4 @@
-"""Reads from the records what the balancer looks at."""
+"""Builds the balancer's input from the records."""
 
 from __future__ import annotations
 

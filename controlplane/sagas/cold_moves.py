@@ -27,7 +27,7 @@ from shared.journals.migration import MigrationJournal
 from shared.model import Node, Operation, Vm
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
-# A node that is away counts as silent within seconds, and is not chosen again.
+# A disconnected node is marked unreachable within seconds, and is not chosen again.
 ASK_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
 

@@ -21,7 +21,7 @@ from shared.model import Vm
 
 
 def beside_others(context: StepContext, snapshot: Snapshot, vm: Vm) -> Snapshot:
-    """Return the cluster as a VM's new place is looked for in it."""
+    """Return the snapshot to use when choosing a VM's destination."""
     return without_followers(snapshot, vm, _followers(context))
 
 

@@ -70,7 +70,7 @@ class Capacity(Protocol):
         ...
 
     def check_cold(self, transaction: Transaction, vm: Vm, node_id: str) -> None:
-        """Raise StateConflict unless the node can start a VM that leaves its own one at rest."""
+        """Raise StateConflict unless the node can start a stopped VM from another node."""
         ...
 
     def check_standby(self, transaction: Transaction, vm: Vm, node_id: str) -> None:
@@ -201,8 +201,8 @@ class StepContext(Struct, frozen=True):
     def unconnected(self) -> str:
         """Return the names of ready nodes whose agents have not connected to this leader yet.
 
-        After a change of leader these are all nodes, for a second or two; a node that stays away is
-        soon recorded as silent. Until then no operation fails for lack of a node.
+        After a change of leader these are all nodes, for a second or two; a node that does not
+        reconnect is soon marked unreachable. Until then no operation fails for lack of a node.
         """
         names = [
             stored.record.name

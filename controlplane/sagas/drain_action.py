@@ -20,7 +20,7 @@ from shared.model import Node, Vm
 
 
 class DrainActionKind(enum.Enum):
-    """MOVE: migrate live. RELEASE: rebind at rest. WAIT: may leave later. STAY: cannot leave."""
+    """MOVE: migrate live. RELEASE: rebind while stopped. WAIT: may leave later. STAY: cannot."""
 
     MOVE = "move"
     RELEASE = "release"

@@ -1,4 +1,4 @@
-"""Gathers the facts on which a silent node is switched off or left alone.
+"""Gathers the facts that decide whether an unreachable node is fenced.
 
 The cheap ones come first: etcd and other nodes are asked only when the records allow it.
 """
@@ -39,10 +39,10 @@ from shared.runtime.codec import pack, unpack
 from shared.text.addresses import host_and_port
 from shared.version import release_of
 
-# A node that was switched off counts as silent for so long, so that nodes which fail one after the
-# other trip the brake as well. After that it counts as one that is missing on purpose.
+# A fenced node counts as unreachable for this long, so that successive failures also trip the limit
+# on unreachable nodes. After that it counts as intentionally offline.
 OFF_COUNTS_S = 900.0
-# Thousands of silent nodes would otherwise count each other all the time.
+# Without a cache, the sagas of thousands of unreachable nodes would constantly recount all nodes.
 COUNT_TTL_S = 0.5
 # The first release whose agents try to reach other nodes.
 PROBES_SINCE = (0, 5)
@@ -52,7 +52,7 @@ _MAY_HAVE_ARRIVED = (MigrationStage.LOOK, MigrationStage.CLEAN)
 
 
 class UnreachableNodeCounter:
-    """Counts the nodes that are silent at once, for all sagas together, once in a while."""
+    """Counts the unreachable nodes, and briefly caches the result for all sagas."""
 
     def __init__(self, state: ClusterState, trusts: Callable[[str], bool], clock: Clock) -> None:
         """``trusts`` returns whether a node's agent is connected."""
@@ -63,7 +63,7 @@ class UnreachableNodeCounter:
         self._last = (0, 0)
 
     def count(self) -> tuple[int, int]:
-        """Return how many nodes are silent, and how many there are."""
+        """Return how many nodes are unreachable, and how many there are."""
         now_s = asyncio.get_running_loop().time()
         if now_s - self._counted_s >= COUNT_TTL_S:
             self._counted_s = now_s
@@ -196,7 +196,7 @@ async def _probe_facts(context: StepContext, node: Node) -> ProbeFacts:
         for each, version in context.parts.fencing.agents().items()
         if each != node.id and release_of(version) >= PROBES_SINCE
     )
-    # Different nodes try different silent ones.
+    # Spread the probes of different unreachable nodes over different witnesses.
     others = [*(each for each in others if each > node.id), *others][:WITNESSES_MAX]
     others = list(dict.fromkeys(others)) if relay else []
     while others and len(results) < needed:

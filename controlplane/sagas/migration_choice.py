@@ -133,7 +133,7 @@ async def _refused(
 
 
 async def _plan(context: StepContext, snapshot: Snapshot, vm: Vm) -> tuple[Candidate, ...]:
-    """Plan over all nodes in a thread: in a large cell it would block the leader's event loop."""
+    """Plan over all nodes in a thread: a large cluster would block the leader's event loop."""
     request, rules = move_request(vm, _source(context, vm)), PlacementRules(context.state)
     decision = await context.parts.offload(
         lambda: plan(snapshot.without(vm), rules.applied(vm, request))

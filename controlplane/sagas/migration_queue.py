@@ -1,7 +1,7 @@
 """Lets a migration wait in the queue, and tell those behind it what it waits for.
 
-Its turn is kept for it unless it says that it cannot use it, so every wait before its admission
-goes through this module.
+A migration's slot stays reserved unless it reports that it cannot use it, so every wait before its
+admission goes through this module.
 """
 
 from __future__ import annotations
@@ -14,13 +14,13 @@ from controlplane.commands.vm.migration_queue import newcomer, note_awaited
 from controlplane.sagas.context import StepContext, Waits, Writes
 from shared.journals.migration import MigrationJournal
 
-# A migration that no node can take fails at once. Later, it looks for a node only in its turn:
-# each change wakes all that wait, and a look at all nodes is costly.
+# A migration that no node can take fails at once. After this time, it searches for a node only when
+# a slot is available: each change wakes all waiters, and scanning all nodes is costly.
 SEARCHES_FOR = timedelta(seconds=2)
 
 
 def await_slot(context: StepContext) -> Waits | Writes | None:
-    """Wait without a look at the nodes while the migration could begin on none of them."""
+    """Wait without scanning the nodes while the migration could begin on none of them."""
     waiter = context.parts.queue.waiters.get(context.operation.id)
     if waiter is None or not context.is_over_limit(SEARCHES_FOR):
         return None

@@ -1,7 +1,7 @@
-"""Tests a node's power devices: switches the empty node off, sees which nodes fall silent.
+"""Tests a node's power devices: powers the empty node off, sees which nodes become unreachable.
 
-The mapping is proven when exactly this node falls silent. Whatever happens, the node is switched on
-again; a new leader goes on where the last one stopped.
+The mapping is proven when exactly this node becomes unreachable. Whatever happens, the node is
+switched on again; a new leader resumes where the last one stopped.
 """
 
 from __future__ import annotations
@@ -28,9 +28,9 @@ from shared.model import Node, NodeState
 
 # Parameters.
 
-# Silence is recorded after about 10 s.
+# A node is marked unreachable after about 10 s.
 UNREACHABLE_LIMIT = timedelta(seconds=60)
-# Other nodes that were switched off at the same moment are recorded as silent by then.
+# Other nodes that were switched off at the same moment are recorded as unreachable by then.
 OTHERS_LIMIT = timedelta(seconds=10)
 ON_LIMIT = timedelta(minutes=10)
 # Many devices lock an account whose password is wrong too often.
@@ -71,7 +71,7 @@ async def _off(context: StepContext) -> Outcome:
 
 
 async def _watch(context: StepContext) -> Outcome:
-    """Wait until the node is silent, and see whether another one is as well."""
+    """Wait until the node is unreachable, and check whether any other node is too."""
     node, now = _node(context), context.parts.clock.now()
     others = [
         stored.record.name

@@ -22,8 +22,8 @@ from shared.journals.migration import DrainJournal
 from shared.model import Vm
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
-# A node that is away counts as silent within seconds and is not chosen again, and a restarted
-# libvirtd is back as soon. A node that has not answered for this long is given up.
+# A disconnected node is marked unreachable within seconds and is not chosen again, and libvirtd
+# restarts as quickly. Stop waiting for a node that has not answered for this long.
 ASK_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 
 

@@ -37,7 +37,7 @@ class BusyNodes:
         return math.fsum(self.parts.values()) / len(self.parts)
 
     def by_row(self, row_of: Mapping[str, int]) -> Floats:
-        """Return the parts in the order of rows; kept for the last order of nodes."""
+        """Return the load fractions in row order; cached for the latest node order."""
         known = self._by_row
         if known is None or known[0] is not row_of:
             found = np.full(len(row_of), self.mean)

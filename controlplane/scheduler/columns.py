@@ -39,12 +39,12 @@ _NO_LIMIT = 1e-9
 _ANY_GIB = 1e18
 # In place of the first reason against a node that has none; above the numbers of all reasons.
 FITS = 1_000_000
-# Groups that requests have named are kept as arrays; this many at most.
+# Maximum number of groups, named by requests, that are cached as arrays.
 GROUPS_MAX = 512
 # numpy takes an array without dimensions faster than a number.
 ZERO, ONE = np.array(0.0), np.array(1.0)
 _NO_VMS = GroupCount()
-# What follows from the nodes' taints is kept for this many different tolerations.
+# Taint results are cached for this many different tolerations.
 TOLERATIONS_MAX = 64
 # Tells apart all states of all nodes' facts.
 _numbers = itertools.count(1)
@@ -53,8 +53,8 @@ _numbers = itertools.count(1)
 class Columns:
     """All nodes of a snapshot, whose owner reports each change of a node with ``put``.
 
-    ``facts`` has a number for each node, which changes with everything but its VMs. The array is
-    replaced and never changed, so that answers can be kept with the one that they are for.
+    ``facts`` has a version for each node, which changes with everything but its VMs. The array is
+    replaced and never mutated, so that results can be cached with the array they were computed for.
     """
 
     def __init__(self, views: Iterable[NodeView], shared_gib: Mapping[str, int]) -> None:
@@ -151,7 +151,7 @@ class Columns:
         return self._figures if rows is None else self._figures.take(rows, 1)
 
     def free_gib(self, name: str) -> Floats:
-        """Return what may still be promised in a pool; without end where there is none."""
+        """Return the allocatable space in a pool; infinite on nodes without the pool."""
         pool = self.pool(name)
         if not self._sharing[name]:
             return pool[_FREE]
@@ -159,7 +159,7 @@ class Columns:
         return np.where(pool[_IS_SHARED] > 0, np.minimum(pool[_REPORTED_FREE], left), pool[_FREE])
 
     def is_shared(self, pool: str) -> bool:
-        """Whether what one node promises changes what others can."""
+        """Whether an allocation on one node reduces the space available to others."""
         self.pool(pool)
         return self._sharing[pool]
 
@@ -227,7 +227,7 @@ class Columns:
             self._own_groups.add(group)
         if len(group) > 2 and group[2] not in self.guarded_labels:
             self.guarded_labels |= {group[2]}
-            # Answers that were worked out for each node by itself are not kept.
+            # Invalidate the results that were computed for each node in isolation.
             self.facts = self.facts.copy()
         before = rows.pop(row, _NO_VMS)
         if count is not None:
@@ -277,7 +277,7 @@ class Nodes:
         self.cpu_used, self.memory_used = used[0], used[1]
 
     def free_gib(self, pool: str) -> Floats:
-        """Return what may still be promised in a pool; without end where there is none."""
+        """Return the allocatable space in a pool; infinite on nodes without the pool."""
         if pool not in self._free_gib:
             self._free_gib[pool] = self._of_these(self._columns.free_gib(pool))
         return self._free_gib[pool]
@@ -314,7 +314,7 @@ class Nodes:
         return float(found.min(initial=np.inf)) if len(found) else 0.0
 
     def is_in_domain(self, label: str | None) -> Floats:
-        """Return 1 for each node that has a label, and for all nodes without one to look for."""
+        """Return 1 for each node that has the label, or for all nodes if ``label`` is None."""
         if label is None:
             return ONE
         return self._of_these(np.minimum(self._columns.domains(label), 1).astype(np.float64))

@@ -1,8 +1,8 @@
 """Finds new places for VMs that must run together, so that they can leave a node.
 
-Each of them alone would be refused everywhere, since the others are still where it is. Their groups
-therefore count nowhere while a place for all is looked for. They are moved one after the other, and
-only meanwhile they are apart. Pure: no I/O, no clock, no logging.
+Each VM alone would be rejected everywhere, since the others are still on its node. Their groups are
+therefore ignored during the search for a common destination. The VMs move one after the other, and
+are apart only during the moves. Pure: no I/O, no clock, no logging.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from controlplane.scheduler.vm_loads import loads_of
 from shared.model import Node, Vm
 from shared.parts.spec_parts import GroupRule
 
-# Nodes that are tried for the first VM, which takes a tenth of a second. Where so many have no room
-# for all, more of them hardly help.
+# Nodes that are tried for the first VM, which takes a tenth of a second. If none of these can fit
+# all the VMs, trying more rarely helps.
 TRIES_MAX = 100
 
 # The labels by which two VMs have to be on the same nodes; None stands for the node itself.

@@ -79,7 +79,7 @@ def plan_restarts(
     """Place VMs, each with its lost node, in order and each beside those before it.
 
     ``refused`` has the nodes that do not accept a VM at present, by the VM's id; ``asked`` has
-    requests that are known already. Room that is held for another VM is taken last.
+    requests that are known already. Capacity reserved for another VM is used last.
     """
     planner.lose({lost.id for _, lost in waiting})
     left = _leave_groups(planner, waiting)

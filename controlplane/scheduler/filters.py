@@ -22,10 +22,10 @@ from controlplane.scheduler.request import PlacementRequest, domain_labels
 class Filter(NamedTuple):
     """A check, and the requests that it can refuse at all (the fast path skips it for others).
 
-    ``once``: it applies when a VM gets its place, and not again to one that keeps it. A check of
-    what changes with each VM that is placed, or with the request's size, has ``array_check``: its
-    answers for all nodes at once, and its only code. The answers of the others are kept until the
-    node itself changes; ``settled`` ones too, but only for requests of the same size.
+    ``once``: the check applies when a VM is placed, and not to a VM that keeps its node. A check
+    that depends on earlier placements or on the request's size has ``array_check``: its only reason
+    code, and its vectorized form. Results of other checks are cached until the node itself changes;
+    those of ``settled`` checks too, but only for requests of the same size.
     """
 
     check: Check

@@ -48,7 +48,7 @@ _GROUPS = frozenset((ReasonCode.AFFINITY, ReasonCode.ANTI_AFFINITY))
 
 
 class Fit(Struct, frozen=True):
-    """How many more VMs fit; ``at_least``: there may be room for more, which was not counted."""
+    """Number of additional VMs that fit; ``at_least``: the count is only a lower bound."""
 
     count: int
     at_least: bool = False
@@ -186,7 +186,7 @@ def _times(planner: Planner, request: PlacementRequest) -> Floats:
 
 
 def _own_free_gib(view: NodeView, pool: str) -> float:
-    """Return what a node may still promise in a pool of its own; no limit in others."""
+    """Return the allocatable space in a node's local pool; unlimited for other pools."""
     found = view.pools.get(pool)
     if found is None or pool in view.shared_pools:
         return _ANY_GIB

@@ -33,7 +33,7 @@ from controlplane.scheduler.snapshot import Snapshot
 from shared.model import Node, Vm
 from shared.parts.spec_parts import MEMORY_MIB_MIN, VCPUS_MAX
 
-# The reasons for which the quick look at CPUs and memory is enough.
+# The reasons for which the quick check of CPUs and memory is enough.
 _PLAIN = frozenset(
     (
         ReasonCode.RUNS_HERE,
@@ -65,7 +65,8 @@ class LargestVm(Struct, frozen=True, kw_only=True):
 def largest_vm(snapshot: Snapshot, tenant: str) -> LargestVm | None:
     """Return the VM with the most memory that a tenant could start now; None if none fits.
 
-    It has no disk, no NIC and no wishes, which could only reduce the choice of nodes.
+    It has no disk, no NIC and no placement constraints, which could only reduce the choice of
+    nodes.
     """
     found = []
     for node in snapshot.nodes.values():
@@ -95,7 +96,7 @@ def _memory_within(free_mib: int, vcpus: int) -> int:
 class Stranded(Struct, frozen=True):
     """A VM that would have no place after the loss of its node.
 
-    ``lacks_room``: another node could take it if it had more room.
+    ``lacks_room``: another node could take it if it had more free capacity.
     """
 
     vm: Vm
@@ -119,11 +120,11 @@ class _Kind(Struct, frozen=True, gc=False):
 
 
 class _Demand(Struct, frozen=True):
-    """What the VMs of one node need elsewhere; one request for each set of equal wishes.
+    """What the VMs of one node need elsewhere; one request for each set of equal constraints.
 
-    ``blocked`` VMs cannot start elsewhere, wherever there is room, while the node has these shared
-    pools; ``free`` ones can. ``apart`` are the requests of those that others may keep away.
-    ``is_plain``: nothing runs out but CPU and memory, and no VM gets in the way of another.
+    ``blocked`` VMs cannot start elsewhere, regardless of capacity, while the node has these shared
+    pools; ``free`` ones can. ``apart`` are the requests of VMs with (anti-)affinity rules.
+    ``is_plain``: only CPU and memory can run out, and no VM conflicts with another.
     """
 
     vms: tuple[Vm, ...]
@@ -270,7 +271,7 @@ def _is_plain(request: PlacementRequest) -> bool:
 
 
 def _share_group(requests: Sequence[PlacementRequest]) -> bool:
-    """Return whether two of some VMs are in one group; where VMs are kept apart, none are."""
+    """Return whether the affinity or anti-affinity rules of two requests name the same group."""
     groups = [
         (request.tenant, name)
         for request in requests

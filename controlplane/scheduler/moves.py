@@ -69,7 +69,7 @@ def restart_request(vm: Vm, lost: Node) -> PlacementRequest:
 
 
 def standby_request(vm: Vm, lost: Node, node_id: str) -> PlacementRequest:
-    """Return the request of ``vm`` for a start from the copies on a node, which have their room."""
+    """Return the request to start ``vm`` from a node's copies, whose space is already allocated."""
     return replace(
         request_of(vm),
         bound_to=node_id,
@@ -91,8 +91,8 @@ def needs_standby(vm: Vm, lost: Node) -> bool:
 def cold_request(vm: Vm, node: Node, *, stays: bool = False) -> PlacementRequest:
     """Return the request of ``vm``, which does not run, for a start on another node than ``node``.
 
-    Its disks in shared pools are there already; the others are copied, or made anew.
-    With ``stays`` it is asked of ``node`` what it would say to the VM if that came from elsewhere.
+    Its disks in shared pools are there already; the others are copied, or recreated. With ``stays``
+    the request evaluates ``node`` itself, as if the VM came from another node.
     """
     source = "" if stays else node.id
     request = restart_request(vm, node)

@@ -26,7 +26,7 @@ Countable = TypeVar("Countable", str, int)
 
 
 class PoolView(Struct, frozen=True):
-    """A node's storage pool in GiB: ``promised_gib`` is the maximum size of its VMs' disks.
+    """A node's storage pool in GiB: ``promised_gib`` is allocated, the full size of VMs' disks.
 
     For a shared pool that is the node's part; the whole is ``Snapshot.promised_gib``. ``fault``
     says why the pool takes no new disks; it then reports no free space.

@@ -48,7 +48,7 @@ class Candidate(Struct, frozen=True, kw_only=True):
 
     @property
     def is_reserved(self) -> bool:
-        """Whether the node is for other tenants, so that the VM's must not hear of it."""
+        """Whether the node is reserved for other tenants, and so hidden from the VM's tenant."""
         return any(reason.code is ReasonCode.OTHER_TENANTS for reason in self.reasons)
 
 

@@ -43,11 +43,11 @@ Codes = npt.NDArray[np.int64]
 _PLACE = 1000
 _REASONS = tuple(ReasonCode)
 _REASON_NUMBERS = {code: number for number, code in enumerate(_REASONS)}
-# Answers to this many shapes of requests are kept: at 10,000 nodes they take 40 MB.
+# Results are cached for this many request shapes: at 10,000 nodes they take 40 MB.
 SHAPES_MAX = 256
 # More than any node has.
 _ALL_MEMORY = Load(memory_mib=2**40)
-# After this many changes of nodes the answers are worked out anew.
+# After this many node changes the results are recomputed.
 CHANGES_MAX = 10_000
 _encode = msgspec.msgpack.Encoder(
     order="deterministic",
@@ -184,7 +184,7 @@ class Planner:
         self._loads_changed(loads)
 
     def assign(self, request: PlacementRequest) -> Placement:
-        """Place a VM, and count it there from now on. It may take room that is held for it."""
+        """Place a VM, and count it there from now on. It may use capacity reserved for it."""
         held = self.release(request.vm_id)
         placement = self.place(request)
         if placement.node is not None:
@@ -194,13 +194,13 @@ class Planner:
         return placement
 
     def hold(self, held: ReservedCapacity | None) -> None:
-        """Hold other room than before, or none."""
+        """Replace the capacity reservation, or clear it."""
         self.take_away(self.snapshot.held_loads())
         self.snapshot = replace(self.snapshot, held=held)
         self.put_back(self.snapshot.held_loads())
 
     def release(self, vm_id: str) -> ReservedCapacity | None:
-        """Free the room that is held for a VM, and return it; None if there is none."""
+        """Release and return the capacity reserved for a VM; None if there is none."""
         held = self.snapshot.held_for(vm_id)
         if held is not None:
             self.hold(None)

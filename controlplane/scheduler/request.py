@@ -102,9 +102,9 @@ def scheduler_settings(cluster: Cluster | None, file: SchedulerSettings) -> Sche
 class Move(Struct, frozen=True, kw_only=True):
     """The source of a live migration, and its requirements for the new node.
 
-    ``cold``: no guest runs, so that the VM starts anew and only its disks have to be reachable.
+    ``cold``: no guest runs, so that the VM boots again and only its disks have to be reachable.
     ``able``: the source can take part. ``cpu`` is the guest's CPU model, ``node_cpu`` the source's
-    own CPU. ``shared_gib`` is the space already promised to its disks on shared storage, by pool.
+    own CPU. ``shared_gib`` is the space already allocated to its disks on shared storage, by pool.
     """
 
     source: str
@@ -141,13 +141,13 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     a node's own configuration; ``bridges`` must exist on it for the others; ``nat_subnets`` are
     those that each node creates. ``ovn_mtu`` is the largest of its overlay networks, 0 without one.
     ``bound_to`` is the id of the VM's node, the only one on which it can start, and ``disks_in``
-    are the pools of its disks there. ``keeps_reservation``: it still has its room there, and only
-    starts again. ``from_copies``: ``bound_to`` has only its standby copies.
-    ``left_behind`` are nodes with a pending cleanup or old disks of the VM. ``devices`` are
-    thousandths of one device, by name. ``hugepages_mib`` is the size of the pages that its memory
-    consists of. ``policy`` is the VM's own or None; ``policies.policy_of`` says which counts.
-    ``rules``: None if no rule refuses a node. ``mix`` and ``busy`` are for the policies
-    that keep room for usual VMs, or avoid busy nodes.
+    are the pools of its disks there. ``keeps_reservation``: its capacity there is still allocated,
+    and it only restarts. ``from_copies``: ``bound_to`` has only its standby copies. ``left_behind``
+    are nodes with a pending cleanup or old disks of the VM. ``devices`` are thousandths of one
+    device, by name. ``hugepages_mib`` is the size of the pages that its memory consists of.
+    ``policy`` is the VM's own or None; ``policies.policy_of`` says which counts. ``rules``: None if
+    no rule refuses a node. ``mix`` and ``busy`` are for the policies that preserve capacity for
+    typical VMs, or avoid busy nodes.
     """
 
     vm_id: str
@@ -218,7 +218,7 @@ class Load(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class ReservedCapacity(Struct, frozen=True):
-    """What a waiting VM takes on a node for all others, while a rebalancing makes room there."""
+    """Capacity reserved on a node for a waiting VM, while a rebalancing moves other VMs away."""
 
     vm: Vm
     node: str

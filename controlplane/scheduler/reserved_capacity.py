@@ -1,10 +1,10 @@
-"""Reads from the records which room a rebalancing holds for a VM. Pure.
+"""Derives from the records the capacity that a rebalancing reserves for a VM. Pure.
 
-While VMs leave a node to make room, smaller VMs would take each piece that is freed. So the VM
-counts on that node for all others, from the commit that names the node in the run's journal until
-the run ends or the VM has its place. Nothing else is stored, so every leader reads the same.
+While VMs leave a node, smaller VMs would take the capacity as it is freed. So the VM counts on that
+node for all others, from the commit that names the node in the run's journal until the run ends or
+the VM is placed. Nothing else is stored, so every leader reads the same.
 
-VMs of a lost node may take the room if they fit nowhere else: they must not stay down for it.
+VMs of a lost node may use the reservation if they fit nowhere else: it must not keep them down.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Records(Protocol):
 
 
 def reserved_capacity(records: Records, operation_ids: Iterable[str]) -> ReservedCapacity | None:
-    """Return the room that one of some operations holds; only one rebalancing runs at a time."""
+    """Return the capacity reserved by any of the operations; one rebalancing runs at a time."""
     for operation_id in operation_ids:
         operation = records.find(Operation, operation_id)
         journal = None if operation is None else operation.saga
@@ -45,7 +45,7 @@ def reserved_capacity(records: Records, operation_ids: Iterable[str]) -> Reserve
 
 
 def waits_for_capacity(vm: Vm, own: Node | None) -> bool:
-    """Return whether a VM should run, and has no room for that; ``own`` is its node, if any."""
+    """Return whether a VM should run but has no capacity allocated; ``own`` is its node, if any."""
     if vm.spec.power is Power.STOPPED or not is_stopped(vm):
         return False
     return own is None or own.is_off or not keeps_reservation(vm)

@@ -63,10 +63,10 @@ def in_use(request: PlacementRequest, nodes: Nodes) -> Floats:
 
 
 def usable_room(request: PlacementRequest, nodes: Nodes) -> Floats:
-    """Prefer the node where the least free room becomes too small for usual VMs.
+    """Prefer the node where the least free capacity becomes too fragmented for typical VMs.
 
-    Half of the score is for a placement that changes nothing: some make room useless, and others
-    take room that was useless before.
+    A neutral placement scores 0.5: some placements strand capacity, and others use capacity that
+    was stranded before.
     """
     if request.mix is None:
         return np.full_like(nodes.vcpus_after, 0.5)
@@ -176,9 +176,9 @@ _USABLE_CAPACITY = "how little of the node's free room becomes too small for usu
 _FULLNESS = "mean share of the node's CPU and memory taken after the placement"
 _EVENNESS = "how alike the node's CPU and memory are filled after the placement"
 
-# A soft rule is a user's wish and outranks every policy: the first VM of another group on a node
-# costs it half of the weight, as much as all scores of a policy have together. Disk space runs out
-# slowest, and a filter catches its shortage, so it only breaks ties. A node to avoid is a worse
+# A soft rule is a user's preference and outranks every policy: the first VM of another group on a
+# node costs it half of the weight, as much as all scores of a policy have together. Disk space runs
+# out slowest, and a filter catches its shortage, so it only breaks ties. A node to avoid is a worse
 # choice than any other, whatever the policy.
 SCORES: tuple[Score, ...] = (
     Score("spread", 1.0, spread, _under(PlacementPolicy.SPREAD), _SPREAD),

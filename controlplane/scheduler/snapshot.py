@@ -44,11 +44,11 @@ Key = TypeVar("Key", str, GroupKey)
 class Snapshot(Struct, frozen=True):
     """All nodes by id, and the sums over all of them.
 
-    ``group_members``: the number of running VMs of each group. ``shared_gib``: the space promised
-    in each shared pool, by its name; kept as a sum, so that no candidate has to add up all nodes.
+    ``group_members``: the number of running VMs of each group. ``shared_gib``: the space allocated
+    in each shared pool, by its name; stored as a sum, so that no candidate has to add up all nodes.
     ``shares`` are those of nodes and pools, by their ids, and ``policies`` those of tenants.
-    ``mix`` has the usual sizes of VMs, and ``busy`` how busy nodes are, if that is known.
-    The figures of the nodes include the room that is ``held``.
+    ``mix`` has the usual sizes of VMs, and ``busy`` how busy nodes are, if that is known. The
+    figures of the nodes include the capacity reserved in ``held``.
     """
 
     settings: SchedulerSettings
@@ -71,7 +71,7 @@ class Snapshot(Struct, frozen=True):
         return self if policies == self.policies else replace(self, policies=policies)
 
     def with_held(self, held: ReservedCapacity | None) -> Snapshot:
-        """Return the snapshot with other room held, or none."""
+        """Return the snapshot with another capacity reservation, or none."""
         if held == self.held:
             return self
         changed = replace(self.copy(), held=held)
@@ -80,7 +80,7 @@ class Snapshot(Struct, frozen=True):
         return changed
 
     def held_loads(self) -> dict[str, Load]:
-        """Return the room that is held, by node."""
+        """Return the reserved capacity, by node."""
         held = self.held
         return {held.node: held.load} if held is not None and held.node in self.nodes else {}
 
@@ -94,7 +94,7 @@ class Snapshot(Struct, frozen=True):
         return replace(self, cpu=cluster.cpu)
 
     def promised_gib(self, node: NodeView, pool: str) -> int:
-        """Return the space promised in a node's pool: by all nodes that share it, if it is shared.
+        """Return the space allocated in a node's pool; for a shared pool, by all of its nodes.
 
         Raises KeyError when the node has no such pool.
         """
@@ -103,10 +103,10 @@ class Snapshot(Struct, frozen=True):
         return node.pools[pool].promised_gib
 
     def free_gib(self, node: NodeView, pool: str) -> float:
-        """Return the space that may still be promised in a node's pool. Raises KeyError.
+        """Return the space that may still be allocated in a node's pool. Raises KeyError.
 
-        Disks are thin: the reported free space ignores their future growth, and the promised space
-        ignores foreign files. The smaller of the two counts.
+        Disks are thin-provisioned: the reported free space ignores their future growth, and the
+        allocated space ignores foreign files. The smaller of the two counts.
         """
         facts = node.pools[pool]
         return min(facts.reported_free_gib, facts.capacity_gib - self.promised_gib(node, pool))
@@ -153,7 +153,7 @@ class Snapshot(Struct, frozen=True):
     def put_node(self, node: Node, vms: Iterable[Vm]) -> None:
         """Read one node again; ``vms`` are all those that may count there.
 
-        A kept snapshot follows the records in this way, once per changed node. If the node has
+        A cached snapshot follows the records in this way, once per changed node. If the node has
         started or stopped sharing a pool, the other nodes of its VMs must be read again as well.
         """
         empty, vms = empty_view(node, self.settings), tuple(vms)
@@ -201,7 +201,7 @@ class Snapshot(Struct, frozen=True):
         return alone
 
     def shared_gib_after(self, changes: Iterable[tuple[Vm | None, Vm | None]]) -> dict[str, int]:
-        """Return the space promised in shared pools after each (before, after) of ``changes``.
+        """Return the space allocated in shared pools after each (before, after) of ``changes``.
 
         The cost depends on the number of changes, not on the size of the cluster.
         """

@@ -1,11 +1,11 @@
 """Places new VMs so that the cluster can still lose any one node.
 
-The rule is kept where VMs get their places, by the one pass of the leader that does so. Many
-creations at once cannot use the same room twice there, as they could if each request were checked
-for itself. A pass is checked as a whole, and in halves only if that fails.
+The rule is enforced in the leader's single placement pass. There, concurrent creations cannot
+allocate the same capacity twice, as they could if each request were checked separately. A pass is
+checked as a whole, and bisected only if that fails.
 
-Only new VMs wait for it. Only lack of room counts: VMs that no other node could take if it were
-empty, or whose disks are on their node alone, would gain nothing.
+The rule delays only new VMs. Only lack of capacity counts: VMs that no other node could take if it
+were empty, or whose disks are on their node alone, would gain nothing.
 
 Pure: no I/O, no clock, no logging.
 """
@@ -88,9 +88,9 @@ class SpareCapacity:
     def _unabsorbed(
         self, planner: Planner, nodes: Sequence[Node], here: _OnNodes, ruled: Ruled
     ) -> Loss | None:
-        """Return a node whose VMs would lack room elsewhere, if there is one.
+        """Return a node whose VMs would lack capacity elsewhere, if there is one.
 
-        A new VM for which room is held counts as placed: others must leave its spare room too.
+        A new VM with a reservation counts as placed: it needs spare capacity too.
         """
         held = planner.snapshot.held
         if held is not None and held.vm.status.node is None:

@@ -56,11 +56,11 @@ def share_rack(first: Labels, second: Labels) -> bool:
 def place_standby(
     planner: Planner, request: PlacementRequest, own: str, preference: StandbyPreference
 ) -> StandbyPlace:
-    """Return the best node beside the VM's ``own`` that has room for its copies and could run it.
+    """Return the best node other than ``own`` that can store the VM's copies and could run it.
 
-    Nodes that could start the VM at this moment come first, but a copy on a full node is worth
-    more than none. Then the wished node comes first, then those in other racks. The most free room
-    decides.
+    Nodes that could start the VM at this moment come first, but a copy on a full node is worth more
+    than none. Then the preferred node comes first, then those in other racks. Free space breaks
+    ties.
     """
     snapshot, home = planner.snapshot, planner.snapshot.nodes.get(own)
     if home is None:

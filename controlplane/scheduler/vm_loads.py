@@ -62,7 +62,7 @@ def loads_of(vm: Vm) -> dict[str, Load]:
 
 
 def _with_moving_disk(vm: Vm) -> dict[str, int]:
-    """Return the GiB of a VM's disks by pool; one that moves has its room in both."""
+    """Return the GiB of a VM's disks by pool; a disk being moved counts in both pools."""
     sizes, move = disks_by_pool(vm), vm.disks.move
     if move is not None:
         other = move.source if move.switching else move.pool

@@ -1,4 +1,4 @@
-"""Tells which nodes could take a VM of a usual size, for scores that keep room for these.
+"""Finds the nodes that fit typically sized VMs, for scores that preserve capacity for them.
 
 Pure: no I/O, no clock, no logging.
 """
@@ -47,7 +47,7 @@ class VmMix:
         return hash(self.sizes)
 
     def without_capacity(self, free: Floats) -> Floats:
-        """Return the share of the usual VMs for which there is too little room.
+        """Return the fraction of typical VMs that do not fit.
 
         ``free`` has a line for vCPUs, for memory and for each of ``devices``, each of any shape.
         """

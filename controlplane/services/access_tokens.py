@@ -49,7 +49,7 @@ def sign(key_id: str, private: bytes, cell: str, claims: Claims, now: datetime) 
 
 
 def verify(token: str, cell: str, key_of: Callable[[str], SigningKey | None]) -> Claims:
-    """Return what a token states, if this cell has signed it; the caller checks its time.
+    """Return a token's claims, if this cluster signed it; the caller checks its expiry.
 
     Raises Unauthenticated, with the same text for every fault.
     """

@@ -14,7 +14,7 @@ from msgspec import Struct
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict, FindingView
 
 NAMES_MAX = 5
-# Reasons of one code that are kept apart; the others are one finding together.
+# Reasons of one code that are reported separately; the rest are merged into one finding.
 REASONS_MAX = 5
 # Stands for the name of an object in its remedy.
 NAME = "{name}"

@@ -120,7 +120,7 @@ class ObjectChanges:
     def _nodes(self) -> Iterator[str]:
         for before, now in self._changes(Vm):
             yield from _differing(_allocation(before), _allocation(now))
-            # Whether a silent node needs a person depends on what its VMs wait for.
+            # Whether an unreachable node needs an operator depends on what its VMs wait for.
             yield from (
                 each for each in _nodes_of(before) | _nodes_of(now) if self._is_unreachable(each)
             )

@@ -38,7 +38,7 @@ from shared.records.history_entries import FinishedOperation, HistoryEntry
 from shared.records.identity import ServiceAccount, Share, User
 from shared.runtime.codec import to_json
 
-# Encoded rows kept while the cluster does not change: some 7 MB.
+# Encoded rows cached while the cluster does not change: about 7 MB.
 FRAMES_CACHED_MAX = 10_000
 
 _PERMISSIONS = {

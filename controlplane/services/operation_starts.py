@@ -1,4 +1,4 @@
-"""Starts operations: commits a request's command, while the store has room for more."""
+"""Starts operations: commits a request's command, while the store has free space."""
 
 from __future__ import annotations
 

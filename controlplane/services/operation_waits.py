@@ -1,4 +1,4 @@
-"""Says which node an open operation waits for, where nothing is heard of the node's guests."""
+"""Names the node that an open operation waits for, if that node is not reporting its guests."""
 
 from __future__ import annotations
 

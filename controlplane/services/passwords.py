@@ -26,7 +26,7 @@ PASSES = 2
 PASSWORD_BYTES_MAX = 128
 # As NIST SP 800-63B asks; more is up to people, and a second factor helps more.
 PASSWORD_LENGTH_MIN = 8
-# The last of these waits for 0.8 s. Each needs 19 MiB only once it is its turn.
+# The last queued hash waits for 0.8 s. Each hash needs 19 MiB only while it runs.
 HASHES_MAX = 20
 # Attempts at once, and the time after which one more is allowed. A right password gives its
 # attempts back.

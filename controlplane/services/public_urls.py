@@ -1,4 +1,4 @@
-"""Says at which URL people reach the cell."""
+"""Determines the URL at which users reach the cluster."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ LOGIN_PAGE = "/login"
 
 
 def public_url(context: Context) -> str:
-    """Return the cell's one name or, without one, the URL of this replica; no slash ends it."""
+    """Return the cluster's public URL, or else this replica's URL, without a trailing slash."""
     return public_url_or(context.state, context.consoles.url)
 
 
 def public_url_or(state: ClusterState, replica_url: str) -> str:
-    """Return the cell's one name or, without one, a replica's URL; no slash ends it."""
+    """Return the cluster's public URL, or else a replica's URL, without a trailing slash."""
     return _one_name(state) or replica_url.rstrip("/")
 
 
 def url_for_client(context: Context, host: AskedName) -> str:
-    """Return the cell's one name if a client came by it, or else the URL of this replica.
+    """Return the cluster's public URL if the client used it, or else this replica's URL.
 
     A client that comes directly may not trust the proxy's certificate, or the proxy may be down.
     """

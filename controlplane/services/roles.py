@@ -29,7 +29,7 @@ _VIEWS = WITHOUT_ROLE | _can("read", "vms", "operations", "events", "metrics", "
 _OPERATES = (
     _VIEWS | _can("write", "vms", "operations", "tenant-networks") | {Permission.VMS_CONSOLE}
 )
-# A role for the whole cluster holds in every tenant, and lets its holder see the cell.
+# A cluster-wide role applies in every tenant, and grants read access to cluster-scoped objects.
 _VIEWS_CELL = _can("read", "nodes", "cluster", "audit")
 
 IN_TENANT: dict[Role, frozenset[Permission]] = {

@@ -159,7 +159,7 @@ def strangers(state: ClusterState, node: Node) -> tuple[str, ...]:
 
 
 def find_node(context: Context, reference: str) -> Versioned[Node]:
-    """Return the node with this id or name; nodes belong to the cell. Raises NotFound."""
+    """Return the node with this id or name; nodes are cluster-scoped. Raises NotFound."""
     return find_named(context, Node, "node", reference)
 
 

@@ -80,7 +80,7 @@ class SnapshotCache:
         # Count the changes by which a VM that fitted nowhere could fit, and those that only help
         # VMs with rules on where the others are.
         self._relief = self._company = 0
-        # The ids of open rebalancings, which may hold room.
+        # The ids of open rebalancings, which may reserve capacity.
         self._runs = {i for i in state.saga_ids() if state.operations[i].record.kind == REBALANCE}
         state.observe(self._record_changed)
         sessions.on_trust_change(self._read_again)
@@ -143,7 +143,7 @@ class SnapshotCache:
 
     @property
     def held(self) -> ReservedCapacity | None:
-        """The room that a rebalancing holds for a VM."""
+        """The capacity that a rebalancing reserves for a VM."""
         return reserved_capacity(self._state, self._runs)
 
     @property
@@ -220,7 +220,7 @@ class SnapshotCache:
         return {other for vm in self._vms_on(node_id) for other in nodes_of(vm)} - {node_id}
 
     def _as_trusted(self, node: Node) -> Node:
-        """Return the node, as silent if it has not accepted this term: nothing new goes there."""
+        """Return the node, as unreachable until it accepts this term, so it gets no new VMs."""
         return node if self._sessions.trusts(node.id) else replace(node, state=NodeState.SILENT)
 
     def _read_again(self, node_id: str) -> None:
@@ -261,7 +261,7 @@ class SnapshotCache:
             self._relief += 1
 
     def _is_countable(self, node_id: str) -> bool:
-        """Whether a VM on a node can be counted alone, without looking at the others there."""
+        """Whether a VM's load can be counted independently of the other guests on its node."""
         stored = self._state.nodes.get(node_id)
         return node_id not in self._dirty and (stored is None or not has_others(stored.record))
 
@@ -285,7 +285,7 @@ def _stray_attempt(vm: Vm) -> tuple[str, ...]:
 
 
 def _capacity_of(vm: Vm) -> Any:
-    """Return what decides which room a VM takes."""
+    """Return the fields that determine the capacity allocated to a VM."""
     status = vm.status
     may_run = status.attempt is not None and status.attempt.state is not AttemptState.ENDED
     runs_on = status.attempt.node if status.attempt is not None and may_run else None
@@ -295,7 +295,7 @@ def _capacity_of(vm: Vm) -> Any:
 
 
 class Snapshots:
-    """Has the snapshot for plans on this replica: built for the first one, and kept since."""
+    """Holds this replica's snapshot for planning: built on first use, then cached."""
 
     def __init__(
         self,

@@ -21,7 +21,7 @@ class _Cached(Struct, Generic[T], frozen=True):
 class TtlCache(Generic[T]):
     """Answers by key. A caller that comes while one is made waits for that one.
 
-    ``cost_factor``: an answer is kept for at least this many times as long as it took to make.
+    ``cost_factor``: a result is cached for at least this multiple of its computation time.
     """
 
     def __init__(self, ttl_s: float, cost_factor: float = 0.0) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
-# More than a cell has proxies. Any client with a login can add its own address.
+# More than a cluster has proxies. Any client with a login can add its own address.
 ADDRESSES_MAX = 16
 RETENTION = timedelta(hours=1)
 

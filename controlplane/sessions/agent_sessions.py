@@ -209,7 +209,7 @@ class AgentSessions:
             session.queries.pop(query.id, None)
 
     async def serve(self, channel: AgentChannel, identity: Identity, serial: str = "") -> None:
-        """Greet an agent when it is its turn and serve its session until one side ends it.
+        """Greet an agent once a handshake slot is free; serve its session until one side ends it.
 
         ``serial`` is the serial number of its certificate; empty for connections without TLS.
         """
@@ -310,7 +310,7 @@ class AgentSessions:
         """Refuse a second machine with a node's certificate: its boot ID would end the first's
         attempts.
 
-        A node that has rebooted is accepted once its earlier session has ended or is silent.
+        A node that has rebooted is accepted once its earlier session has ended or timed out.
         """
         node_id = self._state.node_id_by_name(hello.node_name)
         living = None if node_id is None else self._sessions.get(node_id)
@@ -366,8 +366,8 @@ class AgentSessions:
             await session.channel.close()
 
     async def _receive(self, session: AgentSession) -> None:
-        """Receive messages. Never waits for a commit: a slow etcd must not look like a silent
-        agent.
+        """Receive messages. Never waits for a commit: a slow etcd must not be mistaken for an
+        unreachable agent.
         """
         while True:
             message = await session.channel.receive()
@@ -443,7 +443,7 @@ class AgentSessions:
                 session.mark(vm.id)
 
     def _end_unless_admitted(self, admission: Admission) -> None:
-        """End a node's session, even a silent one, if its certificate was revoked or replaced."""
+        """End a node's session, even an idle one, if its certificate was revoked or replaced."""
         session = self._sessions.get(self._state.node_id_by_name(admission.id) or "")
         if session is not None and refusal_of(admission, session.serial) is not None:
             session.displaced.set()

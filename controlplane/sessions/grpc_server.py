@@ -1,6 +1,6 @@
 """Serves gRPC with mTLS to agents and other replicas; decides nothing itself.
 
-The client's certificate identifies it: ``novacron.Agents`` is for agents of this cell,
+The client's certificate identifies it: ``novacron.Agents`` is for agents of this cluster,
 ``novacron.Replicas`` for replicas; other clients are refused.
 """
 
@@ -43,7 +43,7 @@ from shared.transport.tls import Identity, ProcessRole, TlsMaterial, identity_am
 
 log = logging.getLogger(__name__)
 
-# Two streams for each of the 10,000 nodes a cell is built for.
+# Two streams for each of the 10,000 nodes a cluster is built for.
 STREAMS_MAX = 20_000
 SERVER_OPTIONS = (
     *CHANNEL_OPTIONS,
@@ -204,7 +204,7 @@ class AgentServer:
         return pack(await self._peers.answer(request, identity))
 
     async def _guard(self, context: Any, serve: Callable[[Shown], Any]) -> None:
-        """Serve a client with an agent certificate of this cell; log each failure once."""
+        """Serve a client with an agent certificate of this cluster; log each failure once."""
         try:
             shown = self._identify(context)
         except Unauthenticated as error:

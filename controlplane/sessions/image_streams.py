@@ -28,7 +28,7 @@ from shared.records.images import (
 # More streams would only share the same link and disk; others wait up to QUEUE_WAIT_S.
 STREAMS_MAX = 8
 QUEUE_WAIT_S = 10.0
-# A node may hear of a new VM from the leader before a follower's memory has it.
+# A node may learn of a new VM from the leader before a follower's memory has it.
 CATCH_UP_S = 3.0
 # Bytes read ahead while the previous step is sent.
 STEP_BYTES = 4 * PIECE_BYTES

@@ -44,7 +44,7 @@ HOT_PART = 0.95
 HOT_MINUTES = 30
 # A node whose last sample is below this has cooled down, whatever its last half hour was.
 STILL_HOT_PART = 0.9
-# The last sample of a node is older if its agent is silent, or its clock far behind.
+# The last sample of a node is older if its agent is unreachable, or its clock far behind.
 SAMPLE_AGE_MAX_S = 180.0
 # Nodes whose history is read at the same time.
 NODES_AT_ONCE = 32

@@ -1,6 +1,6 @@
 """Calls other replicas: one long-lived mTLS channel to each, one unary call per request.
 
-The peer must show a certificate of this cell's CA for the address that was dialled.
+The peer must present a certificate from this cluster's CA for the address that was dialled.
 """
 
 from __future__ import annotations

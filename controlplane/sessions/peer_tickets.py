@@ -10,7 +10,7 @@ from shared.derived.problems import error_of
 from shared.errors import Disconnected, OutcomeUnknown, Unauthenticated, Unavailable
 from shared.messages.consoles import ConsolePass
 
-# The peer only looks into its memory.
+# The peer only does an in-memory lookup.
 REDEEM_LIMIT_S = 3.0
 
 

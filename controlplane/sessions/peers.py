@@ -2,7 +2,7 @@
 
 Every request gets an answer; a failure is answered with a problem. The peer has authenticated,
 authorized and validated the client's request, and its certificate proves that it is a replica of
-this cell.
+this cluster.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ class Segment(Struct, frozen=True, kw_only=True):
 
 
 class Expired(Struct, frozen=True, kw_only=True):
-    """What is kept of the files that were deleted for their age.
+    """Metadata retained from the files that expired and were deleted.
 
     ``seq`` is the last of their records, ``end`` the end of the chain there, and ``digest`` that of
     the last file.

@@ -61,7 +61,7 @@ SEND_BYTES_MAX = 4 * 2**20
 # change of state queued until the state changes, so many short waits would pile up.
 CONNECT_POLL_S = 0.01
 
-# With it a member that is cut off from the quorum ends the stream instead of staying silent.
+# With this metadata, a member that has lost quorum closes the stream instead of leaving it idle.
 _NEEDS_LEADER = (("hasleader", "true"),)
 _OPTIONS: tuple[tuple[str, int], ...] = (
     ("grpc.max_receive_message_length", RECEIVE_BYTES_MAX),

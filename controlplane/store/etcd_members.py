@@ -6,7 +6,7 @@ deadline, a call within a bounded total. An answer from another cluster, or one 
 known revision, is discarded.
 
 It never repeats a write of unknown outcome unless the caller says that repeating is harmless. After
-a restore of etcd from a backup its revisions go back: replicas must be restarted then.
+a restore of etcd from a backup its revisions decrease: replicas must be restarted then.
 """
 
 from __future__ import annotations
@@ -53,9 +53,9 @@ class Limits(Struct, frozen=True):
     """Time limits of calls.
 
     ``attempt_s`` detects a stopped member soon; ``total_s`` outlasts an election of etcd.
-    ``watch_idle_timeout_s``: a watch that is silent this long is asked for progress, and counts as
-    dead after the same time again. gRPC's own keep-alive does not notice a stopped member (60 s of
-    silence were seen).
+    ``watch_idle_timeout_s``: a watch that is idle for this long is asked for progress, and counts
+    as dead after the same time again. gRPC's own keep-alive does not notice a stopped member (60 s
+    of silence were seen).
     """
 
     attempt_s: float = 0.5

@@ -129,7 +129,7 @@ class EtcdStore:
         return answer.items[0] if answer.items else None
 
     async def commit(self, fence: CommitGuard, writes: Sequence[Write]) -> Committed | NotCommitted:
-        """Raise, besides the port's errors, ChangeTooLarge; OutcomeUnknown at the first doubt.
+        """Raise the port's errors, ChangeTooLarge, or OutcomeUnknown on any ambiguous failure.
 
         A commit with a new commit marker may be repeated: if the first one took effect, the guard
         refuses the second. The write that exceeds etcd's quota may have been applied although etcd

@@ -1,8 +1,8 @@
 """Watches a prefix across failures of etcd members.
 
-A stream that ends, or that stays silent after a progress request, is closed, and the watch
-continues on another member from the last delivered revision. So no event is missed, and repeated
-ones are dropped.
+A stream that ends, or that does not answer a progress request, is closed, and the watch continues
+on another member from the last delivered revision. So no event is missed, and repeated ones are
+dropped.
 
 It continues from the last delivered revision, not from the one after it: if that one is the newest
 compacted revision, etcd before 3.4.36 and 3.5.18 leaves out its deletions. One revision earlier,

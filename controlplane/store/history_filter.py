@@ -10,8 +10,8 @@ from shared.derived.event_kinds import kind_matches
 from shared.model import DEFAULT_TENANT, Operation
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
 
-# What belongs to the whole cell has the empty owner. Up to schema level 3 it was stored as the
-# default tenant's, and only its kind tells the two apart.
+# Cluster-scoped entries have the empty owner. Up to schema level 3 they were stored under the
+# default tenant, and only their kind distinguishes them from that tenant's entries.
 CELL = ""
 KINDS_OF_CELL = ("cluster.", "flavor.", "join_token.", "network.", "node.")
 
@@ -23,7 +23,7 @@ class EntryType(enum.StrEnum):
 
 
 class Owners(Struct, frozen=True):
-    """The owners whose entries a reader may see: ``tenants`` by id, None for all; and the cell."""
+    """Owners that a reader may see: ``tenants`` by id, None for all; ``cell``: the cluster."""
 
     tenants: tuple[str, ...] | None
     cell: bool = False
@@ -76,7 +76,7 @@ class OperationFilter(Struct, frozen=True, kw_only=True):
 
 
 def owner_of(tenant: str, kind: str) -> str:
-    """Return the owner of an event, audit record or operation: its tenant, or the CELL."""
+    """Return the owner of an event, audit record or operation: its tenant, or ``CELL``."""
     return CELL if tenant == DEFAULT_TENANT and kind.startswith(KINDS_OF_CELL) else tenant
 
 

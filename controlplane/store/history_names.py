@@ -1,7 +1,7 @@
 """Finds entries of a replica's copy of history by the names of their objects, also of deleted ones.
 
-The names are inside the entries, where SQLite cannot look, so a table lists them. A release without
-it adds entries that the table lacks: they are read when somebody next asks. All methods block.
+The names are inside the entries, where SQLite cannot query them, so a table indexes them. Entries
+added by a release without that table are indexed at the next query. All methods block.
 """
 
 from __future__ import annotations

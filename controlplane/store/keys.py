@@ -24,8 +24,7 @@ REPLICAS = f"{ROOT}replicas/"
 LEADER = f"{ROOT}leader"
 COMMIT_MARKER = f"{ROOT}applied"
 CLUSTER = f"{STATE}cluster"
-# Not below STATE, where a release complains of kinds that it does not know; elsewhere it looks past
-# them.
+# Not below STATE: a release reports unknown kinds there, but ignores them elsewhere.
 IDEMPOTENCY = f"{ROOT}idempotency/"
 ADMISSION = f"{ROOT}admission/"
 # Neither does 0.3 complain of kinds here: resources, and cloud-init data.

@@ -228,7 +228,7 @@ class ModelEtcd:
         task.add_done_callback(self._served)
 
     async def close(self) -> None:
-        """Cancel the requests under way and stop the leases' timers."""
+        """Cancel the requests in progress and stop the leases' timers."""
         requests = list(self._requests)
         for task in requests:
             task.cancel()
@@ -243,7 +243,7 @@ class ModelEtcd:
             task.exception()  # Mark its error as retrieved: its client may be gone.
 
     def _first_revision(self) -> int:
-        """Return the revision of the oldest events kept, or the next one when there are none."""
+        """Return the revision of the oldest retained events, or the next one if there are none."""
         return self.revision - len(self._history) + 1
 
     def _keys_in(self, key: str, range_end: str) -> list[str]:

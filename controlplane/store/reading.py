@@ -192,7 +192,7 @@ def known_revision(state: ClusterState, item: KeyValue) -> int:
     RecordUnreadable for a key that is not of this release.
     """
     if item.key.startswith(keys.HISTORY):
-        # Entries never change, and are only kept by their number.
+        # Entries are immutable, and are tracked only by their sequence number.
         return item.mod_revision if keys.history_seq(item.key) in state.history else 0
     if not keys.holds_record(item.key):
         return item.mod_revision

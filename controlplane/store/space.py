@@ -70,7 +70,7 @@ class StoreSpace:
         """Compact, defragment one member after the other, and clear the alarm.
 
         etcd's leader comes last, so that it changes once at most. Raises StateConflict while a
-        repair is under way here, and what the store raises; it may be repeated at any time.
+        repair is in progress here, and what the store raises; it may be repeated at any time.
         """
         if self._repairing:
             raise StateConflict(

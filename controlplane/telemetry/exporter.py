@@ -5,7 +5,7 @@ must stay cheap, because the API counts every request: the child of each label s
 and then held. Names and labels are an interface: dashboards and alerts rely on them.
 
 ``cluster_metrics.py`` writes the figures of nodes and VMs. A scrape is written in pieces with a
-pause after each, so that one of a large cell does not delay the renewal of the leader's lease.
+pause after each, so that scraping a large cluster does not delay the renewal of the leader's lease.
 """
 
 from __future__ import annotations
@@ -98,7 +98,7 @@ class Metrics:
         self._http.observe(route, method, status, duration_s)
 
     def request_paced(self, *, is_refused: bool) -> None:
-        """Count a request over its sender's limit: it has waited for its turn, or was refused."""
+        """Count a request over its sender's rate limit, as either delayed or refused."""
         (self._refused if is_refused else self._delayed).inc()
 
     def etcd_request(self, method: str, duration_s: float) -> None:

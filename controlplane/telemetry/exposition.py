@@ -1,7 +1,7 @@
 """Writes figures in Prometheus' text format, in pieces.
 
-The library for that takes ten times as long for a line, and writes everything at once: a large cell
-would hold the event loop for seconds, and its leader's lease could end meanwhile.
+The Prometheus library takes ten times as long for a line, and writes everything at once: a large
+cluster would block the event loop for seconds, and its leader's lease could expire meanwhile.
 """
 
 from __future__ import annotations

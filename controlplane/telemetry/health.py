@@ -32,9 +32,9 @@ from shared.runtime.clock import Clock
 from shared.text.units import GIB
 
 PERIOD_S = 15.0
-# Looks in the five minutes over which etcd's slow answers are counted.
+# Samples in the five-minute window over which etcd's slow responses are counted.
 ANSWER_SAMPLES = 20
-# Nodes that are looked at without a pause: 3 ms.
+# Nodes checked before yielding to the event loop: 3 ms.
 NODES_AT_ONCE = 500
 # Below this schema level, backups are not recorded.
 BACKUPS_LEVEL = 4
@@ -191,7 +191,7 @@ class HealthSources(Struct, frozen=True, kw_only=True):
 class HealthFigures:
     """``tables`` are the latest figures by name: replaced, and never changed.
 
-    A figure that is not known is missing, and they all are before the first look.
+    Unknown figures are omitted; before the first poll, all are unknown.
     """
 
     name = "health figures"
@@ -226,7 +226,7 @@ class HealthFigures:
         for source in self._sources.features:
             rows |= source(now)
         rows |= {name: {(): value} for name, value in self._of_cell()}
-        # To free the memory of the last look takes some time of its own.
+        # Yield first: freeing the previous poll's tables also takes time.
         await asyncio.sleep(0)
         self.tables = {name: FigureTable(FIGURES[name][0], each) for name, each in rows.items()}
 
@@ -330,9 +330,9 @@ def _last_backup(cluster: Cluster) -> datetime:
 
 
 def is_missing(node: Node, now: datetime, left_alone: timedelta) -> bool:
-    """Return whether a node is silent although it should be there.
+    """Return whether a node is unexpectedly unreachable.
 
-    One whose agent was stopped in order is expected back from its reboot after ``left_alone``.
+    A node whose agent stopped cleanly is expected back from its reboot after ``left_alone``.
     """
     if not is_unreachable(node) or node.lost or node.hands_off:
         return False

@@ -1,4 +1,4 @@
-"""Counts the VMs that lack the backups which their plans promise."""
+"""Counts the VMs that lack the backups which their plans require."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from shared.records.backups import BackupPlan, BackupSeries, series_id
 
 # Plans count in hours.
 PERIOD = timedelta(minutes=1)
-# VMs that are looked at without a pause: a few milliseconds.
+# VMs checked before yielding to the event loop: a few milliseconds.
 VMS_AT_ONCE = 2000
 
 
 class BackupWatch:
-    """Looks at all VMs, again and again."""
+    """Periodically checks all VMs for overdue backups."""
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state

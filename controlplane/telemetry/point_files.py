@@ -40,7 +40,7 @@ class PointFiles(Protocol):
 
 
 class PointFolder:
-    """Implements ``PointFiles`` in a directory, which is created when it is first looked at."""
+    """Implements ``PointFiles`` in a directory, which is created on first access."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from shared.runtime.clock import Clock
 
-# Far more than run at once in the largest cell; beyond it the longest unchanged are dropped.
+# Far more than run at once in the largest cluster; beyond it the longest unchanged are dropped.
 OPERATIONS_MAX = 10_000
 # Unread figures of one reader.
 WAITING_MAX = 1_000

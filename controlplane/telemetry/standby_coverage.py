@@ -26,7 +26,7 @@ from shared.records.standbys import Standby, StandbySeries
 
 # The shortest of all standbys is overdue after 20 s, the usual one after 20 minutes.
 PERIOD = timedelta(seconds=30)
-# VMs that are looked at without a pause: a few milliseconds.
+# VMs checked before yielding to the event loop: a few milliseconds.
 VMS_AT_ONCE = 500
 
 
@@ -97,7 +97,7 @@ def _backups(state: ClusterState, vm: Vm) -> Iterator[Backup]:
 
 
 class StandbyWatch:
-    """Looks at the VMs of all standbys, again and again."""
+    """Periodically checks the VMs of all standbys for overdue copies."""
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state

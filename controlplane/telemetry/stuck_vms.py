@@ -1,7 +1,7 @@
-"""Finds VMs that do not get on: those that should run and do not, and migrations that stand still.
+"""Finds stuck VMs: those that should run and do not, and stalled migrations.
 
-Records rarely say since when, so each replica remembers that. One that has just started takes what
-the record says, and counts the others anew.
+Records rarely say when such a state began, so each replica tracks that in memory. A newly started
+replica uses the record's time if there is one, and otherwise restarts the timer.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from shared.parts.virtualization import EMULATION, KVM
 STARTS_WITHIN = timedelta(minutes=5)
 # Agents report the progress of a migration every second.
 MOVES_WITHIN = timedelta(minutes=10)
-# VMs that are looked at without a pause: 2 ms.
+# VMs checked before yielding to the event loop: 2 ms.
 VMS_AT_ONCE = 2000
 
 
@@ -45,7 +45,7 @@ class _Standstill(Struct, frozen=True):
 
 
 class VmWatch:
-    """Looks at all VMs, again and again."""
+    """Periodically checks for VMs that are down and migrations that have stalled."""
 
     def __init__(self, state: ClusterState, progress: ProgressBoard) -> None:
         self._state = state
@@ -89,7 +89,7 @@ class VmWatch:
         if node is not None and node.is_off and vm.spec.ha.on_node_loss is not NodeLoss.RESTART:
             return True
         placed = condition(vm, PLACED)
-        # The user of a new VM is answered that there is no room for it.
+        # The creator of a new VM is already told that there is no capacity for it.
         return placed is not None and not placed.status and not may_have_run(vm)
 
     def _count_stalled(self, now: datetime) -> int:
@@ -97,7 +97,7 @@ class VmWatch:
         present: dict[str, _Standstill] = {}
         for vm_id in self._state.claimed_vm_ids():
             claim = self._state.vms[vm_id].record.status.migration
-            # One that waits for its turn stands still on purpose.
+            # A queued migration is not stalled.
             if claim is None or claim.stage is MigrationStage.REQUESTED:
                 continue
             ends = (self._node(claim.source), self._node(claim.destination))

@@ -24,7 +24,7 @@ PERIOD_S = 5.0
 # Agents send a batch every ten seconds.
 SENDS_WITHIN_S = 60.0
 
-# All nodes and VMs of the largest cell. With several replicas each holds only its share of them.
+# All nodes and VMs of the largest cluster. With several replicas each holds only its share of them.
 OBJECTS_MAX = 110_000
 
 # Samples closer together than this share of a period are ignored: a rate over a few milliseconds
@@ -122,9 +122,9 @@ class Windows:
             return True
         interval_s = sample.at - ring.last.at
         if abs(interval_s) > self._window_s:
-            # The object was silent for longer than the window, or a clock was set back by more:
-            # start a new ring. Otherwise one date from the future would block the object's window
-            # permanently.
+            # The object sent no samples for longer than the window, or a clock was set back by
+            # more: start a new ring. Otherwise one date from the future would block the object's
+            # window permanently.
             self._rings[sample.object] = _Ring(sample)
             return True
         if interval_s < self._interval_min_s:
@@ -148,7 +148,7 @@ class Windows:
     def clocks(self, now: float) -> dict[str, float]:
         """Return by how many seconds each node's clock is ahead, if its agent sends samples here.
 
-        Other nodes are silent, or send them to another replica: the points of them are old.
+        Other nodes are unreachable or send samples to another replica, so their data is stale.
         """
         since = now - SENDS_WITHIN_S
         return {node_id: ahead for node_id, (at, ahead) in self._batches.items() if at >= since}

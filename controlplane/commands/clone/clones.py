@@ -256,7 +256,7 @@ def hold_original(transaction: Transaction, operation: Operation) -> Operation:
 
 
 def has_same_disks(original: Vm, clone: Vm, snapshot_id: str) -> bool:
-    """Return whether the original still has the disks for which its clone has got room."""
+    """Return whether the original's disks still match those allocated for its clone."""
     sizes = {disk.name: disk.size_gib for disk in cloned_disks(original, snapshot_id)}
     return sizes == {disk.name: disk.size_gib for disk in clone.spec.disks}
 

@@ -1,7 +1,8 @@
 """Takes and drops the snapshot that keeps a VM's files unchanged while a clone reads them.
 
-Both are numbered changes of the VM's disks, without an operation. The node reports the first one
-once no merge of files is under way, and begins none among these files until the second one.
+Both are numbered changes of the VM's disks, without an operation. The node acknowledges the
+snapshot once no merge is in progress, and starts no merge of these files until the snapshot is
+dropped.
 """
 
 from __future__ import annotations

@@ -13,12 +13,12 @@ from shared.errors import StateConflict, Unavailable
 from shared.model import ApiKey, Cluster
 from shared.records.identity import default_tenant
 
-# One transaction holds 128 writes; the commit marker and other commands need room too.
+# One transaction holds 128 writes; the commit marker and other commands need some too.
 TRIM_MAX = 100
 
 
 class BootstrapCluster(Struct, frozen=True, kw_only=True):
-    """Writes the cell's record and its first API key; does nothing once there is a cluster."""
+    """Writes the cluster record and the first API key; does nothing if the cluster exists."""
 
     cluster: Cluster
     admin_key: ApiKey

@@ -1,4 +1,4 @@
-"""Checks the cell's public URL and its trusted proxies, and gives each a single spelling."""
+"""Validates and normalizes the cluster's public URL and trusted proxies."""
 
 from __future__ import annotations
 

@@ -211,7 +211,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             status = with_log_on(status, before.node, seen.node_id)
         status = without_condition(status, PLACED)
         if state is AttemptState.RUNNING:
-            # The room of a stopped VM may have been given away since the backup.
+            # A stopped VM's capacity may have been reallocated since the backup.
             status = with_condition(
                 status, Condition(type=PLACED, status=True, since=transaction.now)
             )

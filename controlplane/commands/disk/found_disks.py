@@ -74,7 +74,7 @@ def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:
         return vm  # Its disks still follow into other files, and that change goes on.
     if tuple(made_of) == known:
         return vm
-    # A change that was under way at the time of the backup is over.
+    # A change that was in progress at the time of the backup has ended.
     free_volumes(transaction, vm, retained=vm.spec.disks)
     lazy = () if old else vm.disks.lazy
     state = replace(vm.disks, files=tuple(made_of), discarded=(), lazy=lazy)

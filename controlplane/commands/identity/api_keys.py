@@ -13,7 +13,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level, require_lev
 from shared.errors import Conflict, NameTaken, NotFound
 from shared.model import DEFAULT_TENANT, ApiKey
 
-# Of one account. Each request with an unknown key looks them up by id, so this bounds only memory.
+# Per account. Keys are looked up by id, so this limit only bounds memory use.
 KEYS_MAX = 200
 # Each use within this time of the last recorded one is not recorded.
 USE_PERIOD = timedelta(hours=1)

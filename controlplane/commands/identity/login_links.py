@@ -79,9 +79,9 @@ class UseLoginLink(Struct, frozen=True, kw_only=True, tag="use_login_link"):
             session = replace(self.session, api_key=key.id)
         else:
             raise Unauthenticated("the login that asked for this link has ended")
-        # Kept until it expires, so that a second use is refused with the reason.
+        # Retained until it expires, so that a second use is refused with the reason.
         transaction.put(replace(link, used_at=now))
-        # Otherwise a copied session could go on for ever, from link to link.
+        # Otherwise a copied session could be extended indefinitely by chaining links.
         ends_at = None if asked is None else asked.expires_at
         return store_session(transaction, session, self.by, ends_at)
 

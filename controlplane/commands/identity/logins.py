@@ -38,7 +38,7 @@ LONGEST_IN_BROWSER = timedelta(hours=12)
 REPEATED_WITHIN = timedelta(minutes=1)
 # It may also have been asleep or without a network; that happens to a session once in this time.
 LATE_ONCE_IN = timedelta(days=1)
-# One transaction holds 128 writes; the commit marker and other commands need room too.
+# One transaction holds 128 writes; the commit marker and other commands need some too.
 FORGET_MAX = 100
 ENDED = "the session has ended: log in again"
 _HAVE_PREFERENCES = (User, ServiceAccount, ApiKey, Session)
@@ -241,7 +241,7 @@ class ForgetLogins(Struct, frozen=True, kw_only=True):
 
 
 def _forget_groups(transaction: Transaction) -> bool:
-    """Otherwise another way in would keep the roles of groups that its user has long left."""
+    """Drop expired group memberships, or another login method would retain their roles."""
     settings, now = sign_on_settings(transaction), transaction.now
     changed = []
     for user in (each for each in transaction.all_of(User) if _has_several_login_methods(each)):

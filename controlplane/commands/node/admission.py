@@ -18,7 +18,7 @@ from shared.text.addresses import host_and_port
 
 # Valid tokens at a time; each is for one machine.
 TOKENS_MAX = 1_000
-# Expired tokens that each new one deletes: a transaction has room for 128 writes.
+# Expired tokens deleted with each new token: a transaction is limited to 128 writes.
 PRUNED_AT_ONCE = 20
 # A node that waits for approval keeps asking with its token, also this long after the token
 # expired.

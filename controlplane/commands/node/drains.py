@@ -35,10 +35,10 @@ DRAIN_DEADLINE = timedelta(hours=24)
 
 
 class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
-    """Returns the id of the operation; a repeated request gets the one that is under way.
+    """Returns the operation's id; a repeated request gets the operation in progress.
 
-    Raises NotFound, StateConflict while an earlier drain is being undone, or when the one under way
-    skips other VMs.
+    Raises NotFound, StateConflict while an earlier drain is being undone, or when the drain in
+    progress skips other VMs.
     """
 
     node_id: str
@@ -82,7 +82,7 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
         return operation.id
 
     def _check_same(self, transaction: Transaction, in_progress: Operation) -> None:
-        """Raise StateConflict unless the drain under way skips the same VMs."""
+        """Raise StateConflict unless the drain in progress skips the same VMs."""
         skips = journal_of(in_progress).skip
         if set(skips) != set(self.skip):
             names = [vm.name for skip in skips if (vm := transaction.find(Vm, skip)) is not None]

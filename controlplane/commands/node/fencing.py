@@ -1,4 +1,4 @@
-"""Writes the changes of the saga that switches a silent node off, and an agent's orderly stop.
+"""Writes the changes of the saga that fences an unreachable node, and an agent's clean stop.
 
 The functions below the commands are effects of the steps in ``controlplane/sagas/fence.py``.
 """
@@ -30,7 +30,7 @@ OFF_LIMIT = timedelta(seconds=120)
 
 
 class OpenFence(Struct, frozen=True, kw_only=True):
-    """Opens the saga for a silent node with power devices, unless there is one. Returns its id.
+    """Opens the saga for an unreachable node with power devices, if none is open. Returns its id.
 
     Raises NotFound; StateConflict when the node has returned, or has no devices any more.
     """
@@ -47,9 +47,9 @@ class OpenFence(Struct, frozen=True, kw_only=True):
 
 
 class RequestFence(Struct, frozen=True, kw_only=True, tag="request_fence"):
-    """Has a silent node switched off for a person, which lifts the rules against false alarms.
+    """Fences an unreachable node on an operator's request, bypassing the false-alarm rules.
 
-    Returns the id of the operation: that of the saga under way, if there is one. Raises NotFound,
+    Returns the id of the operation: that of the saga in progress, if there is one. Raises NotFound,
     StateConflict, UpgradeUnfinished.
     """
 
@@ -116,7 +116,7 @@ def _begin(
 
 
 def _check(node: Node) -> None:
-    """Raise StateConflict unless the node is silent and has power devices."""
+    """Raise StateConflict unless the node is unreachable and has power devices."""
     if node.is_off:
         raise StateConflict(f"node {node.name!r} is off already")
     if node.state is NodeState.READY:

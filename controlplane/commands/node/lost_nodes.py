@@ -43,7 +43,7 @@ from shared.journals.migration import Leftover
 from shared.model import DiskSpec, Node, NodeState, Power, Vm
 from shared.parts.node_power import NodeLoss
 
-# Leaves room in a transaction, which holds twice as many writes, for the last VM of a step.
+# A transaction holds twice as many writes; the margin is for the last VM of a step.
 STEP_WRITES_MAX = 60
 
 

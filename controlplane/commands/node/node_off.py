@@ -29,7 +29,7 @@ NodeCheck = Callable[[Transaction, Vm, str], None]
 
 
 class ConfirmOff(Struct, frozen=True, kw_only=True, tag="confirm_off"):
-    """Records a person's word that a silent node is off. Returns the node's id.
+    """Records an operator's confirmation that an unreachable node is off. Returns the node's id.
 
     Raises NotFound, StateConflict while the node's agent is connected.
     """

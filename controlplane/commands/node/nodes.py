@@ -1,4 +1,4 @@
-"""Records nodes: they join, report, fall silent, are cordoned and removed."""
+"""Records nodes: they join, report, become unreachable, are cordoned and removed."""
 
 from __future__ import annotations
 
@@ -77,8 +77,8 @@ class JoinNode(Struct, frozen=True, kw_only=True):
         )
         was_not_off = ended_boot(node.boot_id) == self.boot_id
         if was_not_off:
-            # Its guests that were started elsewhere are ended here, as after any move; the others
-            # are reported as running. Until a person has looked, it gets nothing else.
+            # Guests that were restarted elsewhere are destroyed here, as after any move; the others
+            # are reported as running. The node gets no new VMs until an operator has checked it.
             transaction.event(
                 "node.was_not_off", node.id, self.by, name=self.name, boot_id=self.boot_id
             )
@@ -128,7 +128,7 @@ class TouchNode(Struct, frozen=True, kw_only=True):
 
 
 class SetNodeState(Struct, frozen=True, kw_only=True):
-    """Records whether a node's agent is connected; a silent node is not proven to be down."""
+    """Records whether a node's agent is connected; an unreachable node may still be up."""
 
     node_id: str
     state: NodeState
@@ -147,8 +147,8 @@ class SetNodeState(Struct, frozen=True, kw_only=True):
 class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
     """Cordons or uncordons a node. Returns its id.
 
-    ``hands_off`` also forbids switching it off while it is silent. Nothing happens if it already is
-    so. Raises NotFound, StateConflict during a drain or a test of its power, UpgradeUnfinished.
+    ``hands_off`` also forbids fencing the node while it is unreachable. The command is idempotent.
+    Raises NotFound, StateConflict during a drain or a test of its power, UpgradeUnfinished.
     """
 
     node_id: str

@@ -72,7 +72,7 @@ class Connection(Struct, frozen=True):
 
     @classmethod
     def of(cls, node: Node) -> Connection | None:
-        """Return a node's connection; None while it is silent."""
+        """Return a node's connection; None while it is unreachable."""
         return cls(node.state_since, node.boot_id) if node.state is NodeState.READY else None
 
 

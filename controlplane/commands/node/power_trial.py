@@ -25,8 +25,8 @@ TEST_DEADLINE = timedelta(hours=1)
 class RequestPowerTest(Struct, frozen=True, kw_only=True, tag="request_power_test"):
     """Begins the test of a node's power devices. Returns the operation's id.
 
-    A repeated request returns the test under way. Raises NotFound, UpgradeUnfinished; StateConflict
-    unless the node is connected, cordoned and empty, and has power devices.
+    A repeated request returns the test in progress. Raises NotFound, UpgradeUnfinished;
+    StateConflict unless the node is connected, cordoned and empty, and has power devices.
     """
 
     node_id: str

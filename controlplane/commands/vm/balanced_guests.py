@@ -1,4 +1,4 @@
-"""Keeps the balancer's migrations from troubling guests: none is held, and a busy one rests."""
+"""Limits the impact of rebalancing on guests: no strict migrations, a cooldown for busy VMs."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def after_failed_move(status: VmStatus, error: Problem | None, now: datetime) ->
 
 
 def is_cooldown_over(vm: Vm, now: datetime) -> bool:
-    """Return whether a VM is still marked as too busy, although its rest is over."""
+    """Return whether a VM is still marked as too busy, although its cooldown is over."""
     busy = condition(vm, TOO_BUSY)
     return busy is not None and now - busy.since >= TOO_BUSY_COOLDOWN
 

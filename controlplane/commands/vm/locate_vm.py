@@ -45,7 +45,7 @@ class ReleasedDomain(Struct, frozen=True, kw_only=True):
 class Located(Struct, frozen=True, kw_only=True):
     """The VM's domain. ``others`` are further domains of it, which stay untouched.
 
-    ``sure``: a stopped one may be started again without doubt.
+    ``at_rest``: the domain is stopped. ``sure``: a stopped domain is known to be safe to restart.
     """
 
     seen: ReportedDomain

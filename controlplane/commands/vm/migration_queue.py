@@ -1,9 +1,9 @@
 """Keeps migrations in one queue: what a person asked for, then drains, then rebalancing.
 
-The queue is stored nowhere: it follows from the open operations. A migration keeps a slot from
-those behind it while it could begin at once. It also reserves one on each of its nodes while a
-later migration runs there: otherwise it would wait for as long as they are busy in turn. What the
-records do not show, such as which nodes have room for its VM, its saga says with ``note_awaited``.
+The queue is not stored: it is derived from the open operations. A migration that could start now
+reserves a slot against those behind it. It also reserves a slot on each of its nodes while a later
+migration runs there: otherwise it would starve while the nodes are alternately busy. Its saga uses
+``note_awaited`` to report what the records do not show, such as which nodes can fit its VM.
 """
 
 from __future__ import annotations
@@ -211,7 +211,7 @@ def check_queue_position(
 def admit(destination: str, limits: MigrationLimits) -> Effect:
     """Book the slots of both nodes. Raises StateConflict while there is none, or others are ahead.
 
-    A migration that changes its destination has had its turn already.
+    A migration that changes its destination does not queue again.
     """
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:

@@ -95,10 +95,10 @@ def no_slot(
 
 
 def claim_destination(check: NodeCheck, copied: tuple[str, ...]) -> Effect:
-    """Allocate the destination's generation and room; ``copied`` are the disks to copy. Those made
-    from images go on to lie over them, if the destination's agent can do that.
+    """Allocate the destination's generation and capacity; ``copied`` are the disks to copy. Disks
+    made from images keep them as backing files, if the destination's agent supports that.
 
-    Raises StateConflict when there is no room any more.
+    Raises StateConflict when the destination no longer has the capacity.
     """
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:

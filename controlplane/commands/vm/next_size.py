@@ -27,7 +27,7 @@ from shared.text.names import Name
 
 # Each start that does not come about adds two; libvirt holds a start up for minutes at most.
 EARLIER_SIZES_MAX = 16
-# For so long after the loss of a node, free room is for its VMs that have no new node yet.
+# For this long after a node failure, free capacity is reserved for its VMs that await a new node.
 AFTER_NODE_LOSS = timedelta(minutes=15)
 
 NodeCheck = Callable[[Transaction, Vm, str], None]
@@ -70,7 +70,7 @@ def with_next_size(vm: Vm, patch: NextSizePatch, flavor: Flavor | None) -> Vm:
 
 
 def sized_for_start(transaction: Transaction, vm: Vm, check: NodeCheck, by: Author) -> Vm:
-    """Return a bound VM with the size that it starts with: its next one, if the node has room.
+    """Return a bound VM with the size to start with: its next size, if that fits the node.
 
     Raises what ``check`` raises for the present size, if the VM can start with neither.
     """

@@ -74,8 +74,8 @@ class ReleaseVm(Struct, frozen=True, kw_only=True, tag="release_vm"):
 def released(transaction: Transaction, vm: Vm, by: Author) -> None:
     """Forget a VM whose domain is libvirt's own.
 
-    The records of its volumes go with it: their files are disks of that domain, so no other VM may
-    get them, and nothing may delete them. Its addresses are kept from other VMs.
+    The records of its volumes are deleted too: their files are disks of that domain, so they must
+    not be attached to another VM or deleted. Its addresses stay reserved.
     """
     for volume in _volumes(transaction, vm):
         delete_with_dismissals(transaction, volume)

@@ -1,7 +1,7 @@
 """Writes the changes of a migration that copies the files of a stopped VM to another node.
 
-From before the first byte, the copies are a pending cleanup on that node: that reserves their room,
-and has them deleted as soon as the claim ends in any other way than by ``arrive``. The functions
+Before copying starts, the copies are recorded as a pending cleanup on that node. This reserves
+their space, and has them deleted as soon as the claim ends other than by ``arrive``. The functions
 are effects of the steps in ``controlplane/sagas/stopped_moves.py``.
 """
 
@@ -55,7 +55,7 @@ def why_superseded(vm: Vm, operation: Operation) -> str:
 def begin_copy(
     destination: str, found: StoppedFiles, check: NodeCheck, limits: MigrationLimits
 ) -> Effect:
-    """Book slots and room for copies of the files ``found``. Raises StateConflict without them."""
+    """Reserve slots and space to copy the files ``found``. Raises StateConflict if unavailable."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         vm, (journal, move) = _claimed(transaction, operation), journals_of(operation)
@@ -101,7 +101,7 @@ def arrive(uefi_variables: bytes, copied_bytes: int) -> Effect:
         source, destination = transaction.node(journal.source), transaction.node(copies.node)
         others = tuple(left for left in vm.status.leftovers if left is not copies)
         free = replace(
-            without_condition(vm.status, PLACED),  # Its start asks for room there.
+            without_condition(vm.status, PLACED),  # Capacity is allocated at its next start.
             backup=None,
             leftovers=others,
             rests_on=source.id if move.was_proven else "",

@@ -27,7 +27,7 @@ NodeCheck = Callable[[Transaction, Vm, str], None]
 
 
 class RebindVm(Struct, frozen=True, kw_only=True):
-    """Binds a VM at rest to another node, which has confirmed its disks; ``why`` is for people.
+    """Binds a stopped VM to another node, which has confirmed its disks; ``why`` is for users.
 
     Raises NotFound, StateConflict when the VM or a node has changed since the decision, or while
     its old node may still start it and does not answer.
@@ -56,7 +56,7 @@ def rebind(
     by: Author,
     check: NodeCheck,
 ) -> None:
-    """Bind a VM at rest to another node. Raises StateConflict as ``RebindVm``."""
+    """Bind a stopped VM to another node. Raises StateConflict as ``RebindVm``."""
     if vm.status.node != node.id or not is_stopped(vm):
         raise StateConflict(f"{vm.name!r} is no longer at rest on {node.name!r}")
     if why_not := reason_to_stay(vm, node, transaction.now):
@@ -95,7 +95,7 @@ def note_rebound(
 
 
 def reason_to_stay(vm: Vm, node: Node, now: datetime) -> str:
-    """Return why a VM at rest cannot leave its node at present; empty if it can."""
+    """Return why a stopped VM cannot leave its node at present; empty if it can."""
     if may_run_elsewhere(vm):
         return "an earlier node may still run it"
     if tie := tie_to_node(vm, node, now):
@@ -116,7 +116,7 @@ def may_start_late(node: Node) -> str:
 
 
 def left_node(transaction: Transaction, vm: Vm, node: Node, new_node: str | None) -> VmStatus:
-    """Return the status of a VM at rest after it has left its node for another one.
+    """Return the status of a stopped VM after it has left its node for another one.
 
     Its old node counts as one that may run it until it has removed its domain, unless it cannot be
     asked: then the VM is proven stopped.

@@ -110,7 +110,7 @@ def port_of(
     """Return a new NIC's port beside a VM's ``others``; ``with_default_route`` completes it."""
     network = usable(library, Network, nic.network, tenant)
     if network is None and library.named(Network, nic.network) is not None:
-        # It is for other tenants, and so must look as if it did not exist.
+        # The network is restricted to other tenants, so it must appear not to exist.
         faults.append(unknown_network(nic.network, f"{pointer}/network"))
     if nic.mac is not None and (holder := library.vm_id_by_mac(mac)) is not None:
         faults.append(
@@ -165,7 +165,7 @@ def with_default_route(records: Records, ports: Sequence[Port]) -> tuple[Port, .
 
 
 def too_many_ovn_nics(library: Library, new: Sequence[Port], pointer: str) -> Iterator[FieldError]:
-    """Yield a fault if the overlay networks of the cell have no room for some new ports."""
+    """Yield an error if the new ports would exceed the cluster's limit on overlay NICs."""
     if library.ovn_nic_count() + sum(each.ovn is not None for each in new) > OVN_NICS_MAX:
         message = (
             f"the cluster's overlay networks can have at most {OVN_NICS_MAX:,} NICs together: "

@@ -192,7 +192,7 @@ def _check_not_adopted(vm: Vm, what: str) -> None:
 
 
 def check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
-    """Raise StateConflict unless the VM is stopped, and its next start defines its domain anew."""
+    """Raise StateConflict unless the VM is stopped, and its next start redefines its domain."""
     _check_not_adopted(vm, what)
     refusal = f"the {what} of {vm.name!r} cannot be changed"
     if vm.status.unproven is not None:

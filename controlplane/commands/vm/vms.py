@@ -151,8 +151,8 @@ def _still_there(
 class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
     """Returns the id of the operation. Raises NotFound, StateConflict.
 
-    A repeated request gets the operation that is under way: all open operations on one VM must fit
-    into the transaction that ends them.
+    A repeated request gets the operation in progress: all open operations on one VM must fit into
+    the transaction that ends them.
     """
 
     vm_id: str
@@ -170,7 +170,7 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
             failed = () if vm.spec.ha.restart else status.failed_on
             status = replace(status, crashes=0, not_before=None, fault=None, failed_on=failed)
         if vm.spec.power is Power.STOPPED:
-            status = without_condition(status, PLACED)  # Its room may have been given away.
+            status = without_condition(status, PLACED)  # Its capacity may have been reallocated.
         changed = replace(
             vm,
             spec=replace(vm.spec, power=_POWERS.get(self.action, vm.spec.power)),

@@ -13,7 +13,7 @@ from shared.errors import NovacronError
 
 log = logging.getLogger(__name__)
 
-# One transaction holds 128 writes; the commit marker and other commands need room too.
+# One transaction holds 128 writes; the commit marker and other commands need some too.
 AT_ONCE_MAX = 100
 
 

@@ -1,4 +1,4 @@
-"""Opens the saga that switches a node off, for each silent node whose VMs could run elsewhere."""
+"""Opens the fencing saga for each unreachable node whose VMs could run elsewhere."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
-"""Marks nodes as silent after a heartbeat timeout, and as ready again.
+"""Marks nodes as unreachable after a heartbeat timeout, and as ready again.
 
-A silent node may still run its guests, so nothing starts elsewhere because of it.
+An unreachable node may still run its guests, so this state alone restarts no VM elsewhere.
 """
 
 from __future__ import annotations

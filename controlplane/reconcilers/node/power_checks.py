@@ -1,9 +1,9 @@
-"""Asks the power devices of all nodes now and then, and records whether this replica can.
+"""Polls the power devices of all nodes, and records whether this replica can reach them.
 
-Runs on every replica, since each may lead when a node dies. So a wrong password is known before the
-night on which it counts, and so is a device of another machine: a node that is connected is on, and
-its devices have to say so. A machine that has just died looks the same as a wrong device, so an
-"off" counts only if the node's agent still answers half a minute later.
+Runs on every replica, since any may be the leader when a node fails. This detects a wrong password
+before fencing is needed, and also a device of another machine: a connected node is on, and its
+devices must report that. A machine that has just failed is indistinguishable from a wrong device,
+so an "off" counts only if the node's agent still answers half a minute later.
 """
 
 from __future__ import annotations
@@ -48,8 +48,8 @@ AskNode = Callable[[str, Query], Awaitable[bytes]]
 class _Known(Struct, frozen=True):
     """The devices that were asked, or are to be asked for the first time at ``again_at``.
 
-    ``connection`` is the node's when they were asked; None if it was silent. ``boot_id`` is that of
-    its boot then.
+    ``connection`` and ``boot_id`` are the node's at the time of the query; ``connection`` is None
+    if the node was unreachable.
     """
 
     devices: tuple[PowerDevice, ...]
@@ -166,7 +166,7 @@ class CheckPowerDevices:
             return failed.power_states, str(failed)
 
     def _is_certain(self, node_id: str) -> bool:
-        """Return whether a node is silent, or all of its devices say that it is on."""
+        """Return whether a node is unreachable, or all of its devices say that it is on."""
         stored = self._state.nodes.get(node_id)
         if stored is None or Connection.of(stored.record) is None:
             return True

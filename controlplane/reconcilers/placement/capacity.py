@@ -62,7 +62,7 @@ class Capacity(SnapshotCache):
         self._check(transaction, vm, node_id, restart_request(vm, lost))
 
     def check_cold(self, transaction: Transaction, vm: Vm, node_id: str) -> None:
-        """Raise StateConflict unless the node can start a VM that leaves its own one at rest."""
+        """Raise StateConflict unless the node can start a stopped VM from another node."""
         assert vm.status.node is not None, "what leaves a node was bound"
         node = transaction.node(vm.status.node)
         self._check(transaction, vm, node_id, cold_request(vm, node))
@@ -75,7 +75,7 @@ class Capacity(SnapshotCache):
     def check_capacity(
         self, transaction: Transaction, node_id: str, more_gib: dict[str, int]
     ) -> None:
-        """Raise StateConflict unless the node's pools can promise so much more to a standby."""
+        """Raise StateConflict unless the node's pools can allocate ``more_gib`` to a standby."""
         snapshot = self._alone(transaction, transaction.node(node_id))
         snapshot = snapshot.with_held(self._held_in(transaction))
         view = snapshot.nodes[node_id]
@@ -96,7 +96,7 @@ class Capacity(SnapshotCache):
         if request.disks_gib.keys() & snapshot.nodes[node_id].shared_pools:
             snapshot = replace(snapshot, shared_gib=self._shared_gib(transaction, vm, held))
         rules = (*request.affinity, *request.anti_affinity)
-        # To look at all groups takes a millisecond where there are many.
+        # Scanning all groups takes a millisecond when there are many.
         if rules and (self._planner.has_domains or any(rule.label is not None for rule in rules)):
             cluster = self._planner.snapshot.with_held(held)
             if depends_on_domains(cluster, request):
@@ -110,7 +110,7 @@ class Capacity(SnapshotCache):
         )
 
     def _held_against(self, transaction: Transaction, vm: Vm) -> ReservedCapacity | None:
-        """Return the room that a VM must leave to another one; one of a lost node need not."""
+        """Return the capacity reserved for another VM; a VM of a lost node may ignore it."""
         held = self._held_in(transaction)
         if held is None or held.vm.id == vm.id:
             return None
@@ -120,8 +120,8 @@ class Capacity(SnapshotCache):
     def _alone(self, transaction: Transaction, node: Node) -> Snapshot:
         """Return a node as if there were no other, with the transaction's changes.
 
-        Where only VMs have changed, the kept figures and these changes make it, so that the cost
-        does not depend on the number of VMs that the node has.
+        If only VMs have changed, the changes are applied to the cached totals, so that the cost
+        does not depend on the number of VMs on the node.
         """
         self._refresh()
         stored, settings = self._state.nodes.get(node.id), self._settings
@@ -143,7 +143,7 @@ class Capacity(SnapshotCache):
     def _shared_gib(
         self, transaction: Transaction, vm: Vm, held: ReservedCapacity | None
     ) -> dict[str, int]:
-        """Return the space in shared pools promised to all VMs but ``vm``, with the draft's
+        """Return the space in shared pools allocated to all VMs but ``vm``, with the transaction's
         changes.
         """
         snapshot, shared = self._planner.snapshot.with_held(held), set[str]()

@@ -1,7 +1,7 @@
 """Lets the transaction that binds a VM see VMs on other nodes of the same rack or zone.
 
-That transaction looks at one node, whose own VMs decide everything else. How evenly a group is
-spread (``max_skew``) and beside which VMs one runs is decided by the plan alone.
+That transaction checks one node, whose own VMs decide everything else. How evenly a group is spread
+(``max_skew``) and beside which VMs one runs is decided by the plan alone.
 """
 
 from __future__ import annotations

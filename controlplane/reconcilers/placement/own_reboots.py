@@ -26,7 +26,7 @@ TRIALS_AT_ONCE_MAX = 50
 
 
 class ArmReboots:
-    """A change of a VM asks at once; each pass follows changes of nodes, of room and of etcd."""
+    """Rechecks a VM as soon as it changes; each pass picks up node, capacity and etcd changes."""
 
     name = "own reboots"
     period_s = 1.0

@@ -65,7 +65,8 @@ class PlaceVms:
         self._rules = PlacementRules(term.state)
         self._spare = SpareCapacity()
         self._pass_number = 0
-        # What the last look at all waiting VMs saw, and when: until it changes, none can be placed.
+        # State and time of the last scan of waiting VMs: none can be placed until the state
+        # changes.
         self._seen: tuple[object, ...] = ()
         self._seen_at = term.clock.now()
 
@@ -94,7 +95,7 @@ class PlaceVms:
         planner, reliefs = self._capacity.planner(), [self._capacity.relief(vm) for vm in vms]
         self._rules.refresh()
         self._pass_number += 1
-        # To spare nodes, all VMs are looked at as they were before any of these was placed.
+        # The spare capacity check needs all VMs as they were before any of these was placed.
         spares = planner.snapshot.settings.spare_nodes is SpareNodes.REFUSE
         together = len(vms) if spares else PLANNED_TOGETHER
         failures: list[tuple[Vm, NovacronError]] = []

@@ -1,8 +1,9 @@
 """Starts VMs elsewhere whose own node cannot start them, if it has nothing that others lack.
 
-Level-triggered: each pass looks at the VMs that wait for a start, plans another node for those that
-need one, asks it whether it has their disks, and binds them to it. Where nothing better is found,
-they wait for their own node as before. ``commands/vm/free_vms.py`` keeps a VM from running twice.
+Level-triggered: each pass checks the VMs that wait for a start, plans another node for those that
+need one, asks that node whether it has their disks, and binds them to it. Where nothing better is
+found, they wait for their own node as before. ``commands/vm/unpinned_vms.py`` keeps a VM from
+running twice.
 """
 
 from __future__ import annotations
@@ -86,11 +87,11 @@ class SeekOtherNodes:
         self._given_up: dict[str, datetime] = {}
         self._sought_since: dict[str, datetime] = {}
         self._explained: set[str] = set()
-        # The cluster's state at the last search for a VM for which room is held.
+        # The cluster's state at the last search for a VM with reserved capacity.
         self._relief = 0
 
     def holds_back(self, vm: Vm) -> bool:
-        """Return whether a VM is not to start on its own node before others were looked at."""
+        """Return whether a VM's start on its own node must wait for the search of other nodes."""
         now, stored = self._term.clock.now(), self._term.state.nodes.get(vm.status.node or "")
         if stored is None or vm.id in self._given_up:
             return False
@@ -131,13 +132,13 @@ class SeekOtherNodes:
             return None
         node, placed = stored.record, condition(vm, PLACED)
         if node.state is NodeState.READY and not self._term.sessions.trusts(node.id):
-            return None  # It is about to connect to a new leader, or to be marked as silent.
+            return None  # It is about to connect to a new leader, or to be marked unreachable.
         why = self._why_not_here(vm, node, now)
         is_refused = placed is not None and not placed.status
         return _Wanted(vm, node, why) if why or is_refused else None
 
     def _why_not_here(self, vm: Vm, node: Node, now: datetime) -> str:
-        """Return why a VM should start elsewhere if it can, although its node has room for it."""
+        """Return why a VM should start elsewhere if it can, although it fits on its node."""
         if node.state is not NodeState.READY:
             return f"{node.name} does not answer"
         if node.faults:

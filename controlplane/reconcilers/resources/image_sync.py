@@ -31,7 +31,7 @@ PAUSE_AFTER_FAILURE_S = 1.0
 # They share the link and the disk with the images that nodes and replicas read.
 IMPORTS_MAX = 2
 COPIES_MAX = 2
-# Content without a record may be from an upload whose commit is still under way.
+# Content without a record may be from an upload whose commit is still in progress.
 UNCLAIMED_S = 60.0
 
 

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 class DropTemporarySnapshots:
     name = "temporary snapshots"
-    # A look at 50,000 VMs takes some milliseconds.
+    # Scanning 50,000 VMs takes a few milliseconds.
     period_s = 30.0
 
     def __init__(self, term: TermParts) -> None:

@@ -1,1 +1,1 @@
-"""Plans moves that repair rules, even the load out, or make room. Pure."""
+"""Plans moves that fix rule violations, balance the load, or free capacity. Pure."""

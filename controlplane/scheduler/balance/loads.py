@@ -1,9 +1,9 @@
 """Measures how uneven a cluster is, and what a move changes about that.
 
-A load is a vector: memory as promised, and then the CPUs in use at each busy moment. A node's level
-is its load as a part of what it has. Unevenness is the standard deviation of the levels, in which a
-node counts by its size, and memory as much as all moments together. Its square is a sum over nodes,
-so what a move gains depends on its two nodes alone. Pure: no I/O, no clock, no logging.
+A load is a vector: allocated memory, and then the CPUs in use at each busy moment. A node's level
+is its load as a fraction of its capacity. Unevenness is the standard deviation of the levels, in
+which a node counts by its size, and memory as much as all moments together. Its square is a sum
+over nodes, so what a move gains depends on its two nodes alone. Pure: no I/O, no clock, no logging.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class Loads:
         return [(memory, max(cpus, default=None)) for memory, *cpus in parts]
 
     def _allocated_mib(self, situation: Situation, vms: Sequence[Vm]) -> Floats:
-        """Return the memory that nodes have promised once all migrations have ended."""
+        """Return the memory allocated on each node once all migrations have ended."""
         views = situation.planner.views
         allocated = np.array([view.allocated_memory_mib for view in views], np.float64)
         for vm in vms:

@@ -1,8 +1,8 @@
 """Finds the cheapest moves after which a waiting VM fits on a node.
 
-Nodes are tried in the order of what they lack. On each, the cheapest VMs are chosen that free
-enough, and each of them gets a node that has room for it now. So the moves fit in any order, and
-also all at once. Pure: no I/O, no clock, no logging.
+Nodes are tried in order of their shortfall. On each, the cheapest VMs are chosen that free enough,
+and each of them gets a node that has capacity for it now. So the moves fit in any order, and also
+all at once. Pure: no I/O, no clock, no logging.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from shared.parts.placement_policies import SpareNodes
 
 # Nodes whose VMs could free enough, and for which destinations are sought.
 NODES_TRIED_MAX = 32
-# Plans that are checked against the loss of each node: that looks at all VMs.
+# Number of plans checked against the failure of each node: that check scans all VMs.
 PLANS_CHECKED_MAX = 4
 # Sets of one node's VMs that are compared; the first one is the greedy choice.
 STEPS_MAX = 2000
@@ -79,7 +79,7 @@ class _Leaver(Struct, frozen=True):
 
 
 def plan_capacity(situation: Situation) -> CapacityPlan:
-    """Return the moves that make room for the order's VM; none if it fits without any.
+    """Return the moves that free capacity for the order's VM; none if it fits without any.
 
     The situation's planner stays as it is.
     """
@@ -147,7 +147,7 @@ class _Search:
                     *(gib - nodes.free_gib(pool) for pool, gib in request.disks_gib.items()),
                 ]
             )
-            # How evenly a group is spread is checked with the moves: that looks at all nodes.
+            # ``max_skew`` is checked later, with the moves, because it scans all nodes.
             rules = tuple(rule for rule in request.anti_affinity if rule.max_skew is None)
             quick = replace(request, anti_affinity=rules)
             for row in np.flatnonzero(able).tolist():
@@ -243,7 +243,7 @@ class _Search:
             )
 
     def _risk(self, plan: CapacityPlan) -> str:
-        """Return what a plan would cost of the room for the loss of a node; empty if nothing."""
+        """Describe the spare capacity for HA that a plan would use up; empty if none."""
         situation, planner = self._situation, self._planner.copy()
         moved = {move.vm: move.destination for move in plan.moves}
         vms = [vm for vm in situation.vms if vm.id not in moved]
@@ -267,7 +267,7 @@ class _Search:
         return "" if placement.node is not None else placement.reason()
 
     def _count_losses(self, planner: Planner, vms: Sequence[Vm]) -> int:
-        """Return the number of nodes whose VMs would lack room elsewhere."""
+        """Return the number of nodes whose VMs would lack capacity elsewhere."""
         situation = self._situation
         here = restarting(vm for vm in vms if vm is not self._vm)
         losses = self._losses.of_each(planner, situation.nodes.values(), here, situation.ruled)

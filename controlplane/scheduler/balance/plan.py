@@ -135,7 +135,7 @@ def _notes_on_spare_capacity(draft: Draft, outcome: _Outcome) -> Iterator[str]:
 
 
 def _is_spread_evenly(vm: Vm) -> bool:
-    """Return whether room on other nodes can make a VM break its rule: see ``max_skew``."""
+    """Return whether capacity on other nodes can make a VM break its rule: see ``max_skew``."""
     rules = vm.spec.placement.anti_affinity
     return bool(rules) and any(rule.hard and rule.max_skew is not None for rule in rules)
 

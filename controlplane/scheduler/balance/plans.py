@@ -1,4 +1,4 @@
-"""Defines what the balancer looks at, and the plan that it returns."""
+"""Defines the balancer's input, and the plan that it returns."""
 
 from __future__ import annotations
 

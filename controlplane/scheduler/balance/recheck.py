@@ -18,18 +18,18 @@ from shared.parts.taints import not_tolerated
 def why_dropped(situation: Situation, move: PlannedMove) -> str:
     """Return why a move is not made; empty if it may begin now. The planner is left as it was.
 
-    A move that may begin passes the scheduler's checks, with each VM that migrates on both of its
-    nodes. If it is to even out, it makes the cluster more even by itself, whichever of the
-    migrations under way succeed. No move lives on the gain of another, not even half an exchange.
-    So a run leaves the cluster more even wherever it stops, whatever has failed or was dropped.
+    A move that may begin passes the scheduler's checks, with each migrating VM counted on both of
+    its nodes. A balancing move makes the cluster more even by itself, whichever of the migrations
+    in progress succeed. No move depends on the gain of another, not even half an exchange. So a run
+    leaves the cluster more even wherever it stops, whatever has failed or was dropped.
 
     The caller has to see to three things. Migrations that it has asked for must have their
     destinations in their VMs' records, or this misses them. A move that is refused while an earlier
     one of the plan has not ended may pass after it, as the second half of an exchange does: ask
     again then. And "more even" is by the ``moments`` given, which change slowly.
 
-    How many nodes can be lost is not asked again: that takes a placement of all VMs. This takes
-    one quick pass over them, and looks closely only at the move's two nodes.
+    Tolerance of node failures is not rechecked, since that requires placing all VMs. This function
+    makes one quick pass over the VMs, and examines only the move's two nodes in detail.
     """
     vm = next((each for each in situation.vms if each.id == move.vm), None)
     destination = situation.nodes.get(move.destination)
@@ -95,7 +95,7 @@ def _why_useless(situation: Situation, vm: Vm, move: PlannedMove) -> str:
 
 
 def _least_gain(situation: Situation, move: PlannedMove) -> float:
-    """Return what a move gains if each migration under way ends as is worst for it."""
+    """Return a move's gain under the worst outcome of each migration in progress."""
     loads = Loads(situation, only=(move.source, move.destination))
     number = loads.number_of[move.vm]
     gain = float(loads.gains(number)[loads.row_of[move.destination]])

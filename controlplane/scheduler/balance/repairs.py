@@ -37,7 +37,7 @@ def find_broken(draft: Draft, numbers: Iterable[int] | None = None) -> dict[int,
 def repair(draft: Draft, broken: Collection[int], end: int) -> None:
     """Move VMs that break a rule, the cheapest first, until the draft has ``end`` steps.
 
-    One move may repair the rules of several VMs, or make room for another repair.
+    One move may repair the rules of several VMs, or free capacity for another repair.
     """
     stays = draft.stays(MovePurpose.REPAIR) if broken else []
     waiting = sorted((n for n in broken if stays[n] is None), key=draft.copy_gib)

@@ -20,7 +20,7 @@ from shared.journals.rebalancing import MovePurpose
 
 # A usual VM moves if its two nodes still differ by this part of a node afterwards.
 TOLERANCE = 0.04
-# Nodes that are searched together: each step looks at all their VMs on all of them.
+# Nodes that are searched together: each step evaluates all their VMs on all of them.
 WINDOW = 32
 # VMs at home that may begin an exchange: those whose move alone gains most.
 OPENERS = 16

@@ -1,1 +1,1 @@
-"""The reasons against a node, by what they look at."""
+"""The checks that reject a node, grouped by subject."""

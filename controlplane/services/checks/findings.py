@@ -72,7 +72,7 @@ async def list_findings(context: Context, principal: Principal) -> FindingList:
 
 
 async def _of_scope(context: Context, principal: Principal) -> FindingList:
-    """Return the findings that are kept for all callers with the same view: none is personal."""
+    """Return the findings cached for all callers with the same view: none is user-specific."""
     scope = principal.scope
     sees_cell = principal.permissions >= CELL
     sees_operations = Permission.OPERATIONS_READ in principal.permissions
@@ -163,7 +163,7 @@ def _of_features(context: Context, now: datetime) -> Iterator[Issue]:
 
 
 async def _losses(context: Context, principal: Principal) -> list[Issue]:
-    """Return the nodes whose loss the others have no room for, where the cluster has a rule."""
+    """Return the nodes whose VMs would not fit elsewhere, unless ``spare_nodes`` is off."""
     if context.scheduler.spare_nodes is SpareNodes.OFF:
         return []
     headroom = await headroom_now(context, principal.scope.tenant)

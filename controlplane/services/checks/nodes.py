@@ -36,7 +36,7 @@ def check_nodes(state: ClusterState, versions: Collection[str]) -> Iterator[Issu
         found = [*_connection(state, node), *_faults(state, node), *_guests(node, versions)]
         healthy += not found
         yield from found
-        # In a cell of one node, no VM could start elsewhere.
+        # In a single-node cluster, no VM could start elsewhere.
         if len(nodes) > 1 and node.state is NodeState.READY:
             yield from _fencing(node)
         if len(nodes) > 1:
@@ -79,7 +79,7 @@ def _connection(state: ClusterState, node: Node) -> Iterator[Issue]:
 
 
 def _faults(state: ClusterState, node: Node) -> Iterator[Issue]:
-    """Yield what keeps a connected node from running guests; a silent one has told nothing new."""
+    """Yield why a connected node cannot run guests; an unreachable node's faults are stale."""
     for fault in node.faults if node.state is NodeState.READY else ():
         own, remedy = "", f"journalctl -u libvirtd -u novacron-agent on {NAME}"
         code = FindingCode.NODE_STARTS_NO_GUESTS
@@ -217,7 +217,7 @@ def _issue(
 def check_admissions(
     admissions: Iterable[Admission], nodes: Mapping[str, str], now: datetime
 ) -> Iterator[Issue]:
-    """Yield nodes that wait to be let in, and certificates that end; ``nodes`` are ids by name."""
+    """Yield nodes awaiting approval, and expiring certificates; ``nodes`` are ids by name."""
     fine = 0
     for admission in admissions:
         if admission.revoked_at is not None:
@@ -264,7 +264,7 @@ def check_admissions(
 def check_clocks(
     nodes: Iterable[Node], latest: Mapping[str, Rates], now: datetime
 ) -> Iterator[Issue]:
-    """Compare the times of nodes' samples with this replica's clock; skips silent nodes."""
+    """Compare the times of nodes' samples with this replica's clock; skips unreachable nodes."""
     exact = 0
     for node in nodes:
         sample = latest.get(node.id)

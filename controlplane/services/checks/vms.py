@@ -54,7 +54,7 @@ _REMEDIES = {
 def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> Iterator[Issue]:
     """Yield the problems of a VM on ``node``.
 
-    Who ``sees_nodes`` gets a finding about a silent node itself, and so none about its VMs.
+    With ``sees_nodes``, the caller gets a finding for an unreachable node instead of its VMs.
     """
     if vm.spec.hardware.windows and vm.spec.socket_count > WINDOWS_SOCKETS_MAX and not vm.deleting:
         yield _too_many_sockets(vm)

@@ -1,4 +1,4 @@
-"""Serves the cluster's capacity: what is free, which nodes it cannot lose, what waits for room."""
+"""Serves the cluster's free capacity, the nodes that it cannot lose, and the pending VMs."""
 
 from __future__ import annotations
 
@@ -76,15 +76,15 @@ def _loss(loss: Loss, scope: Scope) -> NodeLossView:
 
 
 def _waiting(vms: Iterable[VmAndNode]) -> Sequence[tuple[Vm, Condition]]:
-    """Return the VMs that wait for room, in the order in which they get it."""
+    """Return the VMs that wait for capacity, in the order in which they get it."""
     found = [(vm, noted) for vm, node in vms if (noted := lack_of_capacity(vm, node)) is not None]
     return sorted(found, key=lambda each: restart_order(each[0]))
 
 
 def lack_of_capacity(vm: Vm, node: Node | None) -> Condition | None:
-    """Return what is noted of a VM that no node has room for at present; None for all others.
+    """Return the Placed condition of a VM that currently fits on no node; otherwise None.
 
-    One whose own node is off waits for room only if it may start elsewhere.
+    A VM whose node is off waits for capacity only if it may start elsewhere.
     """
     noted = condition(vm, PLACED)
     if noted is None or noted.status or vm.deleting or vm.spec.power is Power.STOPPED:

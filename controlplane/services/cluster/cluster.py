@@ -59,7 +59,7 @@ class Readiness(Struct, frozen=True, kw_only=True):
 
 @needs(Permission.CLUSTER_READ)
 async def get_cluster(context: Context, principal: Principal) -> ClusterView:
-    """Return the cell's record, leader, replicas, members and counts.
+    """Return the cluster's record, leader, replicas, members and counts.
 
     Raises Forbidden, Unavailable while this replica has not read the cluster's record.
     """

@@ -40,7 +40,7 @@ class TargetGroup(Struct, frozen=True, kw_only=True):
 async def scrape(context: Context, principal: Principal, metrics: Metrics) -> AsyncGenerator[bytes]:
     """Return all metrics as a stream, made with pauses in which the event loop runs other tasks.
 
-    Raises Forbidden for principals who do not see the cell: a scrape has all tenants' VMs.
+    Raises Forbidden for principals without cluster-wide access: a scrape has all tenants' VMs.
     """
     recent = _recent.setdefault(context.state, TtlCache(CACHE_TTL_S))
 

@@ -1,4 +1,4 @@
-"""Sums the cluster up: numbers of objects, the room for more VMs, and whether a node may fail."""
+"""Summarizes the cluster: object counts, free capacity, and tolerance of a node failure."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ from shared.derived.vm_properties import is_deleted
 from shared.errors import Unavailable
 from shared.model import NodeState
 
-# Who follows the cluster's changes asks anew after each of them.
+# Clients that watch the cluster request the summary again after each change.
 CACHE_TTL_S = 1.0
 NODE_NAMES_MAX = 100
 
@@ -49,7 +49,7 @@ _of_state: WeakKeyDictionary[ClusterState, _Cached] = WeakKeyDictionary()
 
 @needs(Permission.VMS_READ, Permission.OPERATIONS_READ)
 async def get_summary(context: Context, principal: Principal) -> SummaryView:
-    """Return the numbers of the caller's VMs and operations, and the room on nodes.
+    """Return the numbers of the caller's VMs and operations, and the nodes' capacity.
 
     Raises Forbidden.
     """

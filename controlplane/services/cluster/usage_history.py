@@ -44,7 +44,7 @@ class Subject(Struct, frozen=True):
 
 
 def begin_of(since: str, now: datetime, retention: timedelta = RETENTION) -> datetime:
-    """Return the date that a client means by ``1h``, ``7d`` or a date, if figures are kept so long.
+    """Parse ``1h``, ``7d`` or a date into a start time within the retention period.
 
     Raises ValidationFailed.
     """

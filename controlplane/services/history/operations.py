@@ -79,7 +79,7 @@ async def cancel_operation(
     """
     operation = await _found(context, principal, operation_id)
     if owner_of(operation.tenant, operation.kind) == CELL:
-        # Somebody may see the cell, and change only what a tenant has.
+        # A caller may have cluster-wide read access, but write access only within a tenant.
         authorize(principal, Permission.NODES_WRITE)
     await context.execute(CancelOperation(operation_id=operation.id, by=principal.author))
     cancelled = await find_operation(context, principal, operation_id) or operation

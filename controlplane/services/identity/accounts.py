@@ -428,7 +428,7 @@ def _view_program(context: Context, versioned: Versioned[ServiceAccount]) -> Ser
 
 
 def _narrowed(_: Context, principal: Principal, view: AccountView) -> AccountView:
-    """Leave out the roles in other tenants, for who does not see the cell."""
+    """Omit the roles in other tenants for callers without cluster-wide access."""
     if principal.sees_cell:
         return view
     here = principal.scope.tenant

@@ -310,8 +310,8 @@ async def _use_link(
 def _find_link(state: ClusterState, text: str, *, for_terminal: bool) -> LoginLink:
     """Return the link with a secret. Raises Unauthenticated, NotFound.
 
-    It is "not found" and not "unauthenticated", since another replica may have stored it a moment
-    ago: the API then looks again, in the latest records.
+    An unknown link is "not found" and not "unauthenticated", since another replica may have just
+    stored it: the API then retries with the latest records.
     """
     what, another = words_for(for_terminal=for_terminal)
     try:

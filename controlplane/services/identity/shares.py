@@ -77,8 +77,8 @@ def share_after(context: Context, result: str) -> ShareView:
 def _object_id(state: ClusterState, kind: str, reference: str, tenant: str) -> str:
     """Return the id of the object with a name, or with an id in any tenant.
 
-    A name means the cell's network first, since a tenant's cannot be shared. Raises NotFound,
-    StateConflict.
+    A name resolves to a cluster-scoped network first, since a tenant's cannot be shared. Raises
+    NotFound, StateConflict.
     """
     if kind == POOL:
         if reference in _pools(state):

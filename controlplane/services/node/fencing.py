@@ -1,4 +1,4 @@
-"""Has silent nodes switched off for a person, and says why others are not."""
+"""Fences unreachable nodes on an operator's request, and explains why fencing is on hold."""
 
 from __future__ import annotations
 
@@ -20,9 +20,9 @@ from shared.model import Node, NodeState
 
 @needs(Permission.NODES_WRITE)
 async def fence_node(context: Context, principal: Principal, reference: str) -> OperationView:
-    """Start switching a silent node off, although the cluster itself would wait.
+    """Start fencing an unreachable node, even if automatic fencing would wait.
 
-    Raises Forbidden, NotFound, StateConflict unless the node is silent and has power devices,
+    Raises Forbidden, NotFound, StateConflict unless the node is unreachable and has power devices,
     UpgradeUnfinished, and what committing raises.
     """
     node = find_node(context, reference).record
@@ -39,7 +39,7 @@ def fence_request(node: Node, by: Author) -> RequestFence:
 
 
 def hold_on(state: ClusterState, node: Node) -> Hold | None:
-    """Return why a silent node is not switched off; None if it is, or need not be."""
+    """Return why an unreachable node is not fenced; None if it is, or need not be."""
     if node.state is not NodeState.SILENT or node.is_off:
         return None
     for operation_id in state.operation_ids_on(node.id):
@@ -65,7 +65,7 @@ def hold_on(state: ClusterState, node: Node) -> Hold | None:
 
 
 def held_nodes(state: ClusterState) -> Iterator[HeldNode]:
-    """Yield the silent nodes that only a person can switch off, or prove to be off, by name."""
+    """Yield the unreachable nodes that only an operator can fence or confirm off, by name."""
     nodes = (stored.record for stored in state.nodes.values())
     for node in sorted(nodes, key=lambda each: each.name):
         hold = hold_on(state, node)

@@ -1,7 +1,7 @@
 """Sums up what VMs take on each node, and makes the rows of nodes.
 
-Each node's sums are kept, and used again only for the very records that they were computed from. So
-are the parts of its VMs: to compute one takes ten times as long as to add it.
+Each node's sums are cached, and reused only for the same records that they were computed from. So
+is each VM's contribution: computing it takes ten times as long as adding it.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from shared.model import Node, Vm
 from shared.parts.inventory import Inventory
 from shared.text.names import Labels
 
-# Twice as many nodes as the largest cell has.
+# Twice as many nodes as the largest cluster has.
 NODES_CACHED_MAX = 20_000
 
 

@@ -37,7 +37,7 @@ from shared.parts.taints import Taint
 
 Item = TypeVar("Item")
 
-# Nodes summed up before other tasks run: about 4 ms if each has 100 VMs of which no part is kept.
+# Nodes summed up before other tasks run: about 4 ms if each has 100 uncached VMs.
 NODES_STEP = 20
 
 
@@ -57,7 +57,7 @@ async def get_node(context: Context, principal: Principal, reference: str) -> No
 
 @needs(Permission.NODES_READ)
 async def list_nodes(context: Context, principal: Principal, query: NodeQuery) -> NodeList:
-    """Return a page of the cell's nodes that match, oldest first.
+    """Return a page of the cluster's nodes that match, oldest first.
 
     All pages show the records at the first request, but allocated resources as of now. Raises
     Forbidden, ValidationFailed, CursorExpired, Unavailable.
@@ -140,7 +140,7 @@ async def untaint_node(
 
 @needs(Permission.NODES_WRITE)
 async def confirm_off(context: Context, principal: Principal, reference: str) -> NodeView:
-    """Record a person's word that a silent node is off, and return the node.
+    """Record an operator's confirmation that an unreachable node is off, and return the node.
 
     Raises Forbidden, NotFound, StateConflict if the node is connected, and what committing raises.
     """

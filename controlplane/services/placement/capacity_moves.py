@@ -1,4 +1,4 @@
-"""Says after how many moves a VM that waits for room would fit."""
+"""Reports how many moves would free enough capacity for a pending VM."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from shared.derived.busy_moments import BusyMoments
 from shared.journals.rebalancing import MovePurpose, RebalanceOrder
 from shared.model import Node, Vm
 
-# A plan reads all VMs: 0.9 s for 20,000. A costly one is kept for longer.
+# A plan reads all VMs: 0.9 s for 20,000. A costly plan is cached for longer.
 CACHE_TTL_S = 15.0
 COST_FACTOR = 20.0
 # Of a list of VMs the first ones are planned, and none begins later than this.
@@ -43,7 +43,7 @@ _of_state: WeakKeyDictionary[ClusterState, _Cached] = WeakKeyDictionary()
 
 
 async def room_moves(context: Context, principal: Principal, vm: Vm) -> RoomMovesView | None:
-    """Return the moves that make room for a VM, at most some seconds old.
+    """Return the moves that free capacity for a VM, at most a few seconds old.
 
     None if it needs none or none were found, and for a caller who may not see nodes.
     """

@@ -1,4 +1,4 @@
-"""Keeps what planning says of the cluster: the room for VMs, and the nodes that it cannot lose."""
+"""Caches planning results: the capacity for more VMs, and the nodes the cluster cannot lose."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from shared.records.placement_rules import PlacementRule
 
 # Planning reads the whole cluster: 0.3 s for 50,000 VMs.
 HEADROOM_TTL_S = 15.0
-# Where nodes are nearly full, each VM is placed again, 5,000 in a second. Such an answer is kept
+# Where nodes are nearly full, each VM is placed again, 5,000 in a second. Such a result is cached
 # for longer, so that it takes at most a twentieth of a thread.
 COST_FACTOR = 20.0
 
@@ -52,7 +52,7 @@ _of_state: WeakKeyDictionary[ClusterState, _Cached] = WeakKeyDictionary()
 
 
 async def headroom_now(context: Context, tenant: str) -> Headroom:
-    """Return the room for a tenant's VMs and for the loss of a node, at most some seconds old."""
+    """Return the capacity for a tenant's VMs and for a node failure, at most a few seconds old."""
     cached = _of_state.setdefault(context.state, _Cached())
     planned = await cached.planned.get(context.clock, "", lambda: _plan(context, cached.losses))
     largest = await context.offload(lambda: largest_vm(planned.snapshot, tenant))

@@ -1,6 +1,6 @@
 """Explains which nodes could run a VM, and why the others could not.
 
-Planning looks at all nodes (0.4 s for 10,000) and so never runs on the event loop.
+Planning scans all nodes (0.4 s for 10,000) and so never runs on the event loop.
 """
 
 from __future__ import annotations

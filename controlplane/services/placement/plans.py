@@ -120,7 +120,7 @@ async def plan_change(
 
 
 async def _planned_start(context: Context, principal: Principal, vm: Vm) -> PlannedVm:
-    """Return the plan of a start: with the VM's next size if its node has room, as a permit is."""
+    """Plan a start; like a permit, use the VM's next size if that fits on its node."""
     notes: tuple[str, ...] = ()
     if vm.next_size is not None and vm.spec.power is Power.STOPPED and is_stopped(vm):
         resized = at_next_start(vm)

@@ -104,7 +104,7 @@ def _view(context: Context, versioned: Versioned[Image]) -> ImageView:
 
 
 def _narrowed(context: Context, principal: Principal, view: ImageView) -> ImageView:
-    """Count only the tenant's own VMs, and name no replicas, for who does not see the cell."""
+    """For callers without cluster-wide access, count only the tenant's VMs and omit replicas."""
     if principal.sees_cell:
         return view
     vm_ids = context.state.vm_ids_of_image(view.id)

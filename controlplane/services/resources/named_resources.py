@@ -46,9 +46,9 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     ``deletes`` are the summaries of the POST and DELETE routes. ``is_shared``: other tenants than
     the owner can use the resources. ``seen`` returns the ids that a caller may see, None for all.
     ``narrowed`` removes from an answer what its reader may not see. ``checked_deletion`` returns
-    the command in the place of ``delete``, after it has asked somebody. ``writes_own`` is enough
-    to create and delete a tenant's own resources of a kind that also the cell has.
-    ``also_of_cell``: some have no tenant, and exist only for those who see the cell.
+    the command to use instead of ``delete``, after an external check. ``writes_own`` is enough to
+    create and delete a tenant's own resources of a kind that can also be cluster-scoped.
+    ``also_of_cell``: some have no tenant, and are visible only with cluster-wide access.
     """
 
     record: type[R]
@@ -80,7 +80,7 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
 
     @property
     def of_cell(self) -> bool:
-        """Return whether the whole cell owns such records."""
+        """Return whether such records are cluster-scoped."""
         return is_of_cell(self.record)
 
     @property

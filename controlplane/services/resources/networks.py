@@ -296,7 +296,7 @@ def _addresses(new: NewNetwork, subnet: Subnet, faults: list[FieldError]) -> dic
 
 
 def _free_subnet(state: ClusterState) -> str:
-    """Return the first default subnet that the cell does not use; the last if all are used."""
+    """Return the first default subnet that the cluster does not use; the last if all are used."""
     used_subnets = {
         network.record.subnet for network in state.networks.values() if network.record.ovn is None
     }
@@ -365,7 +365,7 @@ def _view(context: Context, versioned: Versioned[Network]) -> NetworkView:
 
 
 def _narrowed(context: Context, principal: Principal, view: NetworkView) -> NetworkView:
-    """Count only the tenant's own VMs, and name no nodes, for who does not see the cell."""
+    """For callers without cluster-wide access, count only the tenant's VMs and omit nodes."""
     if principal.sees_cell:
         return view
     vm_ids = context.state.vm_ids_in_network(view.id if view.overlay else view.name)

@@ -1,4 +1,4 @@
-"""States why a VM waits for a node that is silent or off, and the command that helps. Pure."""
+"""Explains why a VM waits for an unreachable or powered-off node, and the remedy. Pure."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shared.model import Node, NodeState, Power, Vm
 
 
 def node_loss(vm: Vm, node: Node | None) -> str:
-    """Return what a person has to know about a VM's silent node; empty while it reports the VM."""
+    """Return a message about a VM's unreachable node; empty while the node reports the VM."""
     if node is not None and node.state is NodeState.READY and node.libvirt_down_since is not None:
         return (
             f"libvirt on its node {node.name} has not answered since "

@@ -1,4 +1,4 @@
-"""Defines the answer with the numbers of objects and the room for more."""
+"""Defines the summary response: object counts and free capacity."""
 
 from __future__ import annotations
 

@@ -176,7 +176,7 @@ def _network_faults(
     network = usable(state, Network, name, tenant)
     if network is None:
         # The nodes' own configuration can name networks without a record. ``parts_of`` refuses a
-        # network of the cell that is for other tenants.
+        # cluster-scoped network that is restricted to other tenants.
         if state.named(Network, name) is None and name not in offered.networks:
             yield unknown_network(name, pointer)
     elif network.ovn is not None:

@@ -43,8 +43,8 @@ def _size_faults(
 ) -> Iterator[FieldError]:
     """Yield the faults of a new size that a VM's node could not give it if it were empty.
 
-    Whether there is room now is checked at each start, since a stopped VM holds none. Only those
-    who see the cell learn the node's own size.
+    Free capacity is checked at each start, since a stopped VM has none allocated. Only callers with
+    cluster-wide access are told the node's size.
     """
     node_id, before, after = vm.status.node, vm.spec, changed.spec
     stored = None if node_id is None else context.state.nodes.get(node_id)

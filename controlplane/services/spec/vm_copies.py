@@ -54,7 +54,7 @@ def without_deleted_references(state: ClusterState, tenant: str, spec: VmSpec) -
 def exposed_nics(state: ClusterState, tenant: str, vm: Vm) -> Iterator[FieldError]:
     """Yield a fault for each NIC of an earlier VM whose overlay network the tenant no longer has.
 
-    Its name may mean a network of the cell by now, in which others could reach the copy.
+    The name may now resolve to a cluster-scoped network, in which others could reach the copy.
     """
     for index, (nic, port) in enumerate(zip(vm.spec.nics, vm.ports, strict=False)):
         if port.ovn is not None and state.named(Network, nic.network, tenant) is None:

@@ -120,7 +120,7 @@ async def _reasons(context: Context, command: MoveDisk) -> tuple[FieldError, ...
 async def _lack_of_space(
     context: Context, principal: Principal, vm: Vm, disk: DiskSpec, pool: str
 ) -> tuple[FieldError, ...]:
-    """Return why the new pool cannot promise what the disk may grow to; empty if it can."""
+    """Return why the new pool cannot allocate the disk's full size; empty if it can."""
     snapshot = await snapshot_now(context)
     node = snapshot.nodes.get(vm.status.node or "")
     is_in_progress = vm.disks.move is not None and vm.disks.move.disk == disk.name

@@ -1,6 +1,6 @@
 """Builds the views and rows of VMs, and keeps the last ones for the next lists and followers.
 
-To build a view takes twice as long as to encode it. A kept one is used only for the very records
+Building a view takes twice as long as encoding it. A cached view is used only for the same records
 that it was built from.
 """
 

@@ -152,7 +152,7 @@ async def detach_volume(context: Context, principal: Principal, reference: str) 
 def _check_reach(context: Context, principal: Principal, vm: Vm, volume: Volume) -> None:
     """Raise StateConflict with the nodes of a VM and a volume that are apart.
 
-    Only who sees the cell learns them: the command refuses it to others, and names no nodes.
+    Only for callers with cluster-wide access: the command rejects others without naming nodes.
     """
     is_busy = volume.vm is not None or vm.status.migration is not None
     if not principal.sees_cell or is_busy or reaches(context.state, vm, volume):
