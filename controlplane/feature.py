@@ -17,7 +17,7 @@ from controlplane.api.route import Route
 from controlplane.election import ElectedTerm
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers import loop
-from controlplane.reconcilers.identity.resealing import Secrets
+from controlplane.reconcilers.identity.reencryption import Secrets
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings

@@ -53,7 +53,7 @@ from controlplane.reconcilers.cluster.idempotency import ForgetOldKeys
 from controlplane.reconcilers.cluster.recovery import Recover
 from controlplane.reconcilers.identity.key_expiry import WatchKeyEnds
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
-from controlplane.reconcilers.identity.resealing import ReencryptSecrets
+from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.reconcilers.node.fencing import FenceUnreachableNodes
 from controlplane.reconcilers.node.lost_deletions import FinishLostDeletions
 from controlplane.reconcilers.node.lost_nodes import ClearLostNodes

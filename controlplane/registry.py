@@ -7,7 +7,7 @@ from controlplane.api.route import Route
 from controlplane.api.routes import CORE_ROUTES
 from controlplane.features.installed import FEATURES
 from controlplane.ports.registry import Ports
-from controlplane.reconcilers.identity.resealing import CORE_SECRETS
+from controlplane.reconcilers.identity.reencryption import CORE_SECRETS
 from controlplane.sagas.context import Saga
 from controlplane.sagas.workflows import CORE_SAGAS
 from controlplane.services.extensions import Extensions

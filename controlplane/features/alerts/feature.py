@@ -23,7 +23,7 @@ from controlplane.features.alerts.services.silences import SILENCES
 from controlplane.features.alerts.watch import AlertWatch
 from controlplane.ports.faults import FaultExchange
 from controlplane.ports.registry import Ports
-from controlplane.reconcilers.identity.resealing import Secrets
+from controlplane.reconcilers.identity.reencryption import Secrets
 from controlplane.services.context import Context
 from controlplane.services.extensions import Checks
 from controlplane.services.issue import Issue

@@ -16,7 +16,7 @@ from controlplane.features.sign_on.services.logins import open_provider_session
 from controlplane.features.sign_on.services.providers import IDENTITY_PROVIDERS
 from controlplane.features.sign_on.services.second_factor import check_directory_password
 from controlplane.ports.registry import Ports
-from controlplane.reconcilers.identity.resealing import Secrets
+from controlplane.reconcilers.identity.reencryption import Secrets
 from controlplane.services.extensions import Checks
 from controlplane.services.identity.login_methods import ExternalLogins
 from shared.records.sign_on import IdentityProvider

@@ -17,7 +17,7 @@ from controlplane.features.webhooks.services.webhooks import WEBHOOKS
 from controlplane.features.webhooks.sink_port import NoSinks, SinkTransport
 from controlplane.features.webhooks.sink_secret import sink_password, with_sink_password
 from controlplane.ports.registry import Ports
-from controlplane.reconcilers.identity.resealing import Secrets
+from controlplane.reconcilers.identity.reencryption import Secrets
 from controlplane.services.context import Context, Principal
 from controlplane.services.extensions import Checks
 from controlplane.services.issue import Issue

@@ -11,7 +11,7 @@ from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.alerts.messages import Message, MessageType, chat_line
 from controlplane.features.alerts.route_secret import key_of
 from controlplane.features.alerts.services.alert_routes import NewAlertRoute
-from controlplane.reconcilers.identity.resealing import ReencryptSecrets
+from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from shared.records.alerts import Alert, AlertRoute, Severity
 from shared.records.idempotency import IdempotencyRecord

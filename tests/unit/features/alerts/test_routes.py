@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.alerts.route_secret import key_of
-from controlplane.reconcilers.identity.resealing import ReencryptSecrets
+from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.records.alerts import ROUTES_MAX, AlertRoute

@@ -15,7 +15,7 @@ from controlplane.features.webhooks.checks import seconds_behind
 from controlplane.features.webhooks.commands.deliveries import NotePositions
 from controlplane.features.webhooks.commands.webhooks import REPLAYS_MAX
 from controlplane.features.webhooks.secrets import secret_of
-from controlplane.reconcilers.identity.resealing import ReencryptSecrets
+from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.errors import Unavailable

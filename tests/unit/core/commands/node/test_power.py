@@ -13,7 +13,7 @@ from controlplane.commands.transaction import Author
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.power.agents import identity
 from controlplane.power.passwords import password_of
-from controlplane.reconcilers.identity.resealing import ReencryptSecrets
+from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.model import Cluster, Node

@@ -13,7 +13,7 @@ import pytest
 from controlplane.commands.identity.logins import OpenSession
 from controlplane.commands.identity.second_factor import Proof
 from controlplane.encryption import KEY_BYTES, KeyRing
-from controlplane.reconcilers.identity.resealing import ReencryptSecrets
+from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.services.identity.second_factor import secret_of
 from controlplane.store.applier import Applier

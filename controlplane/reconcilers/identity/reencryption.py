@@ -9,7 +9,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.resealing import Reencrypt
+from controlplane.commands.cluster.reencryption import Reencrypt
 from controlplane.encryption import Ciphertext, Encryptor
 from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
@@ -21,7 +21,7 @@ from shared.model import Node, Record
 from shared.records.cloud_init import SealedSeed, owner_of
 from shared.records.identity import SigningKey, User
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("controlplane.reconcilers.identity.resealing")
 
 # Bounds a pass: each is decrypted, encrypted and written in about a millisecond.
 RECORDS_AT_ONCE_MAX = 200
