@@ -57,7 +57,11 @@ MODULES = (
 )
 KINDS = {type(sample).__name__: type(sample) for sample in SAMPLES}
 # Files of samples bear the name that a kind had when it was first written.
-FIRST_NAMES = {"Submit": "ForwardedCommand", "Submitted": "CommandResult"}
+FIRST_NAMES = {
+    "FilesKept": "RetainedFiles",
+    "Submit": "ForwardedCommand",
+    "Submitted": "CommandResult",
+}
 
 
 def released() -> list[Path]:
