@@ -97,7 +97,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
         # The disks of a guest that runs from its backup go on following.
-        "controlplane.commands.disk.lazy_disks",
+        "controlplane.commands.vm.lazy_disks",
         "controlplane.store.history",
         "controlplane.store.keys",
         "controlplane.store.port",

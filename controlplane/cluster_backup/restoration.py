@@ -17,9 +17,9 @@ from msgspec.structs import replace
 
 from controlplane.cluster_backup.format import Header
 from controlplane.commands.audit_chain import AUDIT_LEVEL, end_at, first_after_restore
-from controlplane.commands.disk.lazy_disks import with_own_files
 from controlplane.commands.rebalance_journal import all_closed
 from controlplane.commands.sagas import is_past_return
+from controlplane.commands.vm.lazy_disks import with_own_files
 from controlplane.store import keys
 from controlplane.store.port import Put
 from shared.derived.problems import problem

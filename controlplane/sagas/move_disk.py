@@ -13,7 +13,9 @@ from __future__ import annotations
 import logging
 from datetime import timedelta
 
-from controlplane.commands.disk.disk_moves import (
+from controlplane.commands.sagas import unchanged
+from controlplane.commands.vm.backup_claims import free_vm
+from controlplane.commands.vm.disk_moves import (
     MOVE_DISK,
     finish,
     give_up,
@@ -23,8 +25,6 @@ from controlplane.commands.disk.disk_moves import (
     name_copies,
     why_overtaken,
 )
-from controlplane.commands.sagas import unchanged
-from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.sagas.context import (
     AlreadyComplete,
     Done,

@@ -15,10 +15,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.clone.clones import CLONE
-from controlplane.commands.disk.disk_moves import MOVE_DISK
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_trial import POWER_TEST
+from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.features.backups.commands.backups import BACKUP
 from controlplane.features.backups.commands.restores import RESTORE, RESTORE_VOLUME

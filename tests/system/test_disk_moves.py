@@ -17,7 +17,7 @@ import pytest
 
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
-from controlplane.commands.disk.disk_moves import MOVE_DISK
+from controlplane.commands.vm.disk_moves import MOVE_DISK
 from shared.derived.vm_properties import change_of_file
 from shared.model import DiskSpec, Operation
 from shared.parts.spec_parts import DiskSource

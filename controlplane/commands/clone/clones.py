@@ -21,8 +21,6 @@ from controlplane.commands.clone.temporary_snapshots import (
     with_temporary_snapshot,
     without_blank_overlays,
 )
-from controlplane.commands.disk.disks import changeable
-from controlplane.commands.disk.snapshots import snapshot_of
 from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
@@ -30,6 +28,8 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
 from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.commands.vm.conditions import without_condition
+from controlplane.commands.vm.disks import changeable
+from controlplane.commands.vm.snapshots import snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import (

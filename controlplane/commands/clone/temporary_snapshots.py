@@ -10,10 +10,10 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import changeable, discard_unused_files
-from controlplane.commands.disk.snapshots import with_new_overlays, without_snapshot
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.vm.disks import changeable, discard_unused_files
+from controlplane.commands.vm.snapshots import with_new_overlays, without_snapshot
 from shared.derived.vm_properties import files_of
 from shared.errors import StateConflict
 from shared.model import DisksBefore, Node, Vm

@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.moved_disks import with_lost_switch
 from controlplane.commands.node.admission import revoke_certificates
 from controlplane.commands.operations import put_vm, vm_removed
 from controlplane.commands.resources.shares import forget_share
@@ -24,6 +23,7 @@ from controlplane.commands.vm.lost_deletions import (
     delete_without_nodes,
     on_another_node,
 )
+from controlplane.commands.vm.moved_disks import with_lost_switch
 from controlplane.commands.vm.releases import released
 from shared.derived.problems import named
 from shared.derived.standby_rules import usable_copies

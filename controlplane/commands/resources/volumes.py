@@ -1,4 +1,4 @@
-"""Creates, protects and deletes volumes; ``disk/disks.py`` attaches them."""
+"""Creates, protects and deletes volumes; ``vm/disks.py`` attaches them."""
 
 from __future__ import annotations
 

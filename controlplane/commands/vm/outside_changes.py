@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import DetachVolume
-from controlplane.commands.disk.found_disks import follow_guest
-from controlplane.commands.disk.moved_disks import with_missed_moves
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.conditions import with_condition, without_condition
+from controlplane.commands.vm.disks import DetachVolume
+from controlplane.commands.vm.found_disks import follow_guest
+from controlplane.commands.vm.moved_disks import with_missed_moves
 from shared.derived.vm_properties import AS_RECORDED, condition, disks_change
 from shared.errors import Conflict
 from shared.messages.protocol import VmReport

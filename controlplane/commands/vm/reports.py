@@ -10,7 +10,6 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import files_merged, with_disk_report
 from controlplane.commands.operations import (
     ignored_shutdown,
     note_retained_files,
@@ -27,6 +26,7 @@ from controlplane.commands.vm.adoption import observe_adopted
 from controlplane.commands.vm.attempts import advance_attempt, end_lost_attempt, is_lost
 from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.crash_backoff import after_crash
+from controlplane.commands.vm.disks import files_merged, with_disk_report
 from controlplane.commands.vm.displaced import observe_displacement
 from controlplane.commands.vm.next_size import (
     failed_by_size,

@@ -15,8 +15,8 @@ from controlplane.commands.clone.clones import (
     image_faults,
     origins_of_clone,
 )
-from controlplane.commands.disk.snapshots import snapshot_of
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.vm.snapshots import snapshot_of
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.sagas.clone import CLONING
 from controlplane.services.context import Context, Permission, Principal, Scope

@@ -7,9 +7,9 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disk_moves import MOVE_DISK, MoveDisk
-from controlplane.commands.disk.disks import disk_of
-from controlplane.commands.disk.moved_disks import in_pool
+from controlplane.commands.vm.disk_moves import MOVE_DISK, MoveDisk
+from controlplane.commands.vm.disks import disk_of
+from controlplane.commands.vm.moved_disks import in_pool
 from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.scheduler.request import disks_by_pool

@@ -6,9 +6,9 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from controlplane.commands.disk.disk_removal import RemoveDisk
-from controlplane.commands.disk.disks import EjectCd, GrowDisk, InsertCd
-from controlplane.commands.disk.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot, snapshot_of
+from controlplane.commands.vm.disk_removal import RemoveDisk
+from controlplane.commands.vm.disks import EjectCd, GrowDisk, InsertCd
+from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot, snapshot_of
 from controlplane.scheduler.reserved_capacity import reserved_capacity
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Permission, Principal

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from controlplane.commands.disk.file_merges import MergeFiles
+from controlplane.commands.vm.file_merges import MergeFiles
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
 from controlplane.services.context import Context, Permission, Principal, Scope

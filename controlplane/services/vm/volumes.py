@@ -6,9 +6,9 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from controlplane.commands.disk.disks import AttachVolume, DetachVolume, reaches
 from controlplane.commands.resources.volumes import CreateVolume, DeleteVolume, ProtectVolume
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume, reaches
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.operation_starts import start_operation
 from controlplane.services.resources.named_resources import (

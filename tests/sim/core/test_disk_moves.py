@@ -8,11 +8,11 @@ from collections.abc import Callable
 import pytest
 
 from agent.storage.move_copying import MoveCopying
-from controlplane.commands.disk.disks import AttachVolume, DetachVolume
-from controlplane.commands.disk.snapshots import RevertVm, TakeSnapshot
 from controlplane.commands.resources.shares import POOL, SetShare
 from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.upgrade import HARDWARE_LEVEL
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume
+from controlplane.commands.vm.snapshots import RevertVm, TakeSnapshot
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.services.history.operations import cancel_operation
 from shared.derived.sharing import pool_id

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import AttachVolume
-from controlplane.commands.disk.snapshots import TakeSnapshot
 from controlplane.commands.resources.volumes import CreateVolume
+from controlplane.commands.vm.disks import AttachVolume
+from controlplane.commands.vm.snapshots import TakeSnapshot
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.lost_nodes import remove_lost_node
 from controlplane.services.vm.vms import delete_vm

@@ -1,12 +1,12 @@
-"""Shares the fixtures of ``tests/unit/core/commands/disk/test_disks.py``."""
+"""Shares the fixtures of ``tests/unit/core/commands/vm/test_disks.py``."""
 
 from __future__ import annotations
 
 import pytest
 
-from controlplane.commands.disk.disks import AttachVolume
-from controlplane.commands.disk.snapshots import TakeSnapshot
 from controlplane.commands.resources.volumes import CreateVolume
+from controlplane.commands.vm.disks import AttachVolume
+from controlplane.commands.vm.snapshots import TakeSnapshot
 from shared.derived.problems import problem
 from shared.derived.vm_properties import files_of
 from shared.model import DiskSpec, Problem

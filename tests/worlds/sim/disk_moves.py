@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from controlplane.commands.disk.disks import AttachVolume, DetachVolume
-from controlplane.commands.disk.snapshots import RevertVm, TakeSnapshot
 from controlplane.commands.transaction import Author
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume
+from controlplane.commands.vm.snapshots import RevertVm, TakeSnapshot
 from controlplane.services.operation_starts import start_operation
 from controlplane.services.schemas.plan_views import PlannedVm
 from controlplane.services.schemas.views import OperationView

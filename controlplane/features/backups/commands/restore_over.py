@@ -11,12 +11,12 @@ from collections.abc import Callable, Collection, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import changeable, resize_volumes
-from controlplane.commands.disk.snapshots import SNAPSHOTS_MAX, DeleteSnapshot
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import without_dead_claim
+from controlplane.commands.vm.disks import changeable, resize_volumes
+from controlplane.commands.vm.snapshots import SNAPSHOTS_MAX, DeleteSnapshot
 from controlplane.features.backups.commands.backup_index import Source, backup_in
 from controlplane.features.backups.commands.restores import (
     Course,

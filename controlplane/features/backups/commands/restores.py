@@ -14,17 +14,17 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import (
-    AttachVolume,
-    changeable,
-)
-from controlplane.commands.disk.lazy_disks import with_own_files
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import DeleteVolume
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.vm.disks import (
+    AttachVolume,
+    changeable,
+)
+from controlplane.commands.vm.lazy_disks import with_own_files
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.features.backups.commands.backup_index import Source, backup_in
 from shared.derived.vm_properties import first_file

@@ -7,12 +7,12 @@ the check.
 
 from __future__ import annotations
 
-from controlplane.commands.disk.disk_moves import MoveDisk
-from controlplane.commands.disk.snapshots import DeleteSnapshot, TakeSnapshot
 from controlplane.commands.sagas import Effect
 from controlplane.commands.selftest_journal import CurrentCheck, describe, journal_of
 from controlplane.commands.transaction import Command, Transaction
+from controlplane.commands.vm.disk_moves import MoveDisk
 from controlplane.commands.vm.migration_requests import RequestMigration
+from controlplane.commands.vm.snapshots import DeleteSnapshot, TakeSnapshot
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.backups.commands.backup_index import Source
 from controlplane.features.backups.commands.backups import RequestBackup

@@ -16,7 +16,6 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.snapshots import with_new_overlays
 from controlplane.commands.node.node_off import bound_elsewhere, check_rebind
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
@@ -25,6 +24,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import without_backup_claim
 from controlplane.commands.vm.conditions import without_condition
+from controlplane.commands.vm.snapshots import with_new_overlays
 from controlplane.features.standbys.commands.salvage import salvage_disks
 from shared.derived.standby_rules import (
     REWOUND,

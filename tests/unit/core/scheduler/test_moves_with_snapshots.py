@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from controlplane.commands.disk.snapshots import TakeSnapshot
+from controlplane.commands.vm.snapshots import TakeSnapshot
 from controlplane.scheduler.moves import move_request
 from controlplane.sessions.image_orders import image_orders
 from shared.journals.migration import MigrationStage

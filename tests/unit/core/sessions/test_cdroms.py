@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import EjectCd, InsertCd
 from controlplane.commands.resources.images import DeleteImage
+from controlplane.commands.vm.disks import EjectCd, InsertCd
 from controlplane.sessions.image_orders import image_orders
 from shared.derived.problems import problem
 from shared.errors import InUse, StateConflict, ValidationFailed

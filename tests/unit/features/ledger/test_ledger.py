@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import AttachVolume
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.upgrade import FinalizeUpgrade
 from controlplane.commands.vm.attempts import EndAttempt
+from controlplane.commands.vm.disks import AttachVolume
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.features.ledger.commands import HOLDINGS_AT_ONCE, BeginBalance
 from controlplane.features.ledger.day_file import decoded, file_of

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from controlplane.commands.disk.snapshots import TakeSnapshot
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL
@@ -12,6 +11,7 @@ from controlplane.commands.vm.adoption import ManageVm
 from controlplane.commands.vm.consoles import RecordConsole
 from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.releases import ReleaseVm
+from controlplane.commands.vm.snapshots import TakeSnapshot
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.scheduler.vm_loads import loads_of

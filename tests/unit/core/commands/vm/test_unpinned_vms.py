@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import GrowDisk
 from controlplane.commands.node.node_off import RebindLostVm
 from controlplane.commands.vm.attempts import EndAttempt, PermitStart
+from controlplane.commands.vm.disks import GrowDisk
 from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.unpinned_vms import ForgetUnreachableNode
 from controlplane.reconcilers.placement.unpinned_vms import GIVEN_UP_FOR

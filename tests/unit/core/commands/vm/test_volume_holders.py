@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import DetachVolume
-from controlplane.commands.disk.snapshots import DeleteSnapshot
 from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.resources.volumes import DeleteVolume
+from controlplane.commands.vm.disks import DetachVolume
 from controlplane.commands.vm.migrations import RecordCleanup
+from controlplane.commands.vm.snapshots import DeleteSnapshot
 from controlplane.commands.vm.vms import DeleteVm
 from shared.derived.problems import problem
 from shared.derived.vm_properties import disks_change

@@ -10,12 +10,12 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import AttachVolume, DetachVolume, GrowDisk
-from controlplane.commands.disk.snapshots import DeleteSnapshot, TakeSnapshot
 from controlplane.commands.identity.tenants import ChangeTenant
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.resources.volumes import CreateVolume, DeleteVolume, NoteVolumeGone
 from controlplane.commands.transaction import Command, Transaction
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume, GrowDisk
+from controlplane.commands.vm.snapshots import DeleteSnapshot, TakeSnapshot
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.state import ClusterState
 from shared.derived.quotas import COUNTED, MEASURES, NOTHING, added, amounts_of

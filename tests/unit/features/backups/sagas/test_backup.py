@@ -8,10 +8,10 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import GrowDisk
-from controlplane.commands.disk.snapshots import RevertVm, TakeSnapshot
 from controlplane.commands.sagas import CancelOperation
+from controlplane.commands.vm.disks import GrowDisk
 from controlplane.commands.vm.migration_requests import RequestMigration
+from controlplane.commands.vm.snapshots import RevertVm, TakeSnapshot
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.features.backups.commands.backup_index import ForgetBackup, Source
 from controlplane.sagas.migrate import MIGRATION

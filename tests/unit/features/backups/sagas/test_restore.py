@@ -7,8 +7,8 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.snapshots import RevertVm
 from controlplane.commands.sagas import CancelOperation
+from controlplane.commands.vm.snapshots import RevertVm
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.features.backups.commands.backups import base_of
 from controlplane.features.backups.commands.restore_over import ForgetReplacedDisks

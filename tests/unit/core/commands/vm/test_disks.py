@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import AttachVolume, DetachVolume, GrowDisk
-from controlplane.commands.disk.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.commands.resources.volumes import (
     DeleteVolume,
     NoteVolumeGone,
     ProtectVolume,
 )
+from controlplane.commands.vm.disks import AttachVolume, DetachVolume, GrowDisk
+from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.commands.vm.vms import DeleteVm
 from shared.errors import NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.model import ObservedPower, OperationState

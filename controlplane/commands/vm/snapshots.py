@@ -10,19 +10,19 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import (
-    change_disks,
-    changeable,
-    discard_unused_files,
-    is_running,
-    with_invalid_bitmaps,
-)
 from controlplane.commands.operations import (
     DELETE_SNAPSHOT,
     REVERT,
     SNAPSHOT,
 )
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.vm.disks import (
+    change_disks,
+    changeable,
+    discard_unused_files,
+    is_running,
+    with_invalid_bitmaps,
+)
 from shared.derived.vm_properties import (
     files_of,
     may_have_run,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disk_removal import RemoveDisk
-from controlplane.commands.disk.snapshots import DeleteSnapshot
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
+from controlplane.commands.vm.disk_removal import RemoveDisk
+from controlplane.commands.vm.snapshots import DeleteSnapshot
 from shared.derived.states import VmAction
 from shared.errors import NotFound, UpgradeUnfinished
 from shared.model import Cluster, DiskSpec, ObservedPower, OperationState, Power

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import without_disk
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.vm.disks import without_disk
 from shared.derived.vm_properties import (
     disk_of_file,
     files_of,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.disk.file_merges import MergeFiles
-from controlplane.commands.disk.snapshots import TakeSnapshot
 from controlplane.commands.node.nodes import ReportInventory
+from controlplane.commands.vm.file_merges import MergeFiles
+from controlplane.commands.vm.snapshots import TakeSnapshot
 from controlplane.features.backups.commands.backups import backup_blocker
 from controlplane.scheduler.moves import loss_blocker
 from shared.derived.problems import problem

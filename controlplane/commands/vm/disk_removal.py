@@ -5,10 +5,10 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import change_disks, changeable, disk_of, without_disk
 from controlplane.commands.operations import REMOVE_DISK
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.commands.vm.disks import change_disks, changeable, disk_of, without_disk
 from controlplane.commands.vm.vm_patch import check_redefinable
 from shared.derived.vm_properties import all_files, may_have_disks, present_origins
 from shared.errors import StateConflict

@@ -12,7 +12,6 @@ from collections.abc import Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.moved_disks import with_made_move, with_refused_move
 from controlplane.commands.operations import (
     ATTACH,
     DETACH,
@@ -27,6 +26,7 @@ from controlplane.commands.operations import (
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
+from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
 from controlplane.commands.vm.vm_allocation import cdrom_of, holder_name
 from shared.derived.vm_properties import (
     all_files,

@@ -13,14 +13,14 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.disk.disks import check_changeable, disk_of
-from controlplane.commands.disk.moved_disks import in_pool, with_copies
 from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.shared_objects import may_use_pool
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import free_vm
+from controlplane.commands.vm.disks import check_changeable, disk_of
+from controlplane.commands.vm.moved_disks import in_pool, with_copies
 from shared.derived.vm_properties import (
     backup_tie,
     files_of,

@@ -1,1 +1,0 @@
-"""Commands for the disks and snapshots of VMs."""

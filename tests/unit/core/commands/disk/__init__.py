@@ -1,1 +1,0 @@
-"""Tests the commands for disks and snapshots."""
