@@ -248,8 +248,6 @@ def test_reserved_packages_are_spelled_right() -> None:
     known = set(sys.stdlib_module_names) | {
         "grpc",
         "nats",
-        "httpx",
-        "httpcore",
         "libvirt",
         "cel_expr_python",
     }
