@@ -201,6 +201,11 @@ class _Socket(WebSocketsSansIOProtocol):
         if not self.close_sent:
             self.scope[ABORT] = self.transport.abort  # type: ignore[literal-required]
 
+    def shutdown(self) -> None:
+        # uvicorn would raise InvalidState for a WebSocket that the client has begun to close.
+        if not self.transport.is_closing():
+            super().shutdown()
+
 
 def _config(app: Starlette, settings: ApiServerSettings) -> uvicorn.Config:
     context = _tls(settings)

@@ -9,8 +9,12 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
+import uvicorn
+from uvicorn.server import ServerState
+from websockets.protocol import State
 
 from controlplane.api import server as server_module
 from controlplane.api.server import HEAD_BYTES_MAX, ApiServer, ApiServerSettings
@@ -196,3 +200,14 @@ async def test_a_port_that_is_taken_is_an_error(world: World) -> None:
         other = ApiServer(world.app(), ApiServerSettings(host="127.0.0.1", port=server.port))
         with pytest.raises(OSError, match="cannot listen"):
             await other.run()
+
+
+async def test_a_stop_sends_nothing_to_a_websocket_that_its_client_is_closing() -> None:
+    socket = server_module._Socket(uvicorn.Config(Mock(), log_config=None), ServerState(), {})
+    # With TLS, a connection stays in this state until the client has closed its side too.
+    socket.handshake_complete, socket.conn.state = True, State.CLOSING
+    socket.transport = Mock(is_closing=lambda: True)
+
+    socket.shutdown()
+
+    socket.transport.write.assert_not_called()
