@@ -154,7 +154,7 @@ def test_a_vm_is_made_used_and_moved(page: Page) -> None:
 
     page.get_by_role("button", name="Console", exact=True).click()
     screen = guest.get_by_role("application", name="Screen of web")
-    expect(screen).to_be_visible()
+    expect(screen).to_be_visible(timeout=GUEST_MS)
     wait_until(lambda: screen.evaluate(COLOURS) > 1, "something on the screen")
 
     go_to(page, "Serial console")
