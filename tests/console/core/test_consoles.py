@@ -13,6 +13,7 @@ from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 from tests.console.simulated_site import SimulatedSite, simulated_site
+from tests.lab.link import wait_until
 
 # A migration or a start takes a few seconds while other tests run.
 MOVED_MS = 30_000
@@ -67,10 +68,14 @@ def test_a_serial_console_shows_its_log_and_goes_on_after_a_migration(
     page, guest = open_console(open_page, site, "serial")
     lines, note = guest.locator(".xterm-rows"), guest.locator(".guest-note")
     expect(lines).to_contain_text("count")
-    # The log can be longer than the screen.
-    for _ in range(PAGES_MAX):
-        page.keyboard.press("Shift+PageUp")
-    expect(lines).to_contain_text("boot 1.00")
+
+    def scroll_to_first_line() -> bool:
+        # The log can be longer than the screen, or outgrow it at any moment.
+        for _ in range(PAGES_MAX):
+            page.keyboard.press("Shift+PageUp")
+        return "boot 1.00" in " ".join(lines.inner_text().split())
+
+    wait_until(scroll_to_first_line, "the log's first line")
     expect(note).to_have_count(0)
     # All keys go to the guest, also those that are commands of the page.
     page.keyboard.type("?")
