@@ -1,25 +1,33 @@
 """Opens the control plane's outbound HTTP connections, to addresses that the caller has checked.
 
 A caller resolves the host once, filters the addresses by its own policy, and passes them to
-``connect``. Requests are sent by ``http_connection``.
+``connect``. Requests are sent by ``http_connection``, which is imported with the first connection,
+so that a replica without outbound HTTP never loads httpx.
 """
 
 from __future__ import annotations
 
 import asyncio
+import functools
 import ssl
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, closing
 from ipaddress import IPv6Address, ip_address
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
-from controlplane.http_connection import READ_BYTES, Connection, HttpResponse
 from shared.errors import ConfigInvalid, FieldError
+from shared.text.units import KIB
 from shared.transport import client_tls
 
+if TYPE_CHECKING:
+    from controlplane.http_connection import Connection, HttpResponse
+
 PORTS = {"https": 443, "http": 80}
+
+READ_BUFFER_BYTES = 256 * KIB
 
 
 class HttpUrl(Struct, frozen=True):
@@ -75,6 +83,9 @@ async def connect(
 
     Raises the OSError of the last one, and SSLCertVerificationError at once.
     """
+    if not _connection_class.cache_info().currsize:
+        # Importing httpx would block the event loop.
+        await asyncio.to_thread(_connection_class)
     failure = OSError("its name has no address")
     context = tls if url.scheme == "https" else None
     host = url.host if context else None
@@ -82,14 +93,14 @@ async def connect(
         try:
             async with asyncio.timeout(limit_s):
                 reader, writer = await asyncio.open_connection(
-                    address, url.port, limit=READ_BYTES, ssl=context, server_hostname=host
+                    address, url.port, limit=READ_BUFFER_BYTES, ssl=context, server_hostname=host
                 )
         except ssl.SSLCertVerificationError:
             raise
         except OSError as error:
             failure = error
         else:
-            return Connection(reader, writer)
+            return _connection_class()(reader, writer, tls)
     raise failure
 
 
@@ -103,3 +114,10 @@ async def exchange(
     """
     with closing(connection):
         yield await connection.request(method, target, {**headers, "Connection": "close"}, body)
+
+
+@functools.cache
+def _connection_class() -> type[Connection]:
+    from controlplane.http_connection import Connection
+
+    return Connection

@@ -248,6 +248,8 @@ def test_reserved_packages_are_spelled_right() -> None:
     known = set(sys.stdlib_module_names) | {
         "grpc",
         "nats",
+        "httpx",
+        "httpcore",
         "libvirt",
         "cel_expr_python",
     }

@@ -9,14 +9,16 @@ from __future__ import annotations
 import ssl
 from collections.abc import AsyncGenerator, Callable
 from http import HTTPStatus
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from controlplane.http_client import connect, exchange, resolve, tls_trusting
-from controlplane.http_connection import Connection, HttpResponse
 from controlplane.images.addresses import is_public
 from controlplane.images.settings import ImageSettings
 from controlplane.images.source_url import SourceUrl
 from shared.errors import Disconnected, SourceFailed, SourceRefused
+
+if TYPE_CHECKING:
+    from controlplane.http_connection import Connection, HttpResponse
 
 CONNECT_LIMIT_S = 30.0
 REDIRECTS_MAX = 5

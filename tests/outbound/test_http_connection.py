@@ -6,6 +6,8 @@ import contextlib
 import gzip
 import logging
 import socket
+import subprocess
+import sys
 import traceback
 from unittest.mock import Mock
 
@@ -91,3 +93,8 @@ async def test_invalid_http_fails_without_being_quoted(reply, token, why):
         with pytest.raises(SourceFailed, match=why) as raised:
             await post(connection, Authorization=token)
     assert "s3cret" not in "".join(traceback.format_exception(raised.value))
+
+
+def test_a_replica_starts_without_httpx():
+    code = "import sys, controlplane.__main__; assert not {'httpx', 'httpcore'} & set(sys.modules)"
+    subprocess.run([sys.executable, "-c", code], check=True)

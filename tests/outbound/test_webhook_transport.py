@@ -100,8 +100,9 @@ async def test_each_key_signs_and_without_one_there_is_no_signature(receiver, li
         (b"HTTP/1.1 200 OK\r\n\r\nwithout an end", 3),
         (TAKEN + b"and more", 3),
         (TAKEN + answer(500), 3),
+        (CHUNKED + b"1\r\nx\r\n" * 200 + b"0\r\n\r\n", 3),
     ],
-    ids=range(13),
+    ids=range(14),
 )
 async def test_a_connection_is_kept_only_after_a_whole_answer(receiver, line, reply, connections):
     receiver.reply = reply

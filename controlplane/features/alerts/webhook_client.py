@@ -15,7 +15,7 @@ import os
 import ssl
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from controlplane.features.alerts.lookups import NameLookups, Resolver, system_resolver
 from controlplane.features.alerts.port import NotDelivered
@@ -27,18 +27,21 @@ from controlplane.features.alerts.webhook import (
     pause_after,
 )
 from controlplane.http_client import HttpUrl, connect, is_usable
-from controlplane.http_connection import Connection, HttpResponse
 from shared.errors import Disconnected, SourceFailed
 from shared.runtime.clock import Clock
 from shared.text.units import KIB
+
+if TYPE_CHECKING:
+    from controlplane.http_connection import Connection, HttpResponse
 
 # As many as a webhook has messages in flight.
 IDLE_CONNECTIONS_MAX = 8
 # Firewalls forget idle connections without telling either end.
 IDLE_S = 30.0
-# Only the status matters: the body is read just to reuse the connection. Head, framing and
-# trailers count: in tiny pieces, this much takes a millisecond to parse.
+# Only the status matters: the body is read just to reuse the connection. Lines are limited too,
+# because each header and chunk is parsed in Python, on the event loop.
 RESPONSE_BYTES_MAX = 32 * KIB
+RESPONSE_LINES_MAX = 200
 BODY_LIMIT_S = 1.0
 # Between the starts of two TLS handshakes. Each takes milliseconds of the event loop, and a new
 # leader begins up to eight for each webhook: all at once, they would hold up commits for seconds.
@@ -160,6 +163,7 @@ class ConnectionPool:
 
     async def _post_on_new(self, request: _Request) -> HttpResponse:
         connection = await self._connect(request.target, request.deadline_s)
+        connection.limit_responses(RESPONSE_BYTES_MAX, RESPONSE_LINES_MAX)
         try:
             return await self._exchange(connection, request, was_idle=False)
         except Disconnected as error:
@@ -176,10 +180,8 @@ class ConnectionPool:
             if was_idle and not await connection.is_reusable():
                 raise Disconnected("the receiver has ended the connection")
             async with asyncio.timeout_at(deadline_s):
-                response = await connection.request(
-                    "POST", target.target, headers, body, RESPONSE_BYTES_MAX
-                )
-            is_complete = response.keep_alive and await _discard_body(response)
+                response = await connection.request("POST", target.target, headers, body)
+            is_complete = not response.ends_with_connection() and await _discard_body(response)
         except TimeoutError:
             why = f"{target.origin} has not answered within {TIME_LIMIT_S:g} s"
             raise NotDelivered(why, is_reached=True) from None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib
 import json
 from datetime import timedelta
 from pathlib import Path
@@ -159,6 +160,7 @@ async def test_delivery_fails_when_a_webhook_does_not_answer_with_success(
     answer: str, why: str, pause_s: float, is_gone: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if not answer:
+        importlib.import_module("controlplane.http_connection")  # may take longer than the limit
         monkeypatch.setattr(webhook_client, "TIME_LIMIT_S", 0.2)
     async with hook(answer) as server:
         to_them = receivers(hosts=(server.origin,), allow_http=True)
