@@ -6,7 +6,7 @@ from controlplane.cli.core.client import Client, path_of
 
 TEMPLATE = {
     "name": "tiny",
-    "description": "counts on its serial console",
+    "description": "Minimal test VM that prints a counter on its serial console",
     "spec": {
         "vcpus": 1,
         "memory_mib": 192,

@@ -49,7 +49,7 @@ def admit(layout: Layout, record: Record, client: Client, python: Path) -> None:
         check=False,
     )
     if joined.returncode != 0:
-        raise CliError(f"this machine cannot join its own cell: {joined.stderr.strip()}")
+        raise CliError(f"this machine cannot join its own cluster: {joined.stderr.strip()}")
 
 
 def _is_admitted(layout: Layout) -> bool:

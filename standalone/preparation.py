@@ -46,7 +46,7 @@ def prepare(layout: Layout, options: CellOptions, warn: Callable[[str], None]) -
     findings = list(_examine(layout, record))
     report = "\n".join(lines(findings))
     if worst(findings) is Verdict.FAILED:
-        raise CliError(f"this machine cannot run a cell yet\n{report}")
+        raise CliError(f"this machine cannot run a cluster yet\n{report}")
     if findings:
         warn(report)
     if layout.is_system:
@@ -60,7 +60,7 @@ def refuse_proxmox(layout: Layout) -> None:
     if read_record(layout) is None and (
         findings := list(requirements.proxmox(requirements.SYSTEM_PATH))
     ):
-        raise CliError("this machine cannot run a cell\n" + "\n".join(lines(findings)))
+        raise CliError("this machine cannot run a cluster\n" + "\n".join(lines(findings)))
 
 
 def _examine(layout: Layout, record: Record) -> Iterator[Finding]:
@@ -89,7 +89,7 @@ def _refuse_others(layout: Layout, before: Record | None) -> None:
         found = [] if is_installed() else [unit for unit in units if unit.exists()]
     if found:
         raise CliError(
-            f"this machine already belongs to a cell not created by novacron up: {found[0]} exists",
+            f"this machine belongs to a cluster not created by novacron up: {found[0]} exists",
             "systemctl status novacron-agent novacron-controlplane",
         )
 
@@ -97,7 +97,7 @@ def _refuse_others(layout: Layout, before: Record | None) -> None:
 def _refuse_newer(before: Record | None) -> None:
     if before is not None and release_of(before.version) > release_of(VERSION):
         raise CliError(
-            f"NovaCron {before.version} last ran this cell, and this is {VERSION}: an older "
+            f"NovaCron {before.version} last ran this cluster, and this is {VERSION}: an older "
             "version cannot read all stored data",
             f"python3 -m pip install 'novacron[node]>={before.version}'",
         )
@@ -147,4 +147,4 @@ def _make_users() -> None:
     try:
         subprocess.run(("systemd-sysusers", *files), check=True, capture_output=True, text=True)
     except subprocess.CalledProcessError as error:
-        raise CliError(f"cannot create the cell's system users: {error.stderr.strip()}") from error
+        raise CliError(f"cannot create the system users: {error.stderr.strip()}") from error

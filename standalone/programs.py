@@ -108,7 +108,7 @@ class Programs:
             if process.poll() is not None:
                 if name not in self._ended_at_s:
                     self._ended_at_s[name] = now_s
-                    failure = self._failure(f"{name} has ended and will be restarted", name)
+                    failure = self._failure(f"{name} exited and will be restarted", name)
                     self._notify("\n".join(failure.lines()))
                 elif now_s - self._ended_at_s[name] >= RESTART_S:
                     del self._ended_at_s[name]

@@ -42,7 +42,8 @@ def own_environment() -> Path:
     if not _is_open(Path(sys.base_prefix)):
         raise CliError(
             f"other users cannot run the Python in {sys.base_prefix}",
-            "create the virtual environment with the system's: /usr/bin/python3 -m venv DIRECTORY",
+            "create the virtual environment with the system Python: "
+            "/usr/bin/python3 -m venv DIRECTORY",
         )
     mark, version = PLACE / "copied-from", _digest()
     if prefix != PLACE and not (mark.exists() and mark.read_text() == version):

@@ -36,7 +36,7 @@ PACKAGES = {
 USEFUL_PACKAGES = {
     "dnsmasq-base": ("dnsmasq", "networks that assign addresses"),
     "ebtables": ("ebtables", "networks"),
-    "ovmf": ("/usr/share/OVMF/OVMF_CODE_4M.fd", "VMs that boot by UEFI"),
+    "ovmf": ("/usr/share/OVMF/OVMF_CODE_4M.fd", "VMs that boot with UEFI"),
 }
 # Proxmox VE brings its own QEMU, and Debian's package replaces that.
 PROXMOX_PACKAGES = ("proxmox-ve", "pve-qemu-kvm")
@@ -65,7 +65,7 @@ def proxmox(search_path: str) -> Iterator[Finding]:
             "proxmox",
             f"this machine has Proxmox VE ({', '.join(found)}): the QEMU that NovaCron needs would "
             "remove it",
-            "use a machine without Proxmox VE, and install nothing for NovaCron on this one",
+            "use a machine without Proxmox VE, and do not install NovaCron's packages here",
         )
 
 
@@ -112,7 +112,7 @@ def libvirt(path: Path) -> Iterator[Finding]:
             "libvirt",
             f"the group {LIBVIRT_GROUP}, which NovaCron's agent is in, has no access to {path}",
             f'set unix_sock_group = "{LIBVIRT_GROUP}" in /etc/libvirt/libvirtd.conf, and then: '
-            "sudo systemctl restart libvirtd (VMs run on)",
+            "sudo systemctl restart libvirtd (VMs keep running)",
         )
 
 

@@ -66,7 +66,7 @@ def install(terminal: Terminal, environ: Mapping[str, str], options: CellOptions
         time.sleep(POLL_S)
     greet(SYSTEM, record, terminal, environ, python)
     terminal.print(
-        f"The cell runs as systemd services, also after a boot: "
+        f"The cluster runs as systemd services and starts at boot: "
         f"systemctl status {' '.join(SERVICES)}\n"
         "`novacron up --uninstall` removes them; VMs keep running."
     )
@@ -88,8 +88,8 @@ def uninstall(terminal: Terminal) -> None:
     SETTINGS.unlink(missing_ok=True)
     _systemctl("daemon-reload")
     terminal.print(
-        "The services are removed; VMs keep running. The cell's data are kept: `novacron up` "
-        "runs it again."
+        "The services are removed; VMs keep running. The cluster's data is kept: `novacron up` "
+        "starts the cluster again."
     )
 
 
@@ -121,7 +121,7 @@ def set_timeout_factor(unit: Path, factor: int) -> None:
 def _require_systemd() -> None:
     if not SYSTEMD.exists():
         raise CliError(
-            "systemd does not run on this machine", "novacron up, which does not need it"
+            "systemd is not running on this machine", "novacron up, which does not need systemd"
         )
     if os.geteuid() != 0:
         raise CliError("only root can install or remove services", "sudo novacron up --install")

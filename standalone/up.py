@@ -36,7 +36,7 @@ def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) ->
     refuse_proxmox(layout)
     if layout.is_system and is_installed():
         terminal.print(
-            "This machine's cell runs as systemd services: systemctl status novacron-agent"
+            "This machine's cluster runs as systemd services: systemctl status novacron-agent"
         )
         return
     signal.signal(signal.SIGTERM, signal.default_int_handler)
@@ -67,7 +67,7 @@ def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) ->
                 signal.signal(number, signal.SIG_IGN)
             programs.end()
         terminal.print(
-            "The control plane has stopped; VMs keep running. `novacron up` finds them again."
+            "The control plane has stopped; VMs keep running. `novacron up` starts it again."
         )
 
 
@@ -82,7 +82,7 @@ def _start(
     with connected(layout, record, terminal) as client:
         programs.wait_until(parts.REPLICA, lambda: _answers(client), READY_LIMIT_S)
         admit(layout, record, client, python)
-        terminal.tell(f"the API answers at {record.url}; the agent is checking libvirt's features")
+        terminal.tell(f"the API is up at {record.url}; the agent is checking libvirt's features")
         programs.start(parts.agent(layout, python))
         programs.wait_until(parts.AGENT, lambda: is_connected(record), READY_LIMIT_S)
 

@@ -29,13 +29,13 @@ IN_SESSION = b"novacron_agent_session_connected 1.0"
 FIRST_STEPS = """\
 In another terminal:
   novacron vm ls
-A VM that you can log in to, from a cloud image (qcow2) of Debian or another distribution:
+To create a VM with SSH access from a cloud image (qcow2) of Debian or another distribution:
   novacron image import debian-13 URL
   novacron network create nat --nat --subnet 10.77.1.0/24
   novacron ssh-key add me ~/.ssh/id_ed25519.pub
   novacron vm create web-1 --vcpus 1 --memory 1GiB --image debian-13 --disk root=10 --nic nat \
 --ssh-key me
-  ssh debian@ADDRESS, which `novacron vm ls` shows"""
+  ssh debian@ADDRESS    # `novacron vm ls` shows the address"""
 
 
 def greet(
@@ -94,7 +94,7 @@ def _in_browser(client: Client) -> str:
     try:
         return browser_step(client)
     except ApiProblem as refused:
-        return f"In a browser: not yet, since {refused}"
+        return f"No login link for the console is available yet: {refused}"
 
 
 def _context(layout: Layout, record: Record) -> ClientContext:

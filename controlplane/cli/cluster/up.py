@@ -28,13 +28,13 @@ class Address(click.ParamType[str]):
 @click.option(
     "--simulated",
     is_flag=True,
-    help="Run three simulated nodes in this process, without root, libvirt or etcd.",
+    help="Run an empty cluster of three simulated nodes, without root, libvirt or etcd.",
 )
 @click.option(
     "--address",
     type=Address(),
     default="",
-    help="This machine's address for others.  [default: that of the default route]",
+    help="Address at which other machines reach this one.  [default: from the default route]",
 )
 @click.option(
     "--api-port",
@@ -42,37 +42,34 @@ class Address(click.ParamType[str]):
     help="Port of the API; later runs reuse it.  [default: 8443]",
 )
 @click.option(
-    "--install", "how", flag_value="install", help="Run the cell as systemd services (needs root)."
+    "--install", "how", flag_value="install", help="Install as systemd services (needs root)."
 )
 @click.option(
-    "--uninstall", "how", flag_value="uninstall", help="Remove these services; VMs keep running."
+    "--uninstall", "how", flag_value="uninstall", help="Remove the services; VMs keep running."
 )
 @pass_invocation
 def up(
     invocation: Invocation, simulated: bool, address: str, api_port: int | None, how: str | None
 ) -> None:
-    """Run a cell on this machine until Ctrl-C, and log you in to it.
+    """Run a single-node cluster on this machine.
 
-    The machine needs libvirt, QEMU and etcd; the command lists missing packages. VMs keep running
-    when the cell stops, and the next `novacron up` finds them. Existing libvirt domains are not
-    changed.
+    Logs you in and runs until Ctrl-C. The machine needs libvirt, QEMU and etcd; the command lists
+    missing packages. VMs keep running when the cluster stops, and the next `novacron up` manages
+    them again. Existing libvirt domains are not changed. For a sample cluster, use `novacron demo`.
     """
     if simulated and (address or api_port is not None or how is not None):
-        raise click.UsageError("--simulated takes no other option: its ports are free ones")
+        raise click.UsageError("--simulated cannot be combined with other options")
     try:
         # Imported here: nodes of a larger cluster have this command, but not all packages it needs.
         if simulated:
-            _check_cpu()
+            check_cpu()
             from standalone import simulated_up
         else:
             from standalone.preparation import CellOptions
             from standalone.service import install, uninstall
             from standalone.up import run
     except ModuleNotFoundError as error:
-        raise CliError(
-            f"this installation cannot run a cell: the Python module {error.name!r} is missing",
-            "python3 -m pip install 'novacron[node]'",
-        ) from error
+        raise missing_extra(error, "simulated" if simulated else "node") from error
     if simulated:
         simulated_up.run(invocation.terminal, invocation.environ)
     elif how == "uninstall":
@@ -83,7 +80,14 @@ def up(
         start(invocation.terminal, invocation.environ, cell_options)
 
 
-def _check_cpu() -> None:
+def missing_extra(error: ModuleNotFoundError, extra: str) -> CliError:
+    return CliError(
+        f"this installation cannot run a cluster: the Python module {error.name!r} is missing",
+        f"python3 -m pip install 'novacron[{extra}]'",
+    )
+
+
+def check_cpu() -> None:
     """Raise CliError if the control plane's modules cannot even be imported on this CPU."""
     from standalone.cpu import cpu
 

@@ -130,7 +130,7 @@ def test_a_cell_of_a_newer_version_is_left_alone(layout: Layout) -> None:
     newer = {"version": "99.1.0", "name": "tower", "address": "192.0.2.7", "ports": {}}
     layout.record_file.write_bytes(msgspec.json.encode(newer))
 
-    with pytest.raises(CliError, match=r"NovaCron 99\.1\.0 last ran this cell"):
+    with pytest.raises(CliError, match=r"NovaCron 99\.1\.0 last ran this cluster"):
         prepare(layout, CellOptions(), lambda _: None)
 
 
