@@ -40,13 +40,15 @@ SILENCE_S = 2 * 3600.0
 
 @click.group("alert")
 def alert() -> None:
-    """Show what is wrong or soon will be, and silence alerts."""
+    """List and silence alerts, and route notifications."""
 
 
 @alert.command("ls")
 @click.option("--rule", metavar="RULE", help="List only the alerts of this rule.")
 @click.option(
-    "--severity", type=click.Choice(["critical", "warning"]), help="List only these alerts."
+    "--severity",
+    type=click.Choice(["critical", "warning"]),
+    help="List only alerts of this severity.",
 )
 @label_option
 @output_option
@@ -86,9 +88,9 @@ def list_alerts(
     type=Duration(),
     default=SILENCE_S,
     show_default="2h",
-    help="How long, at most 90d.",
+    help="Duration of the silence, at most 90d.",
 )
-@click.option("--comment", default="", help="Why, for others.")
+@click.option("--comment", default="", help="Reason for the silence, shown to other users.")
 @yes_option
 @output_option
 @pass_invocation
@@ -102,10 +104,9 @@ def silence_alerts(
     yes: bool,
     form: str | None,
 ) -> None:
-    """Send no messages about alerts for a while.
+    """Suppress notifications for matching alerts.
 
-    Name a rule, or one ALERT by its ID. For example: node_silent --node n1 --for 4h. The alerts are
-    still listed.
+    Specify a rule, or one ALERT by its ID. Silenced alerts are still listed.
     """
     match = dict(labels) | ({} if node is None else {"node": node})
     if subject is not None and looks_like_id(subject):
@@ -114,7 +115,7 @@ def silence_alerts(
     else:
         match |= {} if subject is None else {"rule": subject}
         if not match:
-            raise click.UsageError("say which alerts: a rule, --node or --label")
+            raise click.UsageError("specify which alerts to silence: a rule, --node or --label")
         _confirm_broad(invocation, match, yes=yes)
     body = {"match": match, "lifetime_s": int(lifetime_s), "comment": comment}
     answer = invocation.client.post(path_of("silences"), body)
@@ -125,9 +126,9 @@ def silence_alerts(
 @click.argument("names", metavar="SILENCE|ALERT...", nargs=-1, required=True)
 @pass_invocation
 def end_silences(invocation: Invocation, names: tuple[str, ...]) -> None:
-    """End silences before their time.
+    """End silences early.
 
-    Name silences, or an ALERT to end all that match it.
+    Specify silences, or an ALERT to end every silence that matches it.
     """
 
     def end(name: str) -> None:
@@ -157,8 +158,8 @@ def _confirm_broad(invocation: Invocation, match: dict[str, str], *, yes: bool) 
     firing = [decode(item, AlertView) for item in listing.items]
     if "rule" in match and firing and not firing[0].labels:
         return  # The rule is about the cluster, so there is only this alert.
-    now = f"{len(firing)} now" if firing else "none now"
-    question = f"Silence all alerts with {out.labels(match)}, whatever they are about ({now})?"
+    now = f"{len(firing)} firing now" if firing else "none firing now"
+    question = f"Silence all alerts with {out.labels(match)}, for every object ({now})?"
     confirm(invocation, question, yes=yes)
 
 
@@ -172,7 +173,7 @@ def _silences_of(invocation: Invocation, name: str) -> tuple[str, ...]:
 
 
 def _effect(silence: SilenceView) -> str:
-    return f"no messages about {out.labels(silence.match)} until {out.stamp(silence.until)}"
+    return f"no notifications for {out.labels(silence.match)} until {out.stamp(silence.until)}"
 
 
 def _alerts(alerts: Sequence[AlertView], now: datetime) -> Table:
@@ -211,10 +212,10 @@ def _fields(seen: AlertView, now: datetime) -> list[tuple[str, str]]:
         ("Rule", seen.rule),
         ("Severity", seen.severity),
         ("State", _state(seen)),
-        ("About", out.labels(seen.labels)),
+        ("Labels", out.labels(seen.labels)),
         ("Since", f"{out.stamp(seen.began_at)} ({out.age(seen.began_at, now)})"),
         ("Silenced until", out.NOTHING if seen.silenced_until is None else silenced),
-        ("What to do", f"docs/{seen.runbook}" if seen.runbook else out.NOTHING),
+        ("Runbook", f"docs/{seen.runbook}" if seen.runbook else out.NOTHING),
     ]
 
 

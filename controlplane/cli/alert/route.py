@@ -27,26 +27,28 @@ from shared.text.text_files import read_given
 # Its name is that of the collection in the API.
 @click.group("alert-route")
 def alert_route() -> None:
-    """Choose who gets messages about alerts, by mail, in a chat or at a webhook."""
+    """Send alerts by email, to a chat or to a webhook."""
 
 
 @alert_route.command("create")
 @click.argument("name", metavar="ROUTE")
-@click.option("--mail", metavar="ADDRESS", multiple=True, help="Send mails there; repeatable.")
-@click.option("--webhook", metavar="URL", help="Send signed messages there instead.")
+@click.option(
+    "--mail", metavar="ADDRESS", multiple=True, help="Send email to this address; repeatable."
+)
+@click.option("--webhook", metavar="URL", help="Send signed messages to this URL instead.")
 @click.option(
     "--form",
     "message_form",
     type=click.Choice(("standard", "chat", "teams")),
     default="standard",
     show_default=True,
-    help="What the webhook gets: signed JSON, a line for Slack, Mattermost, Rocket.Chat or Google "
-    "Chat, or a card for Microsoft Teams.",
+    help="Message format: signed JSON (standard), text for Slack, Mattermost, Rocket.Chat or "
+    "Google Chat (chat), or a card for Microsoft Teams (teams).",
 )
 @click.option(
     "--secret-file",
     metavar="FILE",
-    help="File with the secret that signs them, - for standard input.  [default: a new one]",
+    help="File with the signing secret; - reads stdin.  [default: generate one]",
 )
 @click.option(
     "-l",
@@ -69,9 +71,10 @@ def create_route(
     labels: tuple[tuple[str, str], ...],
     form: str | None,
 ) -> None:
-    """Create a route, by default for all alerts, and print the new secret of its webhook.
+    """Create an alert route, by default for all alerts.
 
-    Then try it: novacron alert route test ROUTE.
+    For a webhook, the generated signing secret is printed once. Test the route with `novacron alert
+    route test ROUTE`.
     """
     output = invocation.output(form)
     body: dict[str, object] = {"name": name, "match": dict(labels), "mail": mail}
@@ -92,19 +95,19 @@ def create_route(
     is_signed = created.webhook is not None and message_form == "standard"
     if is_signed and str(created.webhook).endswith(HIDDEN_PATH):
         invocation.terminal.tell(
-            "warning: the URL looks like that of a chat, which shows no signed JSON: create the "
-            "route with --form chat, or --form teams"
+            "warning: this looks like a chat URL, and chats cannot display signed JSON: create "
+            "the route with --form chat or --form teams"
         )
     if not is_signed or secret_file is not None or output.form is Format.JSON:
         return
     if created.secret is None:
         invocation.terminal.tell(
-            f"its secret was in an answer that was lost, and is not shown again: delete {name}, "
-            "and create it again"
+            "the response with the secret was lost, and the secret cannot be shown again: delete "
+            f"{name} and create it again"
         )
     else:
         output.line(created.secret)
-        invocation.terminal.tell("keep this secret, by which the receiver checks signatures")
+        invocation.terminal.tell("save this secret: the receiver needs it to verify signatures")
 
 
 @alert_route.command("test")
@@ -113,14 +116,16 @@ def create_route(
 def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
     """Send a test message.
 
-    If it arrives, the route also gets the alerts that could not be delivered and still last.
+    If the test succeeds, undelivered alerts that are still firing are sent again.
     """
 
     def send(name: str) -> None:
         answer = invocation.client.post(path_of("alert-routes", name, "actions", "test"), {})
         tested = answer.decode(AlertRouteView)
         problem = f", but {tested.undelivered}" if tested.undelivered else ""
-        invocation.terminal.print(f"{name}: the test has reached {_receivers(tested)}{problem}")
+        invocation.terminal.print(
+            f"{name}: test message delivered to {_receivers(tested)}{problem}"
+        )
 
     for_each(names, send)
 
@@ -165,5 +170,5 @@ add_resource_commands(
     AlertRouteView,
     _table,
     _fields,
-    delete_help="Delete routes: their receivers get no further message.",
+    delete_help="Delete alert routes. Their recipients get no more notifications.",
 )

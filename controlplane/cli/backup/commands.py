@@ -29,20 +29,20 @@ from controlplane.cli.core.listing import query_of, show_command, watch_list
 from controlplane.cli.core.output import Table
 from controlplane.cli.vm.actions import change
 
-_MANY_MOMENTS = "an import copied it from a running guest: it can be tried, but not restored"
+_MANY_MOMENTS = "copied from a running guest by an import; it can be tested, but not restored"
 
 
 @click.group("backup")
 def backup() -> None:
-    """Back VMs up, and bring them back.
+    """Back up and restore VMs.
 
-    A new cell needs a vault, a target and a plan: see novacron backup vault join-token, backup
-    target create and backup plan create.
+    A new cluster first needs a vault (backup server), a target and a plan: see `backup vault
+    join-token`, `backup target create` and `backup plan create`.
     """
 
 
 @backup.command("ls")
-@click.option("--vm", metavar="VM", help="List only backups of this VM, also of a deleted one.")
+@click.option("--vm", metavar="VM", help="List only backups of this VM, even if it is deleted.")
 @click.option("--target", metavar="TARGET", help="List only backups in this target.")
 @all_tenants_option
 @output_option
@@ -65,7 +65,7 @@ def list_backups(
 
 @backup.command("run")
 @click.argument("vms", metavar="VM...", nargs=-1, required=True)
-@click.option("--target", metavar="TARGET", help="Where to.  [default: that of the VM's plan]")
+@click.option("--target", metavar="TARGET", help="Backup target.  [default: from the VM's plan]")
 @output_option
 @wait_options
 @pass_invocation
@@ -79,7 +79,7 @@ def run_backup(
 ) -> None:
     """Back up VMs now, running or stopped.
 
-    No plan deletes such a backup: delete it yourself, with novacron backup rm.
+    Retention does not apply to manual backups: delete them with `novacron backup rm`.
     """
     body = {} if target is None else {"target": target}
 
@@ -91,7 +91,7 @@ def run_backup(
 
 @backup.command("verify")
 @click.argument("backups", metavar="BACKUP...", nargs=-1, required=True)
-@click.option("--boot", is_flag=True, help="Also start a guest of it, in a closed network.")
+@click.option("--boot", is_flag=True, help="Also boot the backup in an isolated network.")
 @output_option
 @wait_options
 @pass_invocation
@@ -103,13 +103,13 @@ def verify(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Read whole backups and compare them with their checksums."""
+    """Verify all data of backups against their checksums."""
 
     def submit(name: str) -> Response:
         path = path_of("backups", name, "actions", "verify")
         return invocation.client.post(path, {"boot": boot})
 
-    change(invocation, backups, form, submit, "is good", no_wait, timeout)
+    change(invocation, backups, form, submit, "verified", no_wait, timeout)
 
 
 @backup.command("rm")
@@ -117,7 +117,7 @@ def verify(
 @yes_option
 @pass_invocation
 def remove(invocation: Invocation, backups: tuple[str, ...], yes: bool) -> None:
-    """Delete backups. The vault refuses those that are younger than its own limit."""
+    """Delete backups. The vault refuses to delete backups below its minimum age."""
     confirm(invocation, f"Delete {', '.join(backups)}?", yes=yes)
 
     def delete(name: str) -> None:
@@ -134,48 +134,51 @@ def _table(backups: Sequence[BackupView], now: datetime) -> Table:
             each.vm_name,
             each.target_name,
             out.age(each.at, now),
-            f"{each.mode}, many moments" if each.many_moments else each.mode,
+            f"{each.mode}, not consistent" if each.many_moments else each.mode,
             f"{each.size_gib} GiB{', incomplete' if each.missing_disks else ''}",
             out.size(each.kept_bytes),
             _checked(each),
         )
         for each in backups
     )
-    return Table(("ID", "VM", "TARGET", "AGE", "READ", "DISKS", "ADDED", "CHECKED"), rows)
+    return Table(("ID", "VM", "TARGET", "AGE", "READ", "DISKS", "ADDED", "VERIFIED"), rows)
 
 
 def _checked(backup: BackupView) -> str:
     seen = backup.verification
     if seen is None:
         return "no" if backup.check_failure is None else "failed"
-    return "bad" if seen.problem else "started" if seen.booted else "read"
+    return "bad" if seen.problem else "booted" if seen.booted else "read"
 
 
 def _fields(seen: BackupView, now: datetime) -> list[tuple[str, str]]:
     why = f": {seen.why_full}" if seen.why_full else ""
     checked = "never"
     if seen.verification is not None:
-        how = "started a guest" if seen.verification.booted else "read all data"
+        how = "booted a guest" if seen.verification.booted else "read all data"
         if seen.verification.screenshot and not seen.verification.booted:
-            how = "read all data; a guest ran, but did not answer"
+            how = "read all data; a guest ran, but did not respond"
         result = seen.verification.problem or f"good, {how}"
         checked = f"{out.stamp(seen.verification.at)}: {result}"
     failure = seen.check_failure
     if failure is not None:
-        checked += f"; {out.stamp(failure.at)}: {failure.detail}, which says nothing about its data"
+        checked += (
+            f"; {out.stamp(failure.at)}: {failure.detail} (this does not mean that the data is "
+            "damaged)"
+        )
     return [
         ("Id", seen.id),
         ("VM", f"{seen.vm_name} ({seen.vm})"),
         ("Target", seen.target_name),
-        ("Made", f"{out.stamp(seen.at)} ({out.age(seen.at, now)} ago), in {seen.took_s:.0f} s"),
+        ("Created", f"{out.stamp(seen.at)} ({out.age(seen.at, now)} ago), in {seen.took_s:.0f} s"),
         ("Disks", f"{', '.join(seen.disks)}: {seen.size_gib} GiB"),
         *([("Missing disks", ", ".join(seen.missing_disks))] if seen.missing_disks else []),
         ("Read", f"{seen.mode}, {out.size(seen.read_bytes)}{why}"),
-        *([("Many moments", _MANY_MOMENTS)] if seen.many_moments else []),
+        *([("Not consistent", _MANY_MOMENTS)] if seen.many_moments else []),
         ("Added to the target", out.size(seen.kept_bytes)),
         ("File systems frozen", "yes" if seen.quiesced else "no"),
-        ("Plan", seen.plan_name or "none: it stays until somebody deletes it"),
-        ("Checked", checked),
+        ("Plan", seen.plan_name or "none: retained until deleted manually"),
+        ("Verified", checked),
     ]
 
 

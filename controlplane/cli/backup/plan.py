@@ -48,7 +48,7 @@ _OPTION_OF_POINTER = {
 def _plan_options(function: Function) -> Function:
     """Add the options that a new plan and a change of one have in common."""
     options = (
-        click.option("--description", help="One line of text for people."),
+        click.option("--description", help="One-line description."),
         click.option(
             "-l",
             "--label",
@@ -56,7 +56,7 @@ def _plan_options(function: Function) -> Function:
             type=KeyValue(),
             multiple=True,
             callback=once_each,
-            help="Back up only VMs with this label; with several, those that have all of them.",
+            help="Back up only VMs with this label; if repeated, VMs must have all labels.",
         ),
         click.option(
             "--only-tenant",
@@ -82,30 +82,28 @@ def _plan_options(function: Function) -> Function:
         click.option(
             "--window",
             type=Whole(_MINUTE_S, "minutes"),
-            help="Begin no backup later than this after its time.  [new plans: 5h]",
+            help="Backup window: start no backup later than this after --at.  [new plans: 5h]",
         ),
         *(
             click.option(f"--keep-{name}", type=int, metavar="N", help=f"{line}  [new plans: {n}]")
             for name, line, n in (
                 ("last", "Keep the last N backups.", 3),
-                ("daily", "Keep the last one of each of N days.", 7),
-                ("weekly", "Keep the last one of each of N weeks.", 4),
-                ("monthly", "Keep the last one of each of N months.", 6),
+                ("daily", "Keep N daily backups.", 7),
+                ("weekly", "Keep N weekly backups.", 4),
+                ("monthly", "Keep N monthly backups.", 6),
             )
         ),
         click.option(
             "--alarm-after",
             type=Whole(_HOUR_S, "hours"),
-            help="Raise an alert for a VM without a good backup for so long.  [new plans: 50h]",
+            help="Alert when a VM has had no good backup for this long.  [new plans: 50h]",
         ),
         click.option(
             "--verify-every",
             type=Whole(_DAY_S, "days"),
-            help="Check each VM's newest backup so often.  [new plans: never]",
+            help="Verify each VM's latest backup at this interval.  [new plans: never]",
         ),
-        click.option(
-            "--boot/--no-boot", default=None, help="Check backups also by starting a guest of them."
-        ),
+        click.option("--boot/--no-boot", default=None, help="Also verify backups by booting them."),
     )
     for option in reversed(options):
         function = option(function)
@@ -115,7 +113,7 @@ def _plan_options(function: Function) -> Function:
 # Its name is that of the collection in the API.
 @click.group("backup-plan")
 def backup_plan() -> None:
-    """Create, change, pause and inspect backup plans."""
+    """Manage backup plans: schedules and retention."""
 
 
 @backup_plan.command("create")
@@ -126,13 +124,13 @@ def backup_plan() -> None:
     metavar="TARGET",
     multiple=True,
     required=True,
-    help="Where to; repeat it for a second, independent copy.",
+    help="Backup target; repeat it for a second, independent copy.",
 )
 @_plan_options
 @output_option
 @pass_invocation
 def create_plan(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
-    """Create a plan. Without --label and --only-tenant it is for every VM."""
+    """Create a backup plan. Without --label or --only-tenant, it covers every VM."""
     body = {"name": name, **_body(options)}
     answer = _sent(lambda: invocation.client.post(path_of("backup-plans"), body))
     show_created(invocation.output(form), answer, BackupPlanView, _effect)
@@ -145,11 +143,11 @@ def create_plan(invocation: Invocation, /, name: str, form: str | None, **option
     "targets",
     metavar="TARGET",
     multiple=True,
-    help="Where to, instead of the present targets; repeatable.",
+    help="Replace the plan's backup targets; repeatable.",
 )
-@click.option("--every-vm", is_flag=True, help="Back up every VM: forget labels and tenants.")
+@click.option("--every-vm", is_flag=True, help="Back up every VM: clear label and tenant filters.")
 @click.option("--every-day", is_flag=True, help="Back up on every day of the week.")
-@click.option("--no-verify", is_flag=True, help="Check no backups.")
+@click.option("--no-verify", is_flag=True, help="Turn off scheduled verification.")
 @_plan_options
 @output_option
 @pass_invocation
@@ -163,14 +161,14 @@ def set_plan(
     no_verify: bool,
     **options: Any,
 ) -> None:
-    """Change a plan. What is not given stays; a list is replaced."""
+    """Change a backup plan. Omitted settings are unchanged; lists are replaced."""
     for is_given, every, others in (
         (every_vm, "--every-vm", {"--label": "labels", "--only-tenant": "tenants"}),
         (every_day, "--every-day", {"--day": "days"}),
         (no_verify, "--no-verify", {"--verify-every": "verify_every", "--boot": "boot"}),
     ):
         if is_given and (given := [each for each, name in others.items() if options[name]]):
-            raise click.UsageError(f"{every} and {given[0]} exclude each other")
+            raise click.UsageError(f"{every} and {given[0]} are mutually exclusive")
     body = _body(options)
     if every_vm:
         body = {"labels": {}, "tenants": []} | body
@@ -179,7 +177,7 @@ def set_plan(
     if no_verify:
         body |= {"verify_days": 0, "boot": False}
     if not body:
-        raise click.UsageError("say what to change, such as --at 02:00")
+        raise click.UsageError("nothing to change: add an option, such as --at 02:00")
     answer = _sent(lambda: invocation.client.patch(path_of("backup-plans", name), body))
     output = invocation.output(form)
     changed = answer.decode(BackupPlanView)
@@ -263,11 +261,11 @@ def _table(plans: Sequence[BackupPlanView], _: datetime) -> Table:
         )
         for plan in plans
     )
-    return Table(("NAME", "STATE", "VMS", "SELECTS", "WHEN", "TARGETS", "KEEPS"), rows)
+    return Table(("NAME", "STATE", "VMS", "SELECTOR", "SCHEDULE", "TARGETS", "RETENTION"), rows)
 
 
 def _fields(seen: BackupPlanView) -> list[tuple[str, str]]:
-    how = " and by starting a guest" if seen.boot else ""
+    how = ", with a boot test" if seen.boot else ""
     checks = f"every {seen.verify_days} days{how}" if seen.verify_days else "never"
     return [
         ("Name", seen.name),
@@ -275,20 +273,20 @@ def _fields(seen: BackupPlanView) -> list[tuple[str, str]]:
         ("Description", seen.description or out.NOTHING),
         ("State", "paused" if seen.paused else "active"),
         ("VMs", f"{seen.vms}, selected by {_selector(seen)}"),
-        ("When", _times(seen.schedule)),
-        ("Next", out.stamp(seen.next_at)),
-        ("Begins until", f"{seen.schedule.window_min} minutes after its time"),
+        ("Schedule", _times(seen.schedule)),
+        ("Next run", out.stamp(seen.next_at)),
+        ("Window", f"{seen.schedule.window_min} minutes from the scheduled time"),
         ("Targets", ", ".join(seen.target_names)),
-        ("Keeps", _retention_text(seen.keep)),
-        ("Alarm after", f"{seen.alarm_h} hours without a good backup"),
-        ("Checks backups", checks),
+        ("Retention", _retention_text(seen.keep)),
+        ("Alert after", f"{seen.alarm_h} hours without a good backup"),
+        ("Verification", checks),
         ("Created", out.stamp(seen.created_at)),
     ]
 
 
 for _verb, _past_tense, _line, _paused in (
-    ("pause", "paused", "Pause plans: they make and delete no backups until they go on.", True),
-    ("resume", "resumed", "Let paused plans go on.", False),
+    ("pause", "paused", "Pause plans. They neither create nor prune backups until resumed.", True),
+    ("resume", "resumed", "Resume paused plans.", False),
 ):
     backup_plan.add_command(
         patch_command(_verb, _past_tense, _line, "backup-plans", "PLAN", {"paused": _paused})
@@ -299,5 +297,5 @@ add_resource_commands(
     BackupPlanView,
     _table,
     _fields,
-    delete_help="Delete plans. Their backups stay until somebody deletes them.",
+    delete_help="Delete plans. Their backups are retained until deleted manually.",
 )

@@ -63,7 +63,7 @@ _FOR_NEW = {
 
 @click.command("restore")
 @click.argument("backup", metavar="BACKUP")
-@click.option("--name", metavar="NEW", help="Restore as a new VM of this name.")
+@click.option("--name", metavar="NEW", help="Restore as a new VM with this name.")
 @click.option("--over", metavar="VM", help="Replace the disks of the VM that was backed up.")
 @click.option("--volume", metavar="NAME", help="Restore one disk as a new volume.")
 @click.option(
@@ -73,19 +73,19 @@ _FOR_NEW = {
     multiple=True,
     help="Restore only this disk, with --volume or --over; repeatable with --over.",
 )
-@click.option("--attach", metavar="VM", help="Attach the volume to this VM, to fetch files.")
-@click.option("--pool", metavar="POOL", help="Storage pool.  [default: as before]")
+@click.option("--attach", metavar="VM", help="Attach the volume to this VM, to recover files.")
+@click.option("--pool", metavar="POOL", help="Storage pool.  [default: as in the backup]")
 @click.option(
     "--nic",
     "nics",
     type=NicOption(),
     multiple=True,
-    help="Give a new VM a NIC on this network, instead of those it had.",
+    help="Replace the new VM's NICs with one on this network; repeatable.",
 )
 @click.option(
     "--cpu",
     metavar="MODEL",
-    help="CPU model of a new VM; none: the cluster's.  [default: as before]",
+    help="CPU model of the new VM; none selects the cluster's.  [default: as in the backup]",
 )
 @click.option(
     "--node-label",
@@ -93,41 +93,43 @@ _FOR_NEW = {
     type=KeyValue(),
     multiple=True,
     callback=once_each,
-    help="Run a new VM only on nodes with this label, besides those that it needed before.",
+    help="Require this node label for the new VM, in addition to those in the backup.",
 )
-@click.option("--no-node-labels", is_flag=True, help="Let a new VM run without these labels.")
+@click.option("--no-node-labels", is_flag=True, help="Drop the node labels that the VM required.")
 @click.option(
     "--node-rule",
     "node_rules",
     type=NodeRuleOption(),
     multiple=True,
-    help="Run a new VM only on nodes whose labels fit, instead of the rules before.",
+    help="Replace the new VM's node rules with this rule; repeatable.",
 )
-@click.option("--no-node-rules", is_flag=True, help="Let a new VM run without these rules.")
+@click.option("--no-node-rules", is_flag=True, help="Drop the VM's node rules.")
 @click.option(
     "--device",
     "devices",
     type=DeviceOption(),
     multiple=True,
-    help="Give a new VM this device of its node, instead of those it had.",
+    help="Replace the new VM's passthrough devices with this one; repeatable.",
 )
-@click.option("--no-devices", is_flag=True, help="Give a new VM no device.")
+@click.option("--no-devices", is_flag=True, help="Drop the VM's passthrough devices.")
 @click.option(
     "--hugepages",
     type=click.Choice([*HUGEPAGES_MIB, NONE]),
-    help="Huge pages for the memory of a new VM.  [default: as before]",
+    help="Huge page size for the new VM's memory.  [default: as in the backup]",
 )
-@click.option("--at-once", is_flag=True, help="Start at once; the disks follow while it runs.")
+@click.option(
+    "--at-once", is_flag=True, help="Live restore: start the VM while its disks are copied."
+)
 @click.option("--stopped", is_flag=True, help="Do not start the VM.")
 @click.option(
     "--keep-addresses",
     is_flag=True,
-    help="Give a new VM the old MAC and IP addresses; the old VM must be gone.",
+    help="Reuse the original MAC and IP addresses; the original VM must be deleted.",
 )
 @click.option(
     "--allow-damaged",
     is_flag=True,
-    help="Restore disks that have lost data, too: it becomes zeros.",
+    help="Restore damaged disks too; lost data is replaced with zeros.",
 )
 @yes_option
 @dry_run_option
@@ -145,8 +147,8 @@ def restore(
     timeout: float | None,
     **options: Any,
 ) -> None:
-    """Restore a VM as a new one, over a stopped one, or one disk as a volume. --over keeps the VM's
-    present disks as a snapshot until the guest was seen running.
+    """Restore a backup as a new VM, in place, or as a volume. --over needs a stopped VM, and keeps
+    its current disks as a snapshot until the restored guest is running.
     """
     body, past_tense = _order(options)
     if (over := options["over"]) is not None:
@@ -161,7 +163,7 @@ def restore(
             show_dry_runs(invocation, form, (backup,), submit)
             return
         if over is not None:
-            confirm(invocation, f"Replace the disks of {over} by those of {backup}?", yes=yes)
+            confirm(invocation, f"Replace the disks of {over} with those from {backup}?", yes=yes)
         change(invocation, (backup,), form, submit, past_tense, no_wait, timeout)
     except ApiProblem as error:
         error.hint = error.hint or option_hint(error, _OPTION_OF_POINTER)
@@ -182,7 +184,7 @@ def _spec(options: Document) -> Document:
     for key in ("node_labels", "node_rules", "devices"):
         if options[key] and options[f"no_{key}"]:
             raise click.UsageError(
-                f"{_FOR_NEW[key]} and {_FOR_NEW[f'no_{key}']} exclude each other"
+                f"{_FOR_NEW[key]} and {_FOR_NEW[f'no_{key}']} are mutually exclusive"
             )
     spec: Document = {"nics": list(options["nics"])} if options["nics"] else {}
     if options["cpu"]:
@@ -203,27 +205,31 @@ def _order(options: Document) -> tuple[Document, str]:
     """Return the body of the request, and what has happened once it is done."""
     name, over, volume = options["name"], options["over"], options["volume"]
     if sum(each is not None for each in (name, over, volume)) != 1:
-        raise click.UsageError("say what to restore: --name NEW, --over VM or --volume NAME")
+        raise click.UsageError("specify how to restore: --name NEW, --over VM or --volume NAME")
     if name is None and (given := [flag for key, flag in _FOR_NEW.items() if options[key]]):
-        raise click.UsageError(f"{', '.join(given)}: only for --name, which makes a new VM")
+        raise click.UsageError(
+            f"{', '.join(given)}: valid only with --name, which creates a new VM"
+        )
     body: Document = {"pool": options["pool"]} if options["pool"] else {}
     if options["allow_damaged"]:
         body["allow_damaged"] = True
     if volume is not None:
         return body | _volume(options), f"restored as volume {volume}"
     if options["attach"]:
-        raise click.UsageError("--attach is for --volume")
+        raise click.UsageError("--attach requires --volume")
     if options["stopped"]:
         body["start"] = False
     if options["at_once"]:
         body["at_once"] = True
     if over is not None:
         if options["pool"]:
-            raise click.UsageError("--over leaves the disks in their pools: --pool is for others")
+            raise click.UsageError(
+                "--pool cannot be used with --over, which keeps the disks' pools"
+            )
         body |= {"disks": options["disks"]} if options["disks"] else {}
         return {"into": "same-vm", **body}, f"restored over {over}"
     if options["disks"]:
-        raise click.UsageError("a new VM has all disks: --disk is for --volume and --over")
+        raise click.UsageError("--disk requires --volume or --over: a new VM gets all disks")
     if options["keep_addresses"]:
         body["keep_addresses"] = True
     if spec := _spec(options):
@@ -233,9 +239,9 @@ def _order(options: Document) -> tuple[Document, str]:
 
 def _volume(options: Document) -> Document:
     if options["at_once"] or options["stopped"]:
-        raise click.UsageError("--at-once and --stopped are for VMs, not for --volume")
+        raise click.UsageError("--at-once and --stopped cannot be used with --volume")
     if len(options["disks"]) > 1:
-        raise click.UsageError("a volume is one disk: give --disk once")
+        raise click.UsageError("--volume restores one disk: specify --disk only once")
     body = {"into": "volume", "name": options["volume"]}
     if options["disks"]:
         (body["disk"],) = options["disks"]

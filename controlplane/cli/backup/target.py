@@ -30,14 +30,14 @@ ADOPT_TIMEOUT_S = 900.0
 _OPTION_OF_POINTER = {"/vault": "--vault", "/url": "URL", "/passphrase": "--passphrase-file"}
 
 _vault_option = click.option(
-    "--vault", metavar="VAULT", help="Vault that keeps the backups.  [default: the only one]"
+    "--vault", metavar="VAULT", help="Vault that stores the backups.  [default: the only one]"
 )
 
 
 # Its name is that of the collection in the API.
 @click.group("backup-target")
 def backup_target() -> None:
-    """Create, adopt and inspect backup targets, the places of backups."""
+    """Manage backup targets, where backups are stored."""
 
 
 @backup_target.command("create")
@@ -49,10 +49,10 @@ def backup_target() -> None:
 def create_target(
     invocation: Invocation, name: str, url: str, vault: str | None, form: str | None
 ) -> None:
-    """Create a target and print its passphrase, which is shown only this once. Keep it outside the
-    vault, too: if the vault is lost, the backups are lost without it.
+    """Create a backup target and print its passphrase. The passphrase is shown only once. Store a
+    copy outside the vault: if the vault is lost, the backups cannot be decrypted without it.
 
-    URL is an empty directory of the vault, such as /backup, or ssh://USER@HOST/DIRECTORY on a host
+    URL is an empty directory on the vault, such as /backup, or ssh://USER@HOST/DIRECTORY on a host
     with borg.
     """
     output = invocation.output(form)
@@ -69,8 +69,8 @@ def create_target(
     show_created(output, answer, BackupTargetView, _place)
     if created.passphrase is None:
         invocation.terminal.tell(
-            "its passphrase was in an answer that was lost, and is not shown again: delete "
-            f"{name}, and create it again"
+            "the response with the passphrase was lost, and the passphrase cannot be shown "
+            f"again: delete {name} and create it again"
         )
         return
     if output.form is Format.TABLE:
@@ -78,8 +78,8 @@ def create_target(
     else:
         invocation.terminal.tell(created.passphrase)
     invocation.terminal.tell(
-        "write this passphrase down, away from this cell: if the vault is lost, all backups in the "
-        "target are lost without it"
+        "store this passphrase outside the cluster: if the vault is lost, the backups in this "
+        "target cannot be decrypted without it"
     )
 
 
@@ -102,15 +102,15 @@ def adopt_target(
     vault: str | None,
     form: str | None,
 ) -> None:
-    """Let a vault take over a target with its backups, and list them anew.
+    """Attach an existing target and rescan its backups.
 
-    Use this after the loss of a vault or of the whole cell. With the name of an existing target,
-    the vault takes that over.
+    Use this after losing a vault or the whole cluster. If the cluster already has a target named
+    TARGET, the vault takes it over.
     """
     if passphrase_file is None:
         if not invocation.terminal.stdin_is_tty:
-            raise click.UsageError("stdin is not a terminal: give --passphrase-file")
-        passphrase = invocation.terminal.ask(f"Passphrase of {name}", hidden=True)
+            raise click.UsageError("stdin is not a terminal: use --passphrase-file")
+        passphrase = invocation.terminal.ask(f"Passphrase for {name}", hidden=True)
     else:
         passphrase = read_given(passphrase_file).strip()
     body = {"name": name, "url": url, "passphrase": passphrase}
@@ -136,14 +136,17 @@ def adopt_target(
 @yes_option
 @pass_invocation
 def forget_targets(invocation: Invocation, names: tuple[str, ...], yes: bool) -> None:
-    """Forget targets. Their backups stay there, for who has the passphrase."""
-    question = f"Forget {', '.join(names)}? The vault forgets the passphrase, the backups stay."
+    """Remove targets but keep their backups. You need the passphrase to adopt them again."""
+    question = (
+        f"Remove {', '.join(names)}? The backups are kept, but the vault deletes its copy of the "
+        "passphrase."
+    )
     confirm(invocation, question, yes=yes)
 
     def forget(name: str) -> None:
         answer = invocation.client.delete(path_of("backup-targets", name))
         place = _place(answer.decode(BackupTargetView))
-        invocation.terminal.print(f"{name} forgotten; its backups stay in {place}")
+        invocation.terminal.print(f"{name} removed; its backups remain in {place}")
 
     for_each(names, forget)
 

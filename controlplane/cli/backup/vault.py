@@ -18,7 +18,7 @@ from controlplane.cli.core.output import Format, Table
 
 @click.group("vault")
 def vault() -> None:
-    """Add and inspect vaults, the machines that keep backups."""
+    """Add and inspect vaults (backup servers)."""
 
 
 @vault.command("join-token")
@@ -27,10 +27,10 @@ def vault() -> None:
 @output_option
 @pass_invocation
 def join_token(invocation: Invocation, name: str, ttl: float | None, form: str | None) -> None:
-    """Create a token with which a machine joins as this vault, and print it.
+    """Create and print a join token for a vault.
 
-    The token is shown only once. Use it there: novacron-vault join --token-file FILE. If the vault
-    exists already, the machine takes its place.
+    The token is shown only once. On the backup server, run `novacron-vault join --token-file FILE`.
+    If the vault already exists, that server replaces it.
     """
     body: dict[str, object] = {"vault": name}
     if ttl is not None:
@@ -62,7 +62,7 @@ def _fields(seen: VaultView) -> list[tuple[str, str]]:
         ("Address", seen.address),
         ("Version", seen.version or out.NOTHING),
         ("Problem", seen.problem or out.NOTHING),
-        ("Certificate until", out.stamp(seen.expires_at)),
+        ("Certificate expires", out.stamp(seen.expires_at)),
         ("Joined", out.stamp(seen.created_at)),
     ]
 

@@ -17,9 +17,10 @@ from controlplane.cluster_backup.format import BackupReader, Summary
 from shared.errors import RecordUnreadable
 
 NOT_IN_IT = (
-    "not included: the CA's keys and other files that `novacron init` made, replicas' and agents' "
-    "files, image contents, kernels on nodes, and VM disks. Back these up separately. The backup "
-    "contains all records and the hashes of all tokens: store it where only you can read it."
+    "not included: the CA's keys and other files that `novacron init` created, replicas' and "
+    "agents' files, image contents, kernels on nodes, and VM disks. Back these up separately. "
+    "The backup contains all records and the hashes of all tokens: store it where only you can "
+    "read it."
 )
 
 
@@ -39,7 +40,7 @@ def backup(invocation: Invocation, file: Path, force: bool) -> None:
     header = summary.header
     invocation.terminal.print(str(file))
     invocation.terminal.tell(
-        f"cell {header.cell} at {out.stamp(header.made_at)}: {summary.keys} etcd keys, "
+        f"cluster {header.cell} at {out.stamp(header.made_at)}: {summary.keys} etcd keys, "
         f"{summary.entries} history entries, {out.size(summary.size_bytes)}"
     )
     invocation.terminal.tell(NOT_IN_IT)

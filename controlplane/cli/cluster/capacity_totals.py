@@ -10,8 +10,8 @@ def capacity_fields(capacity: RoomView, largest: LargestVmView | None) -> list[t
     memory, cpus = capacity.memory_mib, capacity.vcpus
     allocated = f"{out.mebibytes(memory.allocated)} of {out.mebibytes(memory.capacity)}"
     return [
-        ("CPU", f"{cpus.allocated} of {cpus.capacity} vCPUs promised to VMs"),
-        ("Memory", f"{allocated} promised to VMs"),
+        ("CPU", f"{cpus.allocated} of {cpus.capacity} vCPUs allocated to VMs"),
+        ("Memory", f"{allocated} allocated to VMs"),
         ("Storage", "\n".join(map(_pool, capacity.pools)) or out.NOTHING),
         ("Largest VM that fits", _largest(largest)),
     ]

@@ -29,7 +29,7 @@ REPAIR_EXTRA_S = 900.0
 
 @click.group()
 def cluster() -> None:
-    """Inspect, back up, restore and upgrade the control plane; rebalance and test nodes."""
+    """Manage the control plane, settings and load balancing."""
 
 
 @cluster.command()
@@ -37,7 +37,7 @@ def cluster() -> None:
 @watch_options
 @pass_invocation
 def status(invocation: Invocation, form: str | None, watch: bool, interval: float) -> None:
-    """Show the leader, the replicas, the store and the number of nodes and VMs."""
+    """Show the leader, replicas, etcd and node counts."""
     output = invocation.output(form)
 
     def view() -> None:
@@ -72,7 +72,7 @@ def members(invocation: Invocation, form: str | None, watch: bool, interval: flo
 @watch_options
 @pass_invocation
 def leader(invocation: Invocation, form: str | None, watch: bool, interval: float) -> None:
-    """Show which replica leads, its term and since when."""
+    """Show the current leader, its term and start time."""
     output = invocation.output(form)
 
     def view() -> None:
@@ -90,9 +90,10 @@ def leader(invocation: Invocation, form: str | None, watch: bool, interval: floa
 @output_option
 @pass_invocation
 def step_down(invocation: Invocation, form: str | None) -> None:
-    """Make the leader step down, so that another replica takes over.
+    """Hand leadership over to another replica.
 
-    Guests and running operations are not affected. A single replica becomes leader again.
+    Guests and running operations are not affected. If there is only one replica, it becomes leader
+    again.
     """
     output = invocation.output(form)
     answer = invocation.client.post(f"{BASE}/cluster/actions/step-down")
@@ -100,8 +101,8 @@ def step_down(invocation: Invocation, form: str | None) -> None:
         return
     seen = answer.decode(ClusterView).leader or LeaderView()
     output.line(
-        f"{seen.replica} steps down from term {seen.term}; "
-        "show the new leader: novacron cluster leader"
+        f"{seen.replica} is stepping down from term {seen.term}; show the new leader: novacron "
+        "cluster leader"
     )
 
 
@@ -109,10 +110,10 @@ def step_down(invocation: Invocation, form: str | None) -> None:
 @output_option
 @pass_invocation
 def repair_store(invocation: Invocation, form: str | None) -> None:
-    """Free space in a full etcd: compact and defragment it, and clear its alarm.
+    """Compact and defragment etcd, and clear its space alarm.
 
-    One member after another stops answering for a while, usually seconds. Guests are not affected.
-    If the live data alone exceeds etcd's quota, restart etcd with a larger quota.
+    Each member in turn stops responding, usually for a few seconds. Guests are not affected. If the
+    live data alone exceeds etcd's quota, restart etcd with a larger quota.
     """
     output = invocation.output(form)
     path = f"{BASE}/cluster/actions/repair-store"
@@ -136,8 +137,8 @@ cluster.add_command(settings)
 @output_option
 @pass_invocation
 def finalize_upgrade(invocation: Invocation, dry_run: bool, form: str | None) -> None:
-    """Enable this release's new features, once every replica and agent runs it. After this you can
-    no longer go back to the previous release.
+    """Finalize an upgrade and enable its new features. Every replica and agent must run the new
+    release. Afterwards you can no longer roll back to the previous release.
     """
     output = invocation.output(form)
     path = f"{BASE}/cluster/actions/finalize-upgrade"
@@ -176,17 +177,17 @@ def _status_fields(seen: ClusterView) -> list[tuple[str, str]]:
     nodes = ", ".join(f"{count} {state}" for state, count in seen.nodes.items() if count)
     return [
         ("Cluster", seen.id),
-        ("Cell", seen.cell),
+        ("Name", seen.cell),
         ("Version", f"{seen.version}, schema level {seen.schema_level}, epoch {seen.epoch}"),
         *([("Upgrade", _upgrade(seen))] if seen.upgrade_pending else []),
         ("Leader", leads),
         ("Replicas", "\n".join(replicas) or out.NOTHING),
         ("Members", f"{reachable} of {len(members)} reachable"),
-        ("Alarms", "\n".join(alarms) or ("none" if reachable else "unknown: no member answers")),
+        ("Alarms", "\n".join(alarms) or ("none" if reachable else "unknown: no member responds")),
         ("Store", seen.store.detail or out.NOTHING),
         ("Last backup", out.stamp(seen.backed_up_at)),
         *_overlay_networks(seen),
-        ("Nodes", nodes or "none"),
+        ("Nodes", nodes.replace("silent", "unreachable") or "none"),
         *_not_switched_off(seen),
         ("VMs", str(seen.vms)),
         *(() if seen.restore is None else _restore_fields(seen.restore)),
@@ -199,7 +200,7 @@ def _overlay_networks(seen: ClusterView) -> list[tuple[str, str]]:
         return []
     if ovn.state != "serving":
         why = ovn.state.replace("_", " ")
-        return [("Overlay networks", f"changes wait ({why}): see novacron doctor")]
+        return [("Overlay networks", f"changes pending ({why}): see novacron doctor")]
     copies = [r.name for r in seen.replicas if r.has_ovn_copy and r.name != ovn.replica]
     copies_text = f"copies on {', '.join(copies)}" if copies else "no copy"
     return [("Overlay networks", f"served by {ovn.replica} (OVN {ovn.release}), {copies_text}")]
@@ -208,7 +209,7 @@ def _overlay_networks(seen: ClusterView) -> list[tuple[str, str]]:
 def _not_switched_off(seen: ClusterView) -> list[tuple[str, str]]:
     """Return the unreachable nodes whose VMs wait for an operator."""
     lines = [f"{each.node}: {each.why}" for each in seen.not_switched_off]
-    return [("Not switched off", "\n".join(lines))] if lines else []
+    return [("Not fenced", "\n".join(lines))] if lines else []
 
 
 def _leader_fields(seen: LeaderView) -> list[tuple[str, str]]:
@@ -232,10 +233,10 @@ def _restore_fields(restore: RestoreView) -> list[tuple[str, str]]:
     if restore.gone:
         fields.append(("Gone", ", ".join(restore.gone)))
     if restore.unproven:
-        hint = "novacron vm ls --phase Unknown lists them, vm show says why"
-        fields.append(("Unproven", f"{_vms(restore.unproven)} not managed: {hint}"))
+        hint = "novacron vm ls --phase Unknown lists them, vm show gives the reason"
+        fields.append(("Unverified", f"{_vms(restore.unproven)} not managed: {hint}"))
     if restore.unrecorded:
-        hint = "novacron node show names them; they keep running and are not managed"
+        hint = "novacron node show lists them; they keep running and are not managed"
         fields.append(("Unrecorded", f"{_vms(restore.unrecorded)} without a record: {hint}"))
     return fields
 
@@ -248,9 +249,9 @@ def _recovery(restore: RestoreView) -> str:
     if not restore.waits_for:
         return "almost complete"
     return (
-        f"no VM is started, placed or moved until these nodes have reported their VMs:\n"
-        f"{', '.join(restore.waits_for)}\n"
-        "(for a node that is off for good: novacron node confirm-off NODE)"
+        "no VM is started, placed or moved until these nodes have reported their "
+        f"VMs:\n{', '.join(restore.waits_for)}\n(for a node that is permanently off: novacron "
+        "node confirm-off NODE)"
     )
 
 

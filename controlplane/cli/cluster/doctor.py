@@ -52,9 +52,9 @@ class CellFinding(Finding, frozen=True):
 @output_option
 @pass_invocation
 def doctor(invocation: Invocation, form: str | None) -> None:
-    """Find current and coming problems of the cell, and suggest remedies.
+    """Check the cluster for problems and suggest fixes.
 
-    Users of a tenant get those of its VMs. The exit code is 1 if a check has failed.
+    Tenant users see only problems with their tenant's VMs. The exit code is 1 if a check fails.
     """
     output, now = invocation.output(form), invocation.terminal.now()
     findings = list(_findings(invocation.client, now))
@@ -78,8 +78,8 @@ def _findings(client: Client, now: datetime) -> Iterator[CellFinding]:
         yield CellFinding(
             Verdict.FAILED,
             "findings",
-            "this replica has a release before 0.5, which cannot check the cell for this command",
-            "ask an upgraded replica, or use the novacron command of the replica's release",
+            "this replica runs a release before 0.5, which does not support these checks",
+            "connect to an upgraded replica, or use the novacron command of the replica's release",
             code="old_release",
         )
         return
@@ -100,9 +100,9 @@ def _findings(client: Client, now: datetime) -> Iterator[CellFinding]:
         yield CellFinding(
             Verdict.WARNING,
             "clock",
-            f"that of this machine differs by {abs(seen.at - now).total_seconds():.0f} s from the "
+            f"this machine's clock differs by {abs(seen.at - now).total_seconds():.0f} s from the "
             "replica's",
-            "run timedatectl set-ntp true there and here",
+            "run timedatectl set-ntp true on both machines",
             code="own_clock_off",
         )
 
@@ -157,7 +157,7 @@ def _api_port(
             Verdict.FAILED,
             "api_port",
             f"cannot connect to {name}:{port}: {error.strerror or error}",
-            "check that the replica runs and that no firewall blocks the port",
+            "check that the replica is running and that no firewall blocks the port",
         )
     assert der is not None, "a server shows a certificate"
     ends_at = _end_of(der)
@@ -166,7 +166,7 @@ def _api_port(
         verdict = Verdict.FAILED if ends_at < now else Verdict.WARNING
         code = f"replica_certificate_expire{'d' if ends_at < now else 's'}"
         return _of_replica(replica, verdict, code, detail, "run the playbook rotate_certificates")
-    return _of_replica(replica, Verdict.OK, "api_port", f"answers at {name}:{port}; {detail}")
+    return _of_replica(replica, Verdict.OK, "api_port", f"responds at {name}:{port}; {detail}")
 
 
 def _agents_port(replica: str, address: str) -> CellFinding:

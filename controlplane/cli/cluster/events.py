@@ -33,14 +33,14 @@ follow_option = click.option(
     "objects",
     metavar="NAME",
     multiple=True,
-    help="Only events of this: a name, also of a deleted object, or an ID.",
+    help="Show only events for this object, by name or ID, even if it is deleted.",
 )
 @click.option(
     "--kind",
     "kinds",
     metavar="KIND",
     multiple=True,
-    help="Show only this kind, such as vm.running, or vm.* for all of VMs.",
+    help="Show only this kind, such as vm.running, or vm.* for all VM events.",
 )
 @click.option("--since", default="", metavar="ID", help="Show all events after this one.")
 @output_option

@@ -24,7 +24,7 @@ _NAME = re.compile(r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?\Z")
     "--dir",
     "directory",
     type=click.Path(path_type=Path, file_okay=False),
-    help="Directory of the cell's files; created if missing.",
+    help="Directory for the cluster's files; created if missing.",
 )
 @click.option(
     "--replica",
@@ -56,13 +56,13 @@ _NAME = re.compile(r"^[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?\Z")
 @click.option(
     "--rotate-ca",
     type=click.Choice([each.value for each in Rotation]),
-    help="Carry out one step of replacing the CAs' keys (see docs/certificates.md).",
+    help="Run one step of a CA key rotation (see docs/certificates.md).",
 )
 @click.option("--token-ttl", type=Duration(), help="Lifetime of the admin token.")
 @click.option(
     "--new-admin-token",
     is_flag=True,
-    help="Print another admin token for a running cell, with the files in --dir or of --config.",
+    help="Print a new admin token for a running cluster, using --dir or --config.",
 )
 @click.option(
     "--config",
@@ -86,22 +86,23 @@ def init(
     config_file: Path | None,
     dry_run: bool,
 ) -> None:
-    """Create a cell's CAs, certificates and first admin token.
+    """Create a cluster's CAs, certificates and admin token.
 
     Run it again with more names to add their files. It changes existing files only with --reissue
-    or --rotate-ca. If every token is lost, run it with --new-admin-token on a replica's machine.
+    or --rotate-ca. If every token is lost, run it with --new-admin-token on a replica
+    (control-plane server).
     """
     if new_admin_token:
         if replicas or nodes or members or reissue or rotate_ca or dry_run:
-            raise click.UsageError("--new-admin-token creates no files: leave their options out")
+            raise click.UsageError("--new-admin-token creates no files: omit the options for files")
         if directory is not None and config_file is not None:
-            raise click.UsageError("--dir and --config exclude each other")
+            raise click.UsageError("--dir and --config are mutually exclusive")
         print_admin_token(invocation, directory, config_file, token_ttl)
         return
     if directory is None:
         raise click.UsageError("Missing option '--dir'.")
     if config_file is not None:
-        raise click.UsageError("--config belongs to --new-admin-token")
+        raise click.UsageError("--config requires --new-admin-token")
     if dry_run and (reissue or rotate_ca):
         raise click.UsageError("--dry-run cannot be combined with --reissue or --rotate-ca")
     _check("--replica", replicas)
@@ -131,7 +132,7 @@ def init(
         files.add_member(name, address)
     for path in files.made:
         terminal.print(str(path))
-    terminal.tell(f"cell {cluster.cell}: {len(files.made)} files created in {directory}")
+    terminal.tell(f"cluster {cluster.cell}: {len(files.made)} files created in {directory}")
     if files.token_file in files.made:
         terminal.tell(
             f"after starting a replica, log in: novacron login --endpoint https://HOST:8443 "

@@ -43,7 +43,7 @@ state_option = click.option("--state", help="List only those in this state, such
 
 @click.group()
 def op() -> None:
-    """List, await and cancel operations."""
+    """List, wait for and cancel operations (tasks)."""
 
 
 @op.command("ls")
@@ -58,11 +58,11 @@ def op() -> None:
     "--kind",
     "kinds",
     multiple=True,
-    help="List only this kind, such as vm.start, or vm.* for all of VMs.",
+    help="List only this kind, such as vm.start, or vm.* for all VM operations.",
 )
 @click.option("--target", metavar="VM", help="List only operations on this VM.")
 @click.option(
-    "--parent", metavar="OPERATION", help="List only the moves of this drain or rebalancing."
+    "--parent", metavar="OPERATION", help="List only the migrations of this drain or rebalance."
 )
 @limit_option
 @all_tenants_option
@@ -109,7 +109,7 @@ def wait_for_operations(
     timeout: float | None,
     form: str | None,
 ) -> None:
-    """Wait until operations have ended. Fails if one of them failed."""
+    """Wait for operations to finish. Fails if any of them fails."""
     output = invocation.output(form)
     run_operations(
         invocation,
@@ -137,7 +137,7 @@ def cancel_operations(metavar: str) -> click.Command:
         no_wait: bool,
         timeout: float | None,
     ) -> None:
-        """Cancel running migrations, drains or rebalancings, and wait until they have ended."""
+        """Cancel running migrations, drains or rebalances. Waits until they have stopped."""
         output = invocation.output(form)
 
         def submit(operation_id: str) -> Response:
@@ -195,7 +195,9 @@ def describe_error(error: Problem | None) -> str:
 def _remaining_vms(seen: OperationView) -> list[tuple[str, str]]:
     """Return the VMs that a running drain waits for; after its end the error lists them."""
     left = () if seen.details is None or has_ended(seen) else seen.details.get("left", ())
-    return [("Left", "\n".join(f"{vm['name']}: {vm['reason']}" for vm in left))] if left else []
+    return (
+        [("Remaining", "\n".join(f"{vm['name']}: {vm['reason']}" for vm in left))] if left else []
+    )
 
 
 def _operation_fields(seen: OperationView, _: datetime) -> list[tuple[str, str]]:
@@ -224,9 +226,12 @@ def _rebalancing_fields(invocation: Invocation, seen: OperationView) -> list[tup
     run = run_of(invocation.client, seen)
     order = run.order
     asked = (
-        (f"room for {run.for_vm_name}" + (run.room_on and f" on {run.room_on_name}"), order.for_vm),
-        ("relief of a busy node", order.relieves),
-        ("only broken rules", order.rules_only),
+        (
+            f"free capacity for {run.for_vm_name}" + (run.room_on and f" on {run.room_on_name}"),
+            order.for_vm,
+        ),
+        ("relieve a busy node", order.relieves),
+        ("only fix rule violations", order.rules_only),
         ("disks may be copied", order.copy_disks),
         ("spare capacity may be used", order.use_spare_capacity),
         ("automatic", order.automatic),
@@ -234,9 +239,9 @@ def _rebalancing_fields(invocation: Invocation, seen: OperationView) -> list[tup
     moves = [summary_of(run.moves), *map(line_of, run.moves)]
     nothing = "none" if run.planned_at else "not planned yet"
     return [
-        ("Order", ", ".join(words for words, given in asked if given) or "even out the load"),
+        ("Request", ", ".join(words for words, given in asked if given) or "balance the load"),
         ("Moves", "\n".join(moves) if run.moves else nothing),
-        *([("Left out", "more moves would have helped")] if run.left_out else []),
+        *([("Incomplete", "more moves would have helped")] if run.left_out else []),
     ]
 
 

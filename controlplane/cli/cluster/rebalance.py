@@ -29,18 +29,20 @@ from shared.text.units import GIB
 ROWS_MAX = 24
 # How replicas begin their answer to a path that they lack.
 _NO_SUCH_PATH = "the API has no such path"
-_BRINGS = {MovePurpose.ROOM.value: "makes room", MovePurpose.RELIEF.value: "relieves its node"}
+_BRINGS = {MovePurpose.ROOM.value: "frees capacity", MovePurpose.RELIEF.value: "relieves its node"}
 _LEFT_OUT = "More moves would help: run the command again after this run."
 
 
 @click.command()
-@click.option("--rules-only", is_flag=True, help="Move only VMs that break a hard rule.")
+@click.option("--rules-only", is_flag=True, help="Move only VMs that violate a hard rule.")
 @click.option("--copy-disks", is_flag=True, help="Also move VMs whose disks have to be copied.")
-@click.option("--for", "for_vm", metavar="VM", help="Only make room for this VM on one node.")
+@click.option(
+    "--for", "for_vm", metavar="VM", help="Only free enough capacity for this VM on one node."
+)
 @click.option(
     "--use-spare-capacity",
     is_flag=True,
-    help="Also make moves after which the VMs of a failed node would not all fit elsewhere.",
+    help="Allow moves that leave too little spare capacity to restart a failed node's VMs.",
 )
 @dry_run_option
 @output_option
@@ -57,16 +59,16 @@ def rebalance(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Even out the load of the nodes with few live migrations.
+    """Balance node load with live migrations (like DRS).
 
-    VMs that break a hard rule where they are go first. Each move is checked again when it begins.
-    Ctrl-C ends only the waiting; `novacron op cancel` lets the moves under way finish, and moves
-    nothing back.
+    The plan uses few migrations, and VMs that violate a hard rule move first. Each move is checked
+    again when it starts. Ctrl-C only stops waiting; `novacron op cancel` lets moves in progress
+    finish and does not revert completed ones.
     """
     if for_vm == "":
-        raise click.BadParameter("give the name or ID of a VM", param_hint="--for")
+        raise click.BadParameter("specify the name or ID of a VM", param_hint="--for")
     if for_vm and rules_only:
-        raise click.UsageError("--for and --rules-only exclude each other")
+        raise click.UsageError("--for and --rules-only are mutually exclusive")
     order = {"rules_only": rules_only, "copy_disks": copy_disks}
     if use_spare_capacity:  # Replicas of 0.6 refuse the field.
         order["use_spare_capacity"] = True
@@ -80,7 +82,7 @@ def rebalance(
         if output.form is Format.NAME:
             output.line(operation.id)
         elif (run := run_of(invocation.client, operation)).moves:
-            fits = f"; {run.for_vm_name} has room on {run.room_on_name}" if run.room_on else ""
+            fits = f"; {run.for_vm_name} now fits on {run.room_on_name}" if run.room_on else ""
             whole = all(move.state == "done" for move in run.moves)
             output.line(printable(f"rebalanced: {summary_of(run.moves)}{fits if whole else ''}"))
             if run.left_out or not whole:
@@ -101,7 +103,7 @@ def rebalance(
         lines = (
             str(error),
             f"  follow it: {error.hint}",
-            f"  cancel it: {error.undo}   (moves under way finish, and nothing moves back)",
+            f"  cancel it: {error.undo}   (moves in progress finish, and none is reverted)",
         )
         raise Detached("\n".join(lines)) from None
 
@@ -114,7 +116,7 @@ def _post(invocation: Invocation, body: object, query: Query = ()) -> Response:
         if problem.status != HTTPStatus.NOT_FOUND or not problem.detail.startswith(_NO_SUCH_PATH):
             raise
         raise CliError(
-            "this replica has a release before 0.6, which cannot rebalance",
+            "this replica runs a release before 0.6, which cannot rebalance",
             "upgrade the cluster, and then: novacron cluster finalize-upgrade",
         ) from None
 
@@ -136,7 +138,9 @@ def _show_plan(output: Output, answer: Response, for_vm: str | None) -> None:
             output.line(_LEFT_OUT)
         _print_reasons(output, plan)
     if for_vm and not plan.room_on:
-        raise Unschedulable(f"no moves make room for {for_vm}", f"novacron vm explain {for_vm}")
+        raise Unschedulable(
+            f"no moves free enough capacity for {for_vm}", f"novacron vm explain {for_vm}"
+        )
 
 
 def _headline(plan: RebalancePlanView, for_vm: str | None) -> str:
@@ -146,7 +150,7 @@ def _headline(plan: RebalancePlanView, for_vm: str | None) -> str:
     count = f"{len(plan.moves)} move{'s' if len(plan.moves) > 1 else ''}"
     copied = _gibibytes(sum(move.copy_gib or 0 for move in plan.moves))
     before, after = plan.unevenness_before or 0, plan.unevenness_after or 0
-    result = f"then {fits}" if fits else f"unevenness goes from {before:.3f} to {after:.3f}"
+    result = f"then {fits}" if fits else f"imbalance goes from {before:.3f} to {after:.3f}"
     return f"{count}, {copied} to copy; {result}."
 
 
@@ -162,16 +166,16 @@ def _print_nodes(output: Output, plan: RebalancePlanView) -> None:
             node.name,
             _change(node.memory_before, node.memory_after),
             _change(node.cpu_before, node.cpu_after),
-            "" if node.takes_part else "neither gives nor gets VMs",
+            "" if node.takes_part else "excluded from balancing",
         )
         for node in (shown if others else plan.nodes)
     )
-    output.table(Table(("NODE", "MEMORY", "CPUS AT BUSIEST", "NOTE"), rows))
+    output.table(Table(("NODE", "MEMORY", "PEAK CPU", "NOTE"), rows))
     if others:
         memory = [node.memory_after or 0 for node in others]
         output.line(
             f"and {len(others)} more, with {min(memory):.0%} to {max(memory):.0%} of their memory "
-            "promised afterwards; -o json lists all"
+            "allocated afterwards; -o json lists all"
         )
     output.line("")
 
@@ -198,13 +202,13 @@ def _move_table(moves: Sequence[MoveView]) -> Table:
         )
         for move in moves
     )
-    return Table(("VM", "FROM", "TO", "TO COPY", "BRINGS"), rows)
+    return Table(("VM", "FROM", "TO", "TO COPY", "BENEFIT"), rows)
 
 
 def _brings(move: MoveView) -> str:
     if move.purpose == MovePurpose.REPAIR.value:
-        return f"repairs: {move.reason}"
-    return _BRINGS.get(move.purpose, f"unevenness {-(move.gain or 0):+.3f}")
+        return f"fixes: {move.reason}"
+    return _BRINGS.get(move.purpose, f"imbalance {-(move.gain or 0):+.3f}")
 
 
 def _gibibytes(amount: float) -> str:
@@ -215,7 +219,7 @@ def _print_reasons(output: Output, plan: RebalancePlanView) -> None:
     """Print the plan's notes, the rules that stay broken, and why VMs stay."""
     lines = [f"{note[:1].upper()}{note[1:].rstrip('.')}." for note in plan.notes]
     if blocked := [each for each in plan.broken if each.kept_by]:
-        lines += ["", "Rules that stay broken:"]
+        lines += ["", "Remaining rule violations:"]
         lines += [
             f"  {each.name} on {each.node_name}: {each.reason}; {each.kept_by}"
             for each in blocked[:ROWS_MAX]

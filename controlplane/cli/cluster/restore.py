@@ -35,7 +35,7 @@ NAMES_SHOWN_MAX = 20
     "also_awaited",
     metavar="NODE",
     multiple=True,
-    help="Start no VMs before this node, which joined after the backup, has reported too.",
+    help="Also wait for this node, which joined after the backup, before starting VMs.",
 )
 @yes_option
 @pass_invocation
@@ -47,11 +47,11 @@ def restore(
     also_awaited: tuple[str, ...],
     yes: bool,
 ) -> None:
-    """Restore the control plane from the backup FILE, in a new epoch.
+    """Restore the control plane from a backup FILE.
 
-    Stop every replica, then run this on a replica's machine as the replica's user. Running guests
-    are not affected, and their state takes precedence over the backup. Run an interrupted restore
-    again.
+    Stop every replica, then run this on a replica's machine as the replica's user. The restore
+    starts a new epoch. Running guests are not affected, and their state takes precedence over the
+    backup. If the restore is interrupted, run it again.
     """
     # Imported only here: it loads the etcd client.
     from controlplane.restore import RestoreRequest, restore
@@ -75,7 +75,7 @@ def _plan_lines(plan: Plan) -> list[str]:
     header, restoration = plan.summary.header, plan.restoration
     present = plan.present
     lines = [
-        f"the backup is of cell {header.cell}, made {out.stamp(header.made_at)} by "
+        f"backup of cluster {header.cell}, created {out.stamp(header.made_at)} by "
         f"{header.release}: {restoration.vms} VMs on {len(restoration.nodes)} nodes",
     ]
     if present.cut_off:
@@ -83,9 +83,11 @@ def _plan_lines(plan: Plan) -> list[str]:
     elif not present.is_empty:
         lines.append(f"etcd contains {present.keys} keys, which will all be deleted")
     if restoration.ended:
-        lines.append(f"{restoration.ended} operations were running at that time and will be ended")
+        lines.append(
+            f"{restoration.ended} operations were running at that time and will be aborted"
+        )
     if restoration.left_out:
-        lines.append(f"unreadable records will be left out: {_names(restoration.left_out)}")
+        lines.append(f"unreadable records will be skipped: {_names(restoration.left_out)}")
     return lines
 
 

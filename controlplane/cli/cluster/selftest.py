@@ -38,7 +38,9 @@ _ENDED = frozenset({"succeeded", "failed", "cancelled"})
 @click.option("--node", "nodes", multiple=True, metavar="NODE", help="Test only this node.")
 @click.option("--pool", "pools", multiple=True, metavar="POOL", help="Test only this pool.")
 @click.option("--target", metavar="TARGET", help="The backup target; by default the first one.")
-@click.option("--show", metavar="ID", help=f"Show an earlier or running self-test, or the {LAST}.")
+@click.option(
+    "--show", metavar="ID", help=f"Show an earlier or running self-test: its ID, or '{LAST}'."
+)
 @dry_run_option
 @output_option
 @wait_options
@@ -54,16 +56,17 @@ def selftest(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Test every node and pool with a small VM: start, snapshot, migration, backup and more.
+    """Test every node and storage pool with a small VM. Covers start, snapshot, migration, backup
+    and more.
 
-    After each operation, the guest's checksums of its memory and disk are compared. No other VM is
-    touched. Ctrl-C cancels the test, and the cluster deletes the test VMs in any case. `-o json`
-    prints a report to attach to a bug.
+    After each operation, the guest's memory and disk checksums are verified. No other VM is
+    touched. Ctrl-C cancels the test; the test VMs are always deleted. `-o json` prints a report to
+    attach to a bug report.
     """
     if show is not None and (nodes or pools or target is not None or dry_run):
         raise click.UsageError("--show starts no test: omit --node, --pool, --target and --dry-run")
     if show == "":
-        raise click.BadParameter(f"give the ID of a self-test, or {LAST}", param_hint="--show")
+        raise click.BadParameter(f"specify the ID of a self-test, or {LAST}", param_hint="--show")
     output, client = invocation.output(form), invocation.client
     body = {"nodes": nodes, "pools": pools, "target": target}
     if dry_run:
@@ -84,7 +87,7 @@ def selftest(
 def _last_id(invocation: Invocation) -> str:
     for item in invocation.client.collect(path_of("selftests"), at_most=1).items:
         return msgspec.json.decode(item, type=SelftestView).id
-    raise CliError("the cluster has no report of a self-test", "novacron cluster selftest")
+    raise CliError("the cluster has no self-test report", "novacron cluster selftest")
 
 
 def _follow(invocation: Invocation, run_id: str, waiting: Waiting, *, is_own: bool) -> Response:
@@ -119,7 +122,7 @@ def _poll(invocation: Invocation, run_id: str, waiting: Waiting) -> Response:
                 if error.exit_with() is not Exit.UNREACHABLE:
                     raise
                 if is_overdue:
-                    message = f"no replica answers, and the self-test continues: {error}"
+                    message = f"no replica responds, and the self-test continues: {error}"
                     raise Unreachable(message, _show(run_id)) from None
             else:
                 report, answered_at_s = answer.decode(SelftestView), terminal.monotonic_s()
@@ -129,7 +132,9 @@ def _poll(invocation: Invocation, run_id: str, waiting: Waiting) -> Response:
                     (terminal.status if terminal.stderr_is_tty else terminal.tell)(progress)
                     shown = progress
             if waiting.until_s is not None and terminal.monotonic_s() >= waiting.until_s:
-                raise WaitTimedOut("the self-test did not end in time; it continues", _show(run_id))
+                raise WaitTimedOut(
+                    "timed out waiting for the self-test; it continues", _show(run_id)
+                )
             terminal.sleep(POLL_S)
     finally:
         if terminal.stderr_is_tty:

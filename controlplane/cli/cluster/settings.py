@@ -89,13 +89,14 @@ def _number_or_text(text: str) -> float | str:
     "limits",
     type=LimitOption(),
     multiple=True,
-    help="Change a limit, such as node_loss.off_after_s=60, scheduler.policy=pack or "
+    help="Change a setting, such as node_loss.off_after_s=60, scheduler.policy=pack or "
     "rebalance.days=saturday,sunday; NAME= restores its default.",
 )
 @click.option(
     "--cpu-model",
     metavar="MODEL",
-    help="CPU model of guests from their next start on; auto selects the best that all nodes have.",
+    help="Guest CPU model, applied at each VM's next start; auto selects the best model that all "
+    "nodes support.",
 )
 @click.option(
     "--cpu-group",
@@ -119,8 +120,8 @@ def _number_or_text(text: str) -> float | str:
 @click.option(
     "--public-url",
     metavar="URL",
-    help="The one URL at which people reach the cell, such as https://cloud.example.com: for "
-    "links, consoles, sign-on and alerts.",
+    help="The URL at which users reach the cluster, such as https://cloud.example.com. Used for "
+    "links, consoles, single sign-on and alerts.",
 )
 @click.option("--no-public-url", is_flag=True, help="Use each replica's own URL again.")
 @click.option(
@@ -137,10 +138,10 @@ def _number_or_text(text: str) -> float | str:
     "webhook_hosts",
     metavar="HOST",
     multiple=True,
-    help="Let tenants' webhooks lead to this host, such as hooks.example.com:8443 or "
-    "'*.example.com'; replaces all existing ones.",
+    help="Allow tenant webhooks to this host, such as hooks.example.com:8443 or '*.example.com'; "
+    "replaces all existing ones.",
 )
-@click.option("--no-webhook-hosts", is_flag=True, help="Let tenants' webhooks lead nowhere.")
+@click.option("--no-webhook-hosts", is_flag=True, help="Allow no hosts for tenant webhooks.")
 @output_option
 @pass_invocation
 def settings(
@@ -169,15 +170,15 @@ def settings(
     if limit_groups or no_limit_groups:
         changes.setdefault("scheduler", {})["groups"] = list(limit_groups)
     if public_url is not None and no_public_url:
-        raise click.UsageError("give either --public-url or --no-public-url")
+        raise click.UsageError("specify either --public-url or --no-public-url")
     if proxies and no_trusted_proxies:
-        raise click.UsageError("give either --trusted-proxy or --no-trusted-proxies")
+        raise click.UsageError("specify either --trusted-proxy or --no-trusted-proxies")
     if public_url is not None or no_public_url:
         changes.setdefault("proxy", {})["public_url"] = public_url
     if proxies or no_trusted_proxies:
         changes.setdefault("proxy", {})["trusted_proxies"] = list(proxies)
     if webhook_hosts and no_webhook_hosts:
-        raise click.UsageError("give either --webhook-host or --no-webhook-hosts")
+        raise click.UsageError("specify either --webhook-host or --no-webhook-hosts")
     if webhook_hosts or no_webhook_hosts:
         changes.setdefault("webhooks", {})["hosts"] = list(webhook_hosts)
     client = invocation.client
@@ -194,10 +195,10 @@ def _fields(seen: SettingsView) -> list[tuple[str, str]]:
     if seen.restart_count > len(restarts):
         restarts.append(f"and {seen.restart_count - len(restarts)} more")
     return [
-        ("CPU model", seen.cpu_model or "qemu64, until another one is set"),
-        ("On other nodes", "\n".join(groups) or out.NOTHING),
-        ("All nodes have", seen.cpu_baseline),
-        ("Nodes without it", ", ".join(seen.cpu_lacking) or out.NOTHING),
+        ("CPU model", seen.cpu_model or "qemu64 (no model is set)"),
+        ("CPU groups", "\n".join(groups) or out.NOTHING),
+        ("CPU baseline", seen.cpu_baseline),
+        ("Incompatible nodes", ", ".join(seen.cpu_lacking) or out.NOTHING),
         ("After a restart", "\n".join(restarts) or out.NOTHING),
         ("Public URL", seen.public_url or out.NOTHING),
         ("Trusted proxies", ", ".join(seen.trusted_proxies) or out.NOTHING),

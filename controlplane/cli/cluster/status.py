@@ -28,7 +28,7 @@ PROBLEMS_SHOWN_MAX = 5
 @watch_options
 @pass_invocation
 def status(invocation: Invocation, form: str | None, watch: bool, interval: float) -> None:
-    """Show the state of the cell on one screen: VMs, nodes, room for more, problems."""
+    """Summarize VMs, nodes, capacity and problems."""
     output, client = invocation.output(form), invocation.client
 
     def view() -> None:
@@ -38,8 +38,8 @@ def status(invocation: Invocation, form: str | None, watch: bool, interval: floa
             if error.problem.status != HTTPStatus.NOT_FOUND:
                 raise
             raise CliError(
-                "this replica has a release before 0.5, which has no summary",
-                "ask an upgraded replica, or use novacron cluster status",
+                "this replica runs a release before 0.5, which has no summary",
+                "connect to an upgraded replica, or use novacron cluster status",
             ) from None
         if output.form is Format.JSON:
             output.json(answer.body)
@@ -55,10 +55,10 @@ def status(invocation: Invocation, form: str | None, watch: bool, interval: floa
 def _counts(seen: SummaryView) -> list[tuple[str, str]]:
     phases = sorted(seen.vms.by_phase.items(), key=lambda each: (-each[1], each[0]))
     vms = ", ".join(f"{count} {phase}" for phase, count in phases) or "none"
-    waiting = f"; {seen.vms.waiting} not as wanted" if seen.vms.waiting else ""
+    waiting = f"; {seen.vms.waiting} not in the desired state" if seen.vms.waiting else ""
     failed = seen.operations.failed_last_day
     ended = "" if failed is None else f", {failed} failed in the last day"
-    return [("VMs", vms + waiting), ("Operations", f"{seen.operations.open} open{ended}")]
+    return [("VMs", vms + waiting), ("Operations", f"{seen.operations.open} in progress{ended}")]
 
 
 def _nodes(seen: SummaryView) -> list[tuple[str, str]]:
@@ -67,24 +67,24 @@ def _nodes(seen: SummaryView) -> list[tuple[str, str]]:
         return []
     states = {
         "ready": nodes.ready,
-        "silent": nodes.silent,
+        "unreachable": nodes.silent,
         "off": nodes.off,
         "cordoned": nodes.cordoned,
     }
     return [
         ("Nodes", ", ".join(f"{n} {word}" for word, n in states.items() if n) or "none"),
         *capacity_fields(seen.room, seen.largest_vm),
-        ("Any node can fail", _loss(seen)),
+        ("Tolerates node failure", _loss(seen)),
     ]
 
 
 def _loss(seen: SummaryView) -> str:
     if seen.can_lose_any_node is None:
-        return "unknown: the cell is too large for this replica's release"
+        return "unknown: the cluster is too large for this replica's release"
     if seen.can_lose_any_node:
-        return "yes: its VMs fit on the others"
+        return "yes: any node's VMs fit on the others"
     if not seen.cannot_lose:
-        return "no: there is no other one"
+        return "no: there is no other node"
     return f"no: VMs of {', '.join(seen.cannot_lose)} could not all start elsewhere"
 
 
@@ -95,4 +95,4 @@ def _problems(client: Client) -> list[str]:
     lines = [f"{each.verdict}: {each.subject}: {each.detail}" for each in bad[:PROBLEMS_SHOWN_MAX]]
     if len(bad) > len(lines):
         lines.append(f"and {len(bad) - len(lines)} more")
-    return [*lines, "(novacron doctor says what to do)"] if bad else ["none"]
+    return [*lines, "(novacron doctor suggests fixes)"] if bad else ["none"]

@@ -28,7 +28,7 @@ _NO_FIGURES = Figures()
 @watch_options
 @pass_invocation
 def top(invocation: Invocation, kind: str, form: str | None, watch: bool, interval: float) -> None:
-    """Show the resource usage of nodes and VMs, the busiest first."""
+    """Show node and VM resource usage, busiest first."""
     output = invocation.output(form)
     kinds = ("node", "vm") if kind == "all" else (kind.removesuffix("s"),)
 
@@ -79,8 +79,8 @@ def top_command(noun: str) -> click.Command:
         "--since",
         metavar="TIME",
         help=(
-            f"Show how the {noun}'s usage went, from 1h, 7d or a date on; up to 30 days, or more "
-            "with a Prometheus."
+            f"Show the {noun}'s usage history since 1h, 7d or a date; up to 30 days, or more with "
+            "Prometheus."
         ),
     )
     @output_option

@@ -39,12 +39,12 @@ def show_usage_since(
         return
     seen = answer.decode(SeriesView)
     if not seen.at or not seen.since or not seen.period_s:
-        output.line(f"{name} has no figures since {out.stamp(seen.since)}")
+        output.line(f"{name} has no metrics since {out.stamp(seen.since)}")
         return
     period = timedelta(seconds=seen.period_s)
     output.line(f"{name} from {out.stamp(seen.since)} to {out.stamp(seen.at[-1])}, every {period}")
     rows = tuple(_row(seen, *row) for row in _ROWS)
-    columns = ("FIGURE", "LEAST", "MEAN", "HIGHEST", "OVER TIME")
+    columns = ("METRIC", "MIN", "MEAN", "MAX", "OVER TIME")
     width = len(columns) if invocation.terminal.shows(BARS) else len(columns) - 1
     output.table(Table(columns[:width], tuple(row[:width] for row in rows), states=()))
 

@@ -40,36 +40,38 @@ _HELD = {
     "lost_hours": "LOST-H",
 }
 _GAPS = {
-    "not_begun": "the ledger begins later",
-    "unknown": "nobody could know what VMs held",
+    "not_begun": "usage recording began later",
+    "unknown": "the VMs' allocations are unknown",
     "missing": "no replica has the ledger's files",
 }
 
 _month_option = click.option(
-    "--month", metavar="YYYY-MM", help="The month, in UTC.  [default: this one]"
+    "--month", metavar="YYYY-MM", help="The month, in UTC.  [default: the current month]"
 )
 _split_option = click.option(
-    "--split", metavar="AMOUNT", help="Divide a real bill in proportion to the costs."
+    "--split", metavar="AMOUNT", help="Split an actual bill in proportion to the costs."
 )
 
 
 @click.group()
 def cost() -> None:
-    """Show what tenants and VMs have held and cost in a month."""
+    """Report monthly usage and costs by tenant or VM."""
 
 
 @cost.command()
 @_month_option
-@click.option("--by", metavar=_VIEWS, help="What has a line.  [default: tenant]")
+@click.option("--by", metavar=_VIEWS, help="Group the costs by this.  [default: tenant]")
 @_split_option
-@click.option("--limit", type=int, metavar="N", help="Show the N dearest lines.  [default: 100]")
+@click.option(
+    "--limit", type=int, metavar="N", help="Show the N most expensive rows.  [default: 100]"
+)
 @all_tenants_option
 @output_option
 @pass_invocation
 def show(invocation: Invocation, /, form: str | None, **asked: str | int | None) -> None:
-    """Show the costs of a month, deleted VMs included.
+    """Show a month's costs, including deleted VMs.
 
-    With a role for the whole cluster they are those of all tenants, unless you have chosen one.
+    Users with a cluster-wide role see all tenants, unless a tenant is selected.
     """
     output = invocation.output(form)
     with _asking(invocation):
@@ -89,7 +91,7 @@ def show(invocation: Invocation, /, form: str | None, **asked: str | int | None)
         output.table(_items("CHARGED", seen.charges, seen.total))
     if seen.unused is not None and seen.unused.items:
         output.line("")
-        output.table(_items("UNUSED ROOM", seen.unused.items, seen.unused.cost))
+        output.table(_items("UNUSED CAPACITY", seen.unused.items, seen.unused.cost))
     if remarks := [textwrap.fill(remark, _COLUMNS) for remark in _remarks(seen)]:
         output.line("\n".join(("", *remarks)))
 
@@ -97,18 +99,20 @@ def show(invocation: Invocation, /, form: str | None, **asked: str | int | None)
 @cost.command()
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False, allow_dash=True))
 @_month_option
-@click.option("--by", metavar=_VIEWS, help="What has a row.  [default: vm]")
+@click.option("--by", metavar=_VIEWS, help="Group the costs by this.  [default: vm]")
 @_split_option
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 @all_tenants_option
 @pass_invocation
 def export(invocation: Invocation, /, file: Path, force: bool, **asked: str | int | None) -> None:
-    """Write all lines of a month's costs to FILE, or - for stdout, as CSV."""
+    """Export a month's costs as CSV to FILE (- for stdout)."""
     path = f"{path_of('costs', 'export')}?{urlencode(_query(asked))}"
     is_shown = str(file) == STANDARD_OUTPUT
     check_free(file, force=force or is_shown)
     if not file.parent.is_dir():
-        raise CliError(f"there is no folder {file.parent}", "create it, or choose another FILE")
+        raise CliError(
+            f"directory {file.parent} does not exist", "create it, or choose another FILE"
+        )
     with _asking(invocation), invocation.client.download(path, "text/csv") as pieces:
         if is_shown:
             for piece in pieces:
@@ -132,7 +136,7 @@ def _asking(invocation: Invocation) -> Iterator[None]:
     except ApiProblem as error:
         if error.problem.detail.startswith(_NO_SUCH_PATH):
             raise CliError(
-                "this replica has a release before 0.6, which knows no costs",
+                "this replica runs a release before 0.6, which has no cost reports",
                 "upgrade the cluster, and then: novacron cluster finalize-upgrade",
             ) from None
         if options := sorted({f"--{each.pointer[1:]}" for each in error.problem.errors}):
@@ -146,12 +150,12 @@ def _query(asked: dict[str, str | int | None]) -> Query:
 
 
 def _head(seen: CostsView) -> list[tuple[str, str]]:
-    state = "final" if seen.is_final else f"not final, until {out.stamp(seen.end)}"
+    state = "final" if seen.is_final else f"provisional, up to {out.stamp(seen.end)}"
     fields = [("Month", f"{seen.month}, {state}"), ("Price list", seen.price_list or "none")]
     if seen.total is not None:
         fields.append(("Total", f"{seen.total} {seen.currency}"))
     if seen.split is not None:
-        fields.append(("Bill", f"{seen.split}, divided as the costs are"))
+        fields.append(("Bill", f"{seen.split}, split in proportion to the costs"))
     return fields
 
 
@@ -184,7 +188,7 @@ def _lines(seen: CostsView) -> Table:
 def _name(line: CostLineView) -> str:
     is_volume = bool(line.tenant) and line.key.startswith("volume-")
     tags = [word for word, holds in (("volume", is_volume), ("deleted", line.is_deleted)) if holds]
-    return f"{line.name} ({', '.join(tags)})" if tags else line.name or "(without)"
+    return f"{line.name} ({', '.join(tags)})" if tags else line.name or "(none)"
 
 
 def _items(title: str, items: Sequence[CostItemView], total: str | None) -> Table:
@@ -197,18 +201,18 @@ def _items(title: str, items: Sequence[CostItemView], total: str | None) -> Tabl
 
 def _remarks(seen: CostsView) -> Iterator[str]:
     if seen.total is not None and any(charge.cost is None for charge in seen.charges):
-        yield "* Without what has no price."
+        yield "* Excludes resources that have no price."
     for gap in seen.gaps:
         reason = _GAPS.get(gap.reason, gap.reason)
         yield f"Not counted from {out.stamp(gap.start)} to {out.stamp(gap.end)}: {reason}."
     if seen.held.lost_hours:
-        yield "LOST-H: hours in which VMs were on a lost node; these cost nothing."
+        yield "LOST-H: hours that VMs spent on a failed node; these are not charged."
     if seen.unused is not None and seen.unused.days_unknown:
-        yield f"Days without figures of the unused room: {seen.unused.days_unknown}."
+        yield f"Days without data on unused capacity: {seen.unused.days_unknown}."
     if seen.rest is not None:
-        yield f"`novacron cost export FILE --month {seen.month} --by {seen.by}` writes all lines."
+        yield f"`novacron cost export FILE --month {seen.month} --by {seen.by}` exports all rows."
     if seen.price_list is None:
-        yield "No price list counts in this month; `novacron price-list create` makes one."
+        yield "No price list applies to this month; create one with `novacron price-list create`."
 
 
 def _number(value: float) -> str:

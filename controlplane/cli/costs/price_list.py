@@ -27,26 +27,26 @@ from controlplane.cli.identity.field_errors import naming_options
 
 # The prices of a list, by their fields: what names one of several, the subject, and the unit.
 _PRICES = {
-    "vcpu_hour": ("", "vCPU", "an hour"),
-    "memory_gib_hour": ("", "Memory", "a GiB and hour"),
-    "flavor_hour": ("FLAVOR", "Flavor", "an hour"),
-    "device_hour": ("DEVICE", "Device", "an hour"),
-    "disk_gib_month": ("POOL", "Disks in", "a GiB and month"),
-    "snapshot_gib_month": ("POOL", "Snapshots in", "a GiB and month"),
-    "address_month": ("", "Address", "a month"),
-    "label_hour": ("KEY=VALUE", "Label", "an hour"),
-    "label_month": ("KEY=VALUE", "Label", "a month"),
+    "vcpu_hour": ("", "vCPU", "per hour"),
+    "memory_gib_hour": ("", "Memory", "per GiB-hour"),
+    "flavor_hour": ("FLAVOR", "Flavor", "per hour"),
+    "device_hour": ("DEVICE", "Device", "per hour"),
+    "disk_gib_month": ("POOL", "Disks in", "per GiB-month"),
+    "snapshot_gib_month": ("POOL", "Snapshots in", "per GiB-month"),
+    "address_month": ("", "Address", "per month"),
+    "label_hour": ("KEY=VALUE", "Label", "per hour"),
+    "label_month": ("KEY=VALUE", "Label", "per month"),
 }
 _HELP = {
-    "vcpu_hour": "Price of a vCPU for an hour, such as 0.01.",
-    "memory_gib_hour": "Price of a GiB of memory for an hour.",
-    "flavor_hour": "Price of a flavor for an hour, instead of its vCPUs and memory; repeatable.",
-    "device_hour": "Price of a device for an hour; repeatable.",
-    "disk_gib_month": "Price of a GiB of disks and volumes for a month; repeatable.",
-    "snapshot_gib_month": "Price of a GiB of snapshots for a month; repeatable.",
-    "address_month": "Price of an address for a month.",
-    "label_hour": "Surcharge for each hour that a VM with this label runs; repeatable.",
-    "label_month": "Surcharge for a month of a VM with this label, also while off; repeatable.",
+    "vcpu_hour": "Price per vCPU-hour, such as 0.01.",
+    "memory_gib_hour": "Price per GiB-hour of memory.",
+    "flavor_hour": "Hourly price of a flavor, replacing its vCPU and memory prices; repeatable.",
+    "device_hour": "Hourly price of a device; repeatable.",
+    "disk_gib_month": "Price per GiB-month of disks and volumes; repeatable.",
+    "snapshot_gib_month": "Price per GiB-month of snapshots; repeatable.",
+    "address_month": "Monthly price of an IP address.",
+    "label_hour": "Hourly surcharge for a running VM with this label; repeatable.",
+    "label_month": "Monthly surcharge for a VM with this label, even if stopped; repeatable.",
 }
 _OPTION_OF_POINTER = {f"/{field}": f"--{field.replace('_', '-')}" for field in _PRICES} | {
     "/first_month": "--from",
@@ -57,7 +57,7 @@ _OPTION_OF_POINTER = {f"/{field}": f"--{field.replace('_', '-')}" for field in _
 
 @click.group("price-list")
 def price_list() -> None:
-    """Set the prices of VMs and volumes, from a month on."""
+    """Manage the price lists used in cost reports."""
 
 
 def _price_options(command: Callable[..., None]) -> Callable[..., None]:
@@ -78,11 +78,11 @@ def _price_options(command: Callable[..., None]) -> Callable[..., None]:
     "first_month",
     metavar="MONTH",
     required=True,
-    help="First month (UTC), such as 2027-01; a past one asks for confirmation.",
+    help="First month (UTC), such as 2027-01; a past month requires confirmation.",
 )
 @click.option("--currency", metavar="CODE", required=True, help="Currency, such as EUR.")
 @_price_options
-@click.option("--description", default="", help="Text for users, such as what has changed.")
+@click.option("--description", default="", help="Description, such as what has changed.")
 @yes_option
 @output_option
 @pass_invocation
@@ -97,10 +97,10 @@ def create_price_list(
     form: str | None,
     **prices: Any,
 ) -> None:
-    """Create a price list, which counts until the next one begins.
+    """Create a price list. It applies until the next one begins.
 
-    Prices by the hour count while a VM runs, those by the month always. A list cannot be changed,
-    and can be deleted until its first month is over. A list for a past month replaces the one that
+    Hourly prices apply while a VM runs; monthly prices always apply. A list cannot be changed, but
+    can be deleted until its first month is over. A list for a past month replaces the one that
     begins in the same month.
     """
     output = invocation.output(form)
@@ -141,11 +141,15 @@ def _given(prices: dict[str, Any]) -> dict[str, Any]:
         if key and given:
             signs = key.count("=") + 1
             faults += [
-                f"{option} {each}: write {key}=PRICE" for each in given if each.count("=") != signs
+                f"{option} {each}: expected {key}=PRICE"
+                for each in given
+                if each.count("=") != signs
             ]
             pairs = [each.rsplit("=", 1) for each in given if each.count("=") == signs]
             counts = Counter(name for name, _ in pairs)
-            faults += [f"{option}: give {name} one price" for name, n in counts.items() if n > 1]
+            faults += [
+                f"{option}: {name} has more than one price" for name, n in counts.items() if n > 1
+            ]
             body[field] = dict(pairs)
         elif not key and given is not None:
             body[field] = given
@@ -198,5 +202,6 @@ add_resource_commands(
     PriceListView,
     _table,
     _fields,
-    delete_help="Delete price lists whose first month is not over. The list before counts again.",
+    delete_help="Delete price lists whose first month is not over. The previous list applies "
+    "again.",
 )

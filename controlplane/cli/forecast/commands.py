@@ -19,21 +19,21 @@ Row = tuple[str, ...]
 # The first answer for 50 groups of nodes whose dates are near takes about a minute.
 EXTRA_TIMEOUT_S = 150.0
 
-DATES = ("WHAT", "PROMISED", "LIMIT", "PROBABLY FULL", "EARLIEST (1 IN 10)", "ORDER BY")
-ACCURACY = ("WHAT", "DAYS AHEAD", "FORECASTS", "OFF BY", '"STAYS AS IT IS"', "IN THE 80 % RANGE")
-CPU = ("NODES", "HOURS WITH FIGURES", "MEAN", "BUSIEST QUARTER HOURS (UTC)")
+DATES = ("RESOURCE", "ALLOCATED", "LIMIT", "PROBABLY FULL", "EARLIEST (1 IN 10)", "ORDER BY")
+ACCURACY = ("RESOURCE", "DAYS AHEAD", "FORECASTS", "ERROR", "NO-CHANGE ERROR", "IN THE 80 % RANGE")
+CPU = ("NODES", "HOURS WITH DATA", "MEAN", "15-MINUTE PEAKS (UTC)")
 
 
 @click.command()
 @click.option(
     "--by", metavar="LABEL", help="Forecast for each value of a node label, such as rack."
 )
-@click.option("--add", type=int, metavar="N", help="Count N more VMs of --flavor on top.")
-@click.option("--flavor", metavar="NAME", help="The flavor of the VMs of --add.")
+@click.option("--add", type=int, metavar="N", help="Simulate N additional VMs of --flavor.")
+@click.option("--flavor", metavar="NAME", help="Flavor of the VMs added with --add.")
 @click.option(
     "--on",
     metavar="DATE",
-    help="The day on which they come, such as 2027-02-01; without it, at once.",
+    help="Date on which the VMs are added, such as 2027-02-01.  [default: now]",
 )
 @output_option
 @pass_invocation
@@ -45,10 +45,10 @@ def forecast(
     on: str | None,
     form: str | None,
 ) -> None:
-    """Show when memory, vCPUs and each pool will be full, and by when to order more.
+    """Forecast when memory, vCPUs and storage run out.
 
-    Beside the dates stands how far off such forecasts were in the last year. CPU use is shown for
-    the last four weeks, and is not forecast.
+    Also shows when to order hardware, and how accurate the forecasts were over the last year. CPU
+    usage is shown for the last four weeks, but is not forecast.
     """
     output = invocation.output(form)
     options = {"by": by, "add": add, "flavor": flavor, "on": on}
@@ -58,7 +58,7 @@ def forecast(
     except ApiProblem as error:
         if error.exit_with() is Exit.NOT_FOUND:
             raise CliError(
-                "this replica has a release before 0.6, which makes no forecasts",
+                "this replica runs a release before 0.6, which has no forecasts",
                 "upgrade the cluster, and then: novacron cluster finalize-upgrade",
             ) from None
         if wrong := [name for name in options if _is_about(error, name)]:
@@ -76,12 +76,12 @@ def forecast(
         output.line("")
     output.line("\n".join(seen.notes))
     if rows := tuple(row for each in seen.forecasts for row in _accuracy(each)):
-        output.line("\nHow far off such forecasts were in the last year:")
+        output.line("\nForecast accuracy over the last year:")
         output.table(Table(ACCURACY, rows))
     elif any(each.horizon_days for each in seen.forecasts):
-        output.line("The ledger is too young to tell how far off such forecasts are.")
+        output.line("There is not enough history yet to measure forecast accuracy.")
     if seen.cpu_use:
-        output.line("\nCPU use in the last four weeks, as means of quarter hours (not forecast):")
+        output.line("\nCPU usage over the last four weeks, as 15-minute averages (not forecast):")
         output.table(Table(CPU, tuple(map(_cpu, seen.cpu_use))))
 
 
@@ -107,7 +107,7 @@ def _dates(each: ForecastView, made_on: date | None) -> Row:
         allocated += f" + {_amount(each, each.added)}"
     if each.used is not None and (each.fills_by_use or each.used > each.promised):
         allocated += f", {_amount(each, each.used)} used"
-    later = f"not within {each.horizon_days} days" if each.horizon_days else "too few days"
+    later = f"not within {each.horizon_days} days" if each.horizon_days else "too little history"
     probable, earliest = (
         "full now" if each.is_full else str(day or later)
         for day in (each.probably_full_on, each.earliest_full_on)

@@ -25,28 +25,31 @@ from controlplane.cli.core.output import Format, Table
 
 @click.group("api-key")
 def api_key() -> None:
-    """Create and delete API keys, the tokens of programs."""
+    """Manage API keys (tokens) for scripts and clients."""
 
 
 @api_key.command("create")
 @click.argument("name", metavar="NAME")
-@click.option("--service-account", metavar="NAME", help="Its account.  [default: your own]")
-@click.option("--in", "tenant", metavar="TENANT", help="It holds only in this tenant.")
+@click.option(
+    "--service-account", metavar="NAME", help="Account that owns the key.  [default: yours]"
+)
+@click.option("--in", "tenant", metavar="TENANT", help="Restrict the key to this tenant.")
 @click.option(
     "--scope",
     "scopes",
     metavar="PERMISSION",
     multiple=True,
-    help="It has only this permission, such as vms:read; repeatable.  [default: the account's]",
+    help="Restrict the key to this permission, such as vms:read; repeatable.  [default: the "
+    "account's]",
 )
 @click.option(
     "--address",
     "addresses",
     metavar="SUBNET",
     multiple=True,
-    help="It works only from here, such as 10.0.4.0/24; repeatable.",
+    help="Accept the key only from this subnet, such as 10.0.4.0/24; repeatable.",
 )
-@click.option("--ttl", type=Duration(), help="Its lifetime, such as 90d.  [default: no end]")
+@click.option("--ttl", type=Duration(), help="Lifetime, such as 90d.  [default: no expiry]")
 @output_option
 @pass_invocation
 def create_key(
@@ -59,9 +62,9 @@ def create_key(
     ttl: float | None,
     form: str | None,
 ) -> None:
-    """Create an API key and print its token, which is shown only once.
+    """Create an API key and print its token. The token is shown only once.
 
-    It can never do more than its account. Programs take it as NOVACRON_TOKEN.
+    A key never has more permissions than its account. Pass the token to scripts in NOVACRON_TOKEN.
     """
     output = invocation.output(form)
     body: dict[str, object] = {"name": name, "addresses": addresses}
@@ -80,10 +83,10 @@ def create_key(
     output.line(created.token)
     invocation.terminal.tell(
         f"{created.id} acts as {created.owner_name} in {_tenant(created)}, {_until(created)}; "
-        "keep the token: it is not shown again"
+        "save the token: it is not shown again"
     )
     if created.stops_at is not None:
-        invocation.terminal.tell(f"it stops at {_stop(created)}")
+        invocation.terminal.tell(f"the key will be suspended at {_stop(created)}")
 
 
 @api_key.command("rm")
@@ -91,14 +94,14 @@ def create_key(
 @yes_option
 @pass_invocation
 def remove_keys(invocation: Invocation, keys: tuple[str, ...], yes: bool) -> None:
-    """Delete API keys, by ID or by the name of your own. They stop working at once."""
+    """Delete API keys by ID, or your own by name. They stop working immediately."""
 
     def remove(key: str) -> None:
         path = path_of("api-keys", key)
         found = invocation.client.get_as(ApiKeyView, path)
         if found.owner is None:
             question = (
-                f"{key} is a token of novacron init. The Ansible playbooks use the one in "
+                f"{key} was created by novacron init. The Ansible playbooks use the token in "
                 "admin.token for upgrades and new nodes, and fail without it. Delete it?"
             )
             confirm(invocation, question, yes=yes)
@@ -120,12 +123,12 @@ def _table(keys: Sequence[ApiKeyView], now: datetime) -> Table:
         )
         for key in keys
     )
-    columns = ("ID", "NAME", "OWNER", "HOLDS IN", "USED", "ENDS")
+    columns = ("ID", "NAME", "OWNER", "VALID IN", "USED", "EXPIRES")
     if all(key.stops_at is None for key in keys):
         return Table(columns, rows)
     stops = (out.stamp(key.stops_at) for key in keys)
     return Table(
-        (*columns, "STOPS"), tuple((*row, at) for row, at in zip(rows, stops, strict=True))
+        (*columns, "SUSPENDED FROM"), tuple((*row, at) for row, at in zip(rows, stops, strict=True))
     )
 
 
@@ -134,18 +137,18 @@ def _fields(seen: ApiKeyView) -> list[tuple[str, str]]:
         ("Name", seen.name),
         ("Id", seen.id),
         ("Owner", _owner(seen)),
-        ("Holds in", _tenant(seen)),
-        ("Permissions", "those of its owner" if seen.scopes is None else "\n".join(seen.scopes)),
-        ("Works from", "\n".join(seen.addresses) or "everywhere"),
+        ("Valid in", _tenant(seen)),
+        ("Permissions", "same as its owner" if seen.scopes is None else "\n".join(seen.scopes)),
+        ("Allowed from", "\n".join(seen.addresses) or "anywhere"),
         ("Created", out.stamp(seen.created_at)),
         ("Last used", out.stamp(seen.used_at)),
-        ("Ends", "never" if seen.expires_at is None else out.stamp(seen.expires_at)),
-        *([] if seen.stops_at is None else [("Stops", _stop(seen))]),
+        ("Expires", "never" if seen.expires_at is None else out.stamp(seen.expires_at)),
+        *([] if seen.stops_at is None else [("Suspended from", _stop(seen))]),
     ]
 
 
 def _stop(seen: ApiKeyView | NewApiKeyView) -> str:
-    return f"{out.stamp(seen.stops_at)}, until {seen.owner_name} signs on at a provider again"
+    return f"{out.stamp(seen.stops_at)}, until {seen.owner_name} logs in through SSO again"
 
 
 def _owner(seen: ApiKeyView) -> str:
@@ -157,7 +160,7 @@ def _tenant(seen: ApiKeyView | NewApiKeyView) -> str:
 
 
 def _until(seen: ApiKeyView | NewApiKeyView) -> str:
-    return "without an end" if seen.expires_at is None else f"until {out.stamp(seen.expires_at)}"
+    return "with no expiry" if seen.expires_at is None else f"until {out.stamp(seen.expires_at)}"
 
 
 add_list_commands(api_key, "API key", ApiKeyView, _table, _fields)

@@ -29,17 +29,17 @@ STANDARD_OUTPUT = "-"
 
 @click.group()
 def audit() -> None:
-    """Show who changed what, and check that no record is missing."""
+    """Show, verify and export the audit log."""
 
 
 @audit.command("ls")
-@click.option("--object", "objects", metavar="NAME", multiple=True, help="Only changes of this.")
+@click.option("--object", "objects", metavar="NAME", multiple=True, help="Show only this object.")
 @click.option(
     "--action",
     "actions",
     metavar="ACTION",
     multiple=True,
-    help="Only this, such as vm.* or vm.create.",
+    help="Show only this action, such as vm.* or vm.create.",
 )
 @click.option("--since", metavar="ID", help="Show all records after this one.")
 @click.option(
@@ -47,7 +47,7 @@ def audit() -> None:
     type=click.IntRange(min=1, max=500),
     default=TAIL,
     show_default=True,
-    help="Number of records without --since, the latest ones.",
+    help="Number of recent records to show; ignored with --since.",
 )
 @output_option
 @pass_invocation
@@ -59,7 +59,7 @@ def list_records(
     limit: int,
     form: str | None,
 ) -> None:
-    """Show the latest audit records, or all after --since, oldest first."""
+    """List audit records, oldest first. Shows the latest records, or all after --since."""
     warn_of_unmatched(invocation, actions, AUDIT_ACTIONS)
     query: Query = (
         *(("object", each) for each in objects),
@@ -85,21 +85,21 @@ def list_records(
 @output_option
 @pass_invocation
 def verify(invocation: Invocation, form: str | None) -> None:
-    """Check the chain of records. Fails if one was changed, cut off or is missing."""
+    """Verify the audit log's hash chain. Fails if a record is modified, truncated or missing."""
     output = invocation.output(form)
     answer = invocation.client.get(path_of("audit-records", "verification"))
     seen = answer.decode(AuditVerification)
     if output.form is Format.JSON:
         output.json(answer.body)
     elif not seen.faults:
-        output.line(f"{seen.checked} records checked, none is changed or missing")
-        invocation.terminal.tell(f"link of record {seen.until}: {seen.chain or out.NOTHING}")
+        output.line(f"{seen.checked} records verified, none modified or missing")
+        invocation.terminal.tell(f"chain hash at record {seen.until}: {seen.chain or out.NOTHING}")
     for fault in seen.faults:
         invocation.terminal.tell(f"record {fault.seq}: {fault.message}")
     if seen.faults:
         raise CliError(
-            f"{len(seen.faults)} faults in {seen.checked} records",
-            "ask the other replicas, each at its own address (see docs/audit.md)",
+            f"{len(seen.faults)} errors in {seen.checked} records",
+            "verify the other replicas, each at its own address (see docs/audit.md)",
         )
 
 
@@ -109,7 +109,7 @@ def verify(invocation: Invocation, form: str | None) -> None:
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
 @pass_invocation
 def export(invocation: Invocation, file: Path, since: str | None, force: bool) -> None:
-    """Write all audit records to FILE, or - for stdout, one JSON object per line."""
+    """Export the audit log to FILE (- for stdout). Writes one JSON object per line."""
     path = EXPORT if since is None else f"{EXPORT}?{urlencode({'since': since})}"
     if str(file) == STANDARD_OUTPUT:
         with invocation.client.download(path, "application/") as pieces:
@@ -126,7 +126,7 @@ def export(invocation: Invocation, file: Path, since: str | None, force: bool) -
             opened.write(piece)
             lines += piece.count(b"\n")
     invocation.terminal.print(str(file))
-    invocation.terminal.tell(f"{lines} records; novacron audit verify checks those of the cluster")
+    invocation.terminal.tell(f"{lines} records; novacron audit verify checks the cluster's copy")
 
 
 def _table(records: Sequence[AuditView]) -> Table:
@@ -141,7 +141,7 @@ def _table(records: Sequence[AuditView]) -> Table:
         )
         for record in records
     )
-    return Table(("AT", "BY", "FROM", "ACTION", "OBJECT", "RESULT"), rows)
+    return Table(("TIME", "BY", "FROM", "ACTION", "OBJECT", "RESULT"), rows)
 
 
 def _result(seen: AuditView) -> str:

@@ -25,7 +25,7 @@ from controlplane.cli.core.output import Format, Table
 
 @click.group()
 def context() -> None:
-    """List, choose and delete saved logins."""
+    """List, switch and delete saved logins."""
 
 
 @context.command("ls")
@@ -49,9 +49,9 @@ def list_contexts(invocation: Invocation, form: str | None) -> None:
 @click.option("--tenant", metavar="NAME", help="Work in this tenant by default; '' for your own.")
 @pass_invocation
 def use_context(invocation: Invocation, name: str | None, tenant: str | None) -> None:
-    """Make a saved login the current one, or set its tenant."""
+    """Switch to a saved login, or set its tenant."""
     if name is None and tenant is None:
-        raise click.UsageError("name a CONTEXT, or a tenant with --tenant")
+        raise click.UsageError("specify a CONTEXT, or a tenant with --tenant")
     path = config_path(invocation.environ)
     with changing(path) as config:
         chosen = chosen_name(config, invocation.environ, name or invocation.context_name)
@@ -82,7 +82,7 @@ def remove_contexts(invocation: Invocation, names: tuple[str, ...]) -> None:
     for name in names:
         invocation.terminal.print(f"context {name!r} deleted")
     if config.current in names and left:
-        invocation.terminal.tell(f"the current one is {current!r} now")
+        invocation.terminal.tell(f"the current context is now {current!r}")
 
 
 def _table(config: ConfigFile) -> Table:

@@ -73,13 +73,13 @@ class LoginMethod(Struct, frozen=True, kw_only=True):
         methods = (self.token_file, person, self.terminal_code, self.service_account)
         if sum(method is not None for method in methods) != 1:
             raise click.UsageError(
-                "give either --token-file or --user, --provider, --terminal-code or "
+                "specify one of --token-file, --user, --provider, --terminal-code or "
                 "--service-account"
             )
         if person is None and (self.password_file or self.code):
-            raise click.UsageError("--password-file and --code belong to --user")
+            raise click.UsageError("--password-file and --code require --user")
         if self.service_account is None and (self.id_token_file or self.print_token):
-            raise click.UsageError("--id-token-file and --print-token belong to --service-account")
+            raise click.UsageError("--id-token-file and --print-token require --service-account")
         if self.service_account is not None and not self.id_token_file:
             raise click.UsageError("--service-account needs --id-token-file")
 
@@ -96,7 +96,7 @@ class LoginMethod(Struct, frozen=True, kw_only=True):
 @click.option(
     "--ca",
     type=Path,
-    help="The cell's CA certificate.  [default: NOVACRON_CA, or the system's CAs]",
+    help="The cluster's CA certificate.  [default: NOVACRON_CA, or the system's CAs]",
 )
 @click.option("--token-file", type=Path, help="File with the token; - reads stdin.")
 @click.option("--user", metavar="NAME", help="Log in as this user, with a password.")
@@ -105,17 +105,17 @@ class LoginMethod(Struct, frozen=True, kw_only=True):
 @click.option(
     "--provider",
     metavar="NAME",
-    help="Sign on at this identity provider: in a browser, or with --user at a directory.",
+    help="Use single sign-on with this identity provider: in a browser, or with --user for LDAP.",
 )
 @click.option("--terminal-code", metavar="CODE", help="Code from the web console's account menu.")
-@click.option("--service-account", metavar="NAME", help="Log a program in as this account.")
+@click.option("--service-account", metavar="NAME", help="Log in as this service account.")
 @click.option(
-    "--id-token-file", metavar="FILE", help="File with the program's ID token; - reads stdin."
+    "--id-token-file", metavar="FILE", help="File with the workload's ID token; - reads stdin."
 )
 @click.option(
     "--print-token",
     is_flag=True,
-    help="Print the program's token for NOVACRON_TOKEN; save nothing.",
+    help="Print the service account's token for NOVACRON_TOKEN instead of saving it.",
 )
 @click.option("--name", help="Name of the saved login.  [default: the current one]")
 @pass_invocation
@@ -127,16 +127,17 @@ def login(
     name: str | None,
     **options: Any,
 ) -> None:
-    """Log in with a token, with a password or at an identity provider, and save the login.
+    """Log in with a token, a password or single sign-on.
 
-    It is saved in ~/.config/novacron/config.toml, readable only by you, with a copy of the CA and
-    the tenant of --tenant. A login with a password lasts for a month, or a week without use; one at
-    a provider for 12 hours, unless the cluster has another limit; that of a program for an hour.
+    The login is saved in ~/.config/novacron/config.toml, readable only by you, with a copy of the
+    CA and the tenant from --tenant. A password login expires after a month, or after a week without
+    use. An SSO login lasts 12 hours unless the cluster sets another limit, and a service account
+    login one hour.
     """
     method = LoginMethod(**options)
     method.check()
     if method.print_token and name is not None:
-        raise click.UsageError("--print-token saves no login: leave out --name")
+        raise click.UsageError("--print-token saves no login: omit --name")
     path = config_path(invocation.environ)
     config = load_config(path)
     chosen = (
@@ -218,7 +219,7 @@ def _check(invocation: Invocation, context: ClientContext, token: str) -> str:
         return f"logged in with a token of {client.get_as(MeView, f'{BASE}/me').name}"
     finally:
         client.close()
-    return f"logged in to cell {cluster.cell}"
+    return f"logged in to cluster {cluster.cell}"
 
 
 def _log_in(invocation: Invocation, place: ClientContext, method: LoginMethod) -> Response:

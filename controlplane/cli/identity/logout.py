@@ -29,15 +29,15 @@ from controlplane.cli.core.terminal import Terminal
 @click.option(
     "--at-provider/--only-here",
     default=None,
-    help="Whether to print the page that logs you out at your identity provider, too.  "
-    "[default: ask; without a terminal only here]",
+    help="Also print your identity provider's logout URL.  [default: ask; --only-here without a "
+    "terminal]",
 )
 @pass_invocation
 def logout(invocation: Invocation, at_provider: bool | None) -> None:
-    """End a user's session and delete its tokens, or delete the saved token.
+    """End your session, or delete the saved token.
 
-    The saved login keeps its endpoints and CA: novacron login --user NAME, or --provider NAME,
-    logs in again.
+    The saved login keeps its endpoints and CA. To log in again, run `novacron login` with --user
+    NAME or --provider NAME.
     """
     path = config_path(invocation.environ)
     config = load_config(path)
@@ -58,11 +58,13 @@ def logout(invocation: Invocation, at_provider: bool | None) -> None:
         save_config(path, with_context(config, name, left))
     invocation.result = {"name": name, "provider_logout_url": page}
     if context.login is None:
-        invocation.terminal.print(f"the token of context {name!r} is deleted here")
+        invocation.terminal.print(f"the token of context {name!r} was deleted from this machine")
     else:
         invocation.terminal.print(f"{context.login.user} is logged out of context {name!r}")
     if not is_session:
-        invocation.terminal.tell("it stays valid until it ends, or novacron api-key rm deletes it")
+        invocation.terminal.tell(
+            "it remains valid until it expires or is deleted with novacron api-key rm"
+        )
     if page is not None:
         invocation.terminal.print(f"to log out at the provider too, open {printable(page)}")
 
@@ -78,10 +80,10 @@ def _provider_page(terminal: Terminal, client: Client, wanted: bool | None) -> s
             page = client.get_as(ProviderLogOutView, path_of("me", "provider-logout")).url
     except CliError as error:
         if wanted or provider:
-            terminal.tell(f"you stay logged in at the provider: {printable(str(error))}")
+            terminal.tell(f"you are still logged in at the provider: {printable(str(error))}")
         return None
     if page is None and wanted:
-        terminal.tell("this login has no provider with a page to log out at")
+        terminal.tell("this login has no provider with a logout page")
     while page is not None and wanted is None:
         typed = terminal.ask(f"Log out only here, or at {provider} too? [here/too]")
         wanted = {"here": False, "h": False, "too": True, "t": True}.get(typed.strip().lower())
@@ -97,6 +99,4 @@ def _end_session(terminal: Terminal, client: Client) -> None:
     except CliError as error:
         ended = isinstance(error, ApiProblem) and error.problem.status == HTTPStatus.UNAUTHORIZED
         if not ended:
-            terminal.tell(
-                f"the session was not ended: {error}; without its tokens it ends within a week"
-            )
+            terminal.tell(f"the session was not ended: {error}; it expires within a week")

@@ -46,17 +46,17 @@ from controlplane.cli.identity.sign_on import Credentials, code_option, finish_s
 
 @click.group()
 def me() -> None:
-    """Change your password, logins and second factor, and end your sessions."""
+    """Manage your password, two-factor login and sessions."""
 
 
 @me.command("set-password")
-@click.option("--new-password-file", type=Path, help="File with the new one.  [default: ask]")
+@click.option("--new-password-file", type=Path, help="File with the new password.  [default: ask]")
 @password_option
 @pass_invocation
 def set_own_password(
     invocation: Invocation, new_password_file: Path | None, password_file: Path | None
 ) -> None:
-    """Change your password. Your other sessions end."""
+    """Change your password. This ends your other sessions."""
     terminal = invocation.terminal
     current = read_password(terminal, password_file, "Current password")
     new = read_new_password(terminal, new_password_file)
@@ -66,11 +66,11 @@ def set_own_password(
 
 @me.command("add-login")
 @click.argument("provider")
-@click.option("--keep-password", is_flag=True, help="Your password goes on working, too.")
+@click.option("--keep-password", is_flag=True, help="Keep password login enabled.")
 @password_option
-@click.option("--user", metavar="NAME", help="Your name at a directory.  [default: ask]")
+@click.option("--user", metavar="NAME", help="Your LDAP user name.  [default: ask]")
 @click.option(
-    "--directory-password-file", type=Path, help="File with your password there.  [default: ask]"
+    "--directory-password-file", type=Path, help="File with your LDAP password.  [default: ask]"
 )
 @code_option
 @pass_invocation
@@ -83,8 +83,8 @@ def add_login(
     directory_password_file: Path | None,
     code: str | None,
 ) -> None:
-    """Log in to your present account at an identity provider from now on. Your password ends, with
-    its sessions, unless you keep it.
+    """Link your account to an identity provider (SSO). Unless you use --keep-password, this removes
+    your password and ends its sessions.
     """
     context = effective_context(invocation.environ, invocation.context_name)
     if context.login is None:
@@ -122,30 +122,35 @@ def _save_login(invocation: Invocation, login: SavedLogin) -> None:
 
 def _password_note(*, has_password: bool, keeps_password: bool) -> str:
     if not has_password:
-        return "your password has ended, and so have its sessions"
+        return "your password was removed, and its sessions have ended"
     if keeps_password:
-        return "your password goes on working"
+        return "your password still works"
     return (
-        "your password goes on working: you are the last administrator of the cluster who can log "
-        "in without a provider"
+        "your password still works: you are the last cluster administrator who can log in "
+        "without a provider"
     )
 
 
 @me.command("enable-second-factor")
 @pass_invocation
 def enable_second_factor(invocation: Invocation) -> None:
-    """Ask for a one-time password of an app at each login.
+    """Enable two-factor authentication (TOTP).
 
-    Recovery codes, which are shown once, replace the app if it is lost.
+    Each login then requires a code from an authenticator app. The recovery codes are shown only
+    once; use them if you lose the app.
     """
     terminal, client = invocation.terminal, invocation.client
     pending = client.post(path_of("me", "actions", "begin-second-factor")).decode(
         SecondFactorSecret
     )
-    terminal.tell(f"add this to your app:\n  secret: {pending.secret}\n  or open: {pending.uri}")
-    code = ask(terminal, "The app's present code", "run this command on a terminal")
+    terminal.tell(
+        f"add this to your authenticator app:\n  secret: {pending.secret}\n  or open: {pending.uri}"
+    )
+    code = ask(terminal, "Current code from the app", "run this command on a terminal")
     answer = client.post(path_of("me", "actions", "confirm-second-factor"), {"code": code})
-    terminal.tell("from now on a login needs a code. Keep these recovery codes; each works once:")
+    terminal.tell(
+        "two-factor authentication is enabled. Save these recovery codes; each works once:"
+    )
     invocation.result = recovery = answer.decode(RecoveryCodes)
     terminal.print("\n".join(recovery.recovery_codes))
 
@@ -154,18 +159,18 @@ def enable_second_factor(invocation: Invocation) -> None:
 @password_option
 @pass_invocation
 def disable_second_factor(invocation: Invocation, password_file: Path | None) -> None:
-    """Log in with the password alone again."""
+    """Disable two-factor authentication."""
     password = read_password(invocation.terminal, password_file)
     path = path_of("me", "actions", "end-second-factor")
     invocation.client.post(path, {"password": password})
-    invocation.terminal.print("a login needs only the password")
+    invocation.terminal.print("two-factor authentication is disabled")
 
 
 @me.command("sessions")
 @output_option
 @pass_invocation
 def list_sessions(invocation: Invocation, form: str | None) -> None:
-    """List your sessions, oldest first; a star marks the one of this command."""
+    """List your sessions, oldest first. A star marks the current one."""
     output = invocation.output(form)
     show_list(invocation, output, "sessions", (), SessionView, _table)
 
@@ -174,7 +179,7 @@ def list_sessions(invocation: Invocation, form: str | None) -> None:
 @click.argument("sessions", metavar="SESSION...", nargs=-1, required=True)
 @pass_invocation
 def end_sessions(invocation: Invocation, sessions: tuple[str, ...]) -> None:
-    """End sessions, such as that of a lost laptop."""
+    """End sessions, such as one on a lost laptop."""
 
     def end(session: str) -> None:
         invocation.client.delete(path_of("sessions", session))
@@ -196,4 +201,4 @@ def _table(sessions: Sequence[SessionView]) -> Table:
         )
         for session in sessions
     )
-    return Table(("", "ID", "KIND", "FROM", "SINCE", "USED", "UNTIL"), rows)
+    return Table(("", "ID", "KIND", "FROM", "SINCE", "USED", "EXPIRES"), rows)

@@ -39,7 +39,7 @@ from controlplane.cli.identity.roles import (
 )
 
 COLLECTION = "identity-providers"
-_KINDS = {"oidc": "OpenID Connect", "programs": "programs only", "directory": "directory"}
+_KINDS = {"oidc": "OpenID Connect", "programs": "workloads only", "directory": "directory"}
 _OPTION_OF_RULE = {"/group": "GROUP", "/role": "ROLE", "/tenant": "--in", "/label": "--label"}
 
 _provider_argument = click.argument("name", metavar="PROVIDER")
@@ -47,7 +47,7 @@ _provider_argument = click.argument("name", metavar="PROVIDER")
 
 @click.group("identity-provider")
 def identity_provider() -> None:
-    """Let people and programs log in with accounts that they have elsewhere."""
+    """Set up single sign-on (SSO) with OIDC or LDAP."""
 
 
 @identity_provider.command("create")
@@ -56,17 +56,17 @@ def identity_provider() -> None:
 @output_option
 @pass_invocation
 def create_provider(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
-    """Create a provider, print the addresses to register there, and try it.
+    """Create and test an identity provider. Prints the URLs to register with the provider.
 
     \b
-    For people:    --issuer URL --client-id ID --client-secret-file FILE
-    For programs:  --issuer URL
-    A directory:   --ldap URL --base DN
+    OIDC for users:      --issuer URL --client-id ID --client-secret-file FILE
+    OIDC for workloads:  --issuer URL
+    LDAP directory:      --ldap URL --base DN
 
-    The client's ID and the subject's claim cannot be changed later. A FILE of - is stdin.
+    The client ID and the subject claim cannot be changed later. Use - as FILE to read stdin.
     """
     if (options["issuer"] is None) == (not options["ldap"]):
-        raise click.UsageError("give either --issuer, or --ldap for a directory")
+        raise click.UsageError("specify either --issuer, or --ldap for a directory")
     output = invocation.output(form)
     body = {"name": name, **settings_of(options)}
     with naming_options({"/name": "PROVIDER", **OPTION_OF_POINTER}):
@@ -74,7 +74,11 @@ def create_provider(invocation: Invocation, /, name: str, form: str | None, **op
     created = answer.decode(IdentityProviderView)
     show_created(output, answer, IdentityProviderView, _next_step)
     if output.form is Format.TABLE and (addresses := _to_register(created)):
-        output.line("programs ask for:" if created.kind == "programs" else "register these there:")
+        output.line(
+            "workloads must request:"
+            if created.kind == "programs"
+            else "register these with the provider:"
+        )
         output.description(addresses)
     remedy = f"novacron identity-provider set {name} corrects a setting"
     if options["client_id"] is not None:
@@ -91,25 +95,25 @@ def create_provider(invocation: Invocation, /, name: str, form: str | None, **op
 def set_provider(
     invocation: Invocation, /, name: str, form: str | None, yes: bool, **options: Any
 ) -> None:
-    """Change a provider, such as its secret, and try it. Its client stays.
+    """Change and test a provider's settings. The client ID cannot be changed.
 
-    --issuer is for a provider with a new URL and the same subjects: its accounts, rules and trusts
-    stay. It asks first, and needs --client-secret-file again.
+    Use --issuer if the provider has a new URL but the same subjects: its accounts, rules and trusts
+    are kept. This asks for confirmation, and requires --client-secret-file again.
 
-    --scope and --ldap replace the present ones; --ca '' and --keys-file '' remove theirs. A FILE of
-    - is stdin.
+    --scope and --ldap replace the current values; --ca '' and --keys-file '' clear theirs. Use - as
+    FILE to read stdin.
     """
     if fixed := [OPTION_OF_POINTER[f"/{each}"] for each in FIXED if options[each] is not None]:
         raise click.UsageError(
-            f"{' and '.join(fixed)} cannot be changed, since other people could then get the "
-            "accounts: create another provider"
+            f"{' and '.join(fixed)} cannot be changed, because other users could then take over "
+            "the accounts: create another provider"
         )
     output, changes = invocation.output(form), settings_of(options)
     if not changes:
         raise click.UsageError("nothing to change: add an option, such as --client-secret-file")
     if "issuer" in changes:
         question = (
-            f"Whoever has a subject at {changes['issuer']} gets the account of that subject at "
+            f"Each subject at {changes['issuer']} will get the account of the same subject at "
             f"{name}. Is it the same provider, with the same subjects?"
         )
         confirm(invocation, question, yes=yes)
@@ -131,7 +135,7 @@ def set_provider(
 @output_option
 @pass_invocation
 def try_provider(invocation: Invocation, name: str, form: str | None) -> None:
-    """Let a replica ask a provider now, and print what it finds, or why that fails."""
+    """Test the connection from a replica to a provider."""
     output = invocation.output(form)
     answer = _try(invocation, name)
     if output.form is Format.JSON:
@@ -148,7 +152,7 @@ def try_provider(invocation: Invocation, name: str, form: str | None) -> None:
 @click.argument("role", type=click.Choice(ROLES))
 @in_option
 @cluster_option
-@click.option("--label", metavar="TEXT", help="What the group is, if its name is only an ID.")
+@click.option("--label", metavar="TEXT", help="Display name, if the group's name is only an ID.")
 @pass_invocation
 def grant_role(
     invocation: Invocation,
@@ -159,9 +163,9 @@ def grant_role(
     cluster: bool,
     label: str | None,
 ) -> None:
-    """Give a provider's group a role in one tenant, or in the whole cluster.
+    """Grant a provider's group a tenant or cluster role.
 
-    It replaces the role that the group had there. Its people have it from their next sign-on.
+    This replaces the group's previous role there. Members get the role at their next login.
     """
     where = meant_tenant(invocation, tenant, cluster=cluster)
     body = {"group": group, "role": role, "tenant": where, "label": label}
@@ -180,7 +184,7 @@ def grant_role(
 def revoke_role(
     invocation: Invocation, name: str, group: str, tenant: str | None, cluster: bool
 ) -> None:
-    """End a group's role in one tenant, or in the whole cluster, also for those logged in."""
+    """Revoke a group's tenant or cluster role. This also affects logged-in users."""
     where = meant_tenant(invocation, tenant, cluster=cluster)
     body = {"group": group, "tenant": where}
     with naming_options(_OPTION_OF_RULE):
@@ -194,9 +198,9 @@ def revoke_role(
 @click.argument("user", metavar="NAME")
 @pass_invocation
 def unlock_person(invocation: Invocation, name: str, user: str) -> None:
-    """End the pause after a person's wrong passwords. NAME is their name at the directory.
+    """Unlock an LDAP user after failed logins. NAME is the user's name in the directory.
 
-    The directory has its own count: further wrong passwords may lock the account there.
+    The directory counts failed logins separately: more wrong passwords may lock the account there.
     """
     with naming_options({"/user": "NAME"}):
         invocation.client.post(path_of(COLLECTION, name, "actions", "unlock"), {"user": user})
@@ -210,7 +214,7 @@ def _try(invocation: Invocation, name: str) -> Response:
 def _findings(name: str, answer: Response) -> str:
     tried = answer.decode(ProviderTestView)
     notes = (f"  {out.printable(note)}" for note in tried.notes)
-    return "\n".join((f"replica {tried.replica} has tried {name}:", *notes))
+    return "\n".join((f"replica {tried.replica} tested {name}:", *notes))
 
 
 def _warn_if_failing(invocation: Invocation, name: str, done: str, remedy: str) -> None:
@@ -219,22 +223,24 @@ def _warn_if_failing(invocation: Invocation, name: str, done: str, remedy: str) 
     try:
         terminal.tell(_findings(name, _try(invocation, name)))
     except CliError as error:
-        terminal.tell(f"warning: {name} is {done}, but its test fails: {out.printable(str(error))}")
+        terminal.tell(
+            f"warning: {name} was {done}, but its test failed: {out.printable(str(error))}"
+        )
         terminal.tell(f"  try: {remedy}")
 
 
 def _next_step(seen: IdentityProviderView) -> str:
     if seen.kind == "programs":
         command = f"novacron service-account trust SERVICE-ACCOUNT {seen.name} --claim KEY=VALUE"
-        return f"let a program log in with {command}"
-    return f"give roles with novacron identity-provider grant {seen.name} GROUP ROLE --in TENANT"
+        return f"allow a workload to log in with {command}"
+    return f"grant roles with novacron identity-provider grant {seen.name} GROUP ROLE --in TENANT"
 
 
 def _to_register(seen: IdentityProviderView) -> list[tuple[str, str]]:
     """Return what the provider, or a program, has to know of this cluster."""
     setup = seen.setup or ProviderSetup()
     if seen.kind == "programs" and setup.audience:
-        return [("Audience of tokens", setup.audience)]
+        return [("Token audience", setup.audience)]
     if not setup.redirect_uris:
         return []
     return [
@@ -257,7 +263,7 @@ def _table(providers: Sequence[IdentityProviderView], now: datetime) -> Table:
         )
         for provider in providers
     )
-    return Table(("NAME", "KIND", "AT", "RULES", "AGE", "DESCRIPTION"), rows)
+    return Table(("NAME", "KIND", "URL", "RULES", "AGE", "DESCRIPTION"), rows)
 
 
 def _fields(seen: IdentityProviderView) -> list[tuple[str, str]]:
@@ -269,7 +275,7 @@ def _fields(seen: IdentityProviderView) -> list[tuple[str, str]]:
         ("Kind", _KINDS.get(seen.kind, seen.kind)),
         *([] if seen.setup is None else _setup_fields(seen.setup)),
         *_to_register(seen),
-        *([] if seen.kind == "programs" else [("Roles of groups", "\n".join(rules) or "none")]),
+        *([] if seen.kind == "programs" else [("Group roles", "\n".join(rules) or "none")]),
         ("Created", out.stamp(seen.created_at)),
     ]
 
@@ -284,9 +290,9 @@ def _setup_fields(setup: ProviderSetup) -> list[tuple[str, str]]:
         ("Scopes", " ".join(setup.scopes)),
         ("Keys", "from a file" if setup.has_keys else None),
         ("Servers", "\n".join(setup.ldap)),
-        ("Base", setup.base),
-        ("Person", setup.person),
-        ("CA", "its own" if setup.has_ca else "the system's"),
+        ("Base DN", setup.base),
+        ("User DN", setup.person),
+        ("CA", "custom" if setup.has_ca else "system CAs"),
     )
     return [(title, text) for title, text in fields if text]
 
@@ -298,11 +304,12 @@ add_resource_commands(
     _table,
     _fields,
     delete_help=(
-        "Delete providers. Their sessions, the roles of their groups and the trusts in them end at "
-        "once, and API keys of people without another login stop. The users stay."
+        "Delete identity providers. Their sessions, group roles and trusts are revoked "
+        "immediately, and the API keys of users with no other login stop working. The users are "
+        "kept."
     ),
     question_suffix=(
-        ", with all sessions, roles of groups and trusts from there, and stop the API keys of "
-        "people who have no other login"
+        ", with all related sessions, group roles and trusts, and suspend the API keys of users "
+        "who have no other login"
     ),
 )

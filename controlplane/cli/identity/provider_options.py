@@ -15,26 +15,26 @@ from shared.text.text_files import STANDARD_INPUT, name_of, read_given, read_giv
 
 # By the API's field: its option, the option's value and its help.
 _SETTINGS = {
-    "issuer": ("--issuer", "URL", "Issuer of OpenID Connect, exactly as its tokens name it."),
-    "client_id": ("--client-id", "ID", "Client registered there.  [default: programs only]"),
-    "client_secret": ("--client-secret-file", "FILE", "File with the client's secret."),
+    "issuer": ("--issuer", "URL", "OpenID Connect issuer, exactly as it appears in tokens."),
+    "client_id": ("--client-id", "ID", "Client ID at the provider.  [default: workloads only]"),
+    "client_secret": ("--client-secret-file", "FILE", "File with the client secret."),
     "ca": ("--ca", "FILE", "CA of the provider's certificate, instead of the system's CAs."),
     "keys": ("--keys-file", "FILE", "Key set (JWKS) of an issuer that replicas cannot reach."),
     "subject_claim": (
         "--subject-claim",
         "CLAIM",
-        "Claim that names a person for ever, if not sub.",
+        "Claim that permanently identifies a user, if not sub.",
     ),
-    "groups_claim": ("--groups-claim", "CLAIM", "Claim with a person's groups, if not groups."),
-    "scopes": ("--scope", "SCOPE", "Scope to ask for, instead of the usual ones; repeatable."),
+    "groups_claim": ("--groups-claim", "CLAIM", "Claim with a user's groups, if not groups."),
+    "scopes": ("--scope", "SCOPE", "Scope to request instead of the defaults; repeatable."),
     "ldap": (
         "--ldap",
         "URL",
-        "Server of a directory, such as ldaps://dc1.example.com; repeatable.",
+        "LDAP server, such as ldaps://dc1.example.com; repeatable.",
     ),
-    "base": ("--base", "DN", "Where the directory's people and groups are."),
-    "person": ("--person", "DN", "A person's DN with {} for the name; not for Active Directory."),
-    "description": ("--description", "TEXT", "Text for others."),
+    "base": ("--base", "DN", "Base DN under which users and groups are searched."),
+    "person": ("--person", "DN", "User DN with {} for the name; not for Active Directory."),
+    "description": ("--description", "TEXT", "Description of the provider."),
 }
 _REPEATABLE = frozenset({"scopes", "ldap"})
 # Accounts belong to these: with others, other people would get them.
@@ -87,8 +87,8 @@ def read_line(source: str, what: str) -> str:
     text = _read_filled(source)
     if not text.isprintable():
         raise TextUnreadable(
-            f"{name_of(source)}: has several lines, or an invisible character: it must hold only "
-            f"{what}"
+            f"{name_of(source)}: has several lines or an invisible character: it must contain "
+            f"only {what}"
         )
     return text
 

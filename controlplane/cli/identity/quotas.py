@@ -60,7 +60,7 @@ def usage_table(tenant: TenantView) -> Table:
         )
         for measure, used in tenant.usage.items()
     )
-    return Table(("MEASURE", "USED", "LIMIT"), rows)
+    return Table(("RESOURCE", "USED", "LIMIT"), rows)
 
 
 def describe_usage(tenant: TenantView) -> str:

@@ -16,9 +16,9 @@ from controlplane.cli.core.named_resources import patch_command
 ROLES = ("viewer", "operator", "tenant-admin", "cluster-admin")
 
 in_option = click.option(
-    "--in", "tenant", metavar="TENANT", help="The tenant it holds in.  [default: that of --tenant]"
+    "--in", "tenant", metavar="TENANT", help="Tenant of the role.  [default: from --tenant]"
 )
-cluster_option = click.option("--cluster", is_flag=True, help="It holds in the whole cluster.")
+cluster_option = click.option("--cluster", is_flag=True, help="The role is cluster-wide.")
 
 
 def add_account_commands(group: click.Group, word: str) -> None:
@@ -27,7 +27,7 @@ def add_account_commands(group: click.Group, word: str) -> None:
     collection, metavar = f"{group.name}s", group.name.upper()
     group.add_command(_grant(collection, metavar, word))
     group.add_command(_revoke(collection, metavar, word))
-    line = f"Disable {word}s: their sessions end, and their API keys stop until they are enabled."
+    line = f"Disable {word}s. This ends their sessions and suspends their API keys."
     group.add_command(
         patch_command("disable", "disabled", line, collection, metavar, {"disabled": True})
     )
@@ -44,13 +44,13 @@ def describe_logins(logins: Sequence[ProviderLoginView]) -> list[tuple[str, str]
     lines = [
         f"{login.provider_name or 'a deleted provider'}:{login.subject}, "
         + (
-            f"last sign-on {out.stamp(login.signed_on_at)}"
+            f"last login {out.stamp(login.signed_on_at)}"
             if login.signed_on_at
-            else "no sign-on yet"
+            else "never logged in"
         )
         for login in logins
     ]
-    return [("At providers", "\n".join(lines))] if lines else []
+    return [("SSO logins", "\n".join(lines))] if lines else []
 
 
 def short_roles(roles: Sequence[RoleView | GroupRoleView]) -> str:
@@ -85,14 +85,13 @@ def _grant(collection: str, metavar: str, word: str) -> click.Command:
         invocation.terminal.print(f"{name} is {role} in {where or 'the whole cluster'}")
 
     command.help = (
-        f"Give a {word} a role in one tenant, or in the whole cluster. It replaces the role that "
-        "they had there."
+        f"Grant a {word} a tenant or cluster role. This replaces their previous role there."
     )
     return command
 
 
 def _revoke(collection: str, metavar: str, word: str) -> click.Command:
-    @click.command("revoke", help=f"End a {word}'s role in one tenant, or in the whole cluster.")
+    @click.command("revoke", help=f"Revoke a {word}'s tenant or cluster role.")
     @click.argument("name", metavar=metavar)
     @in_option
     @cluster_option
@@ -103,12 +102,12 @@ def _revoke(collection: str, metavar: str, word: str) -> click.Command:
         # A service account has no groups.
         rules = invocation.client.post(path, {"tenant": where}).decode(UserView).group_roles
         left = [each for each in rules if where in (each.tenant, each.tenant_name or each.tenant)]
-        invocation.terminal.print(f"{name} has no role {'by hand ' if left else ''}in {place}")
+        invocation.terminal.print(f"{name} has no {'direct ' if left else ''}role in {place}")
         for rule in left:
             invocation.terminal.tell(
-                f"{name} is still {rule.role} there, by the group {out.printable(group_of(rule))} "
-                f"of {rule.provider_name}: take them out of it there, or end all their access "
-                f"with novacron user disable {name}"
+                f"{name} is still {rule.role} there, through group "
+                f"{out.printable(group_of(rule))} of {rule.provider_name}: remove the user from "
+                f"that group, or revoke all access with novacron user disable {name}"
             )
 
     return command
@@ -126,7 +125,7 @@ def valid_keys(invocation: Invocation) -> dict[str, list[str]]:
 
 
 def _enable(collection: str, metavar: str, word: str) -> click.Command:
-    line = f"Let disabled {word}s log in again, and name the API keys that work again."
+    line = f"Enable disabled {word}s. Lists the API keys that work again."
 
     @click.command("enable", help=line)
     @click.argument("names", metavar=f"{metavar}...", nargs=-1, required=True)
@@ -140,8 +139,8 @@ def _enable(collection: str, metavar: str, word: str) -> click.Command:
             terminal.print(f"{name} enabled")
             if own := keys.get(account.id):
                 terminal.tell(
-                    f"these API keys of {name} work again: {', '.join(own)}; novacron api-key rm "
-                    "ID deletes one that may be lost"
+                    f"these API keys of {name} work again: {', '.join(own)}; delete any that may "
+                    "be compromised with novacron api-key rm ID"
                 )
 
         for_each(names, enable)
@@ -152,8 +151,8 @@ def _enable(collection: str, metavar: str, word: str) -> click.Command:
 def meant_tenant(invocation: Invocation, tenant: str | None, *, cluster: bool) -> str | None:
     """Return the tenant that is meant; None for the whole cluster. Raises UsageError."""
     if tenant and cluster:
-        raise click.UsageError("--in and --cluster exclude each other")
+        raise click.UsageError("--in and --cluster are mutually exclusive")
     meant = tenant or invocation.tenant
     if cluster or meant:
         return None if cluster else meant
-    raise click.UsageError("say where: --in TENANT, or --cluster")
+    raise click.UsageError("specify --in TENANT or --cluster")

@@ -42,20 +42,21 @@ def _claim_option(line: str) -> Callable[[Function], Function]:
 
 @click.group("service-account")
 def service_account() -> None:
-    """Create accounts for programs, and give them roles."""
+    """Manage service accounts for scripts and CI."""
 
 
 @service_account.command("create")
 @click.argument("name", metavar="SERVICE-ACCOUNT")
-@click.option("--description", default="", help="Text for others, such as the program's purpose.")
+@click.option("--description", default="", help="Description, such as the account's purpose.")
 @output_option
 @pass_invocation
 def create_service_account(
     invocation: Invocation, name: str, description: str, form: str | None
 ) -> None:
-    """Create a service account in your tenant, whose administrators manage it.
+    """Create a service account in your tenant. The tenant's administrators manage it.
 
-    Then give it a role, and a key: novacron api-key create NAME --service-account SERVICE-ACCOUNT
+    Next, grant it a role and create a key: novacron api-key create NAME --service-account
+    SERVICE-ACCOUNT
     """
     output = invocation.output(form)
     body = {"name": name, "description": description}
@@ -67,13 +68,14 @@ def create_service_account(
 @click.argument("name", metavar="SERVICE-ACCOUNT")
 @click.argument("provider")
 @_claim_option("A claim that a token must have, such as repository_id=4711; repeatable.")
-@click.option("--in", "tenant", metavar="TENANT", help="Its logins hold only in this tenant.")
+@click.option("--in", "tenant", metavar="TENANT", help="Restrict these logins to this tenant.")
 @click.option(
     "--scope",
     "scopes",
     metavar="PERMISSION",
     multiple=True,
-    help="They have only this permission, such as vms:read; repeatable.  [default: the account's]",
+    help="Restrict these logins to this permission, such as vms:read; repeatable.  [default: the "
+    "account's]",
 )
 @pass_invocation
 def add_trust(
@@ -84,9 +86,10 @@ def add_trust(
     tenant: str | None,
     scopes: tuple[str, ...],
 ) -> None:
-    """Let a program log in without a stored secret, with a provider's token that has all claims.
+    """Let a workload log in with a provider's ID token. No secret is stored; the token must have
+    all specified claims.
 
-    It then runs: novacron login --service-account SERVICE-ACCOUNT --id-token-file FILE
+    The workload then runs: novacron login --service-account SERVICE-ACCOUNT --id-token-file FILE
     """
     wanted = dict(claims)
     body = {"provider": provider, "claims": wanted, "tenant": tenant, "scopes": scopes or None}
@@ -105,7 +108,7 @@ def add_trust(
 @_claim_option("Only the trust with exactly these claims; repeatable.  [default: all trusts]")
 @pass_invocation
 def end_trusts(invocation: Invocation, name: str, provider: str, claims: Claims) -> None:
-    """End a service account's trust in a provider's tokens. Their logins end at once."""
+    """Stop trusting a provider's ID tokens. Their sessions end immediately."""
     body = {"provider": provider, "claims": dict(claims) or None}
     with naming_options(_OPTION_OF_POINTER):
         invocation.client.post(path_of("service-accounts", name, "actions", "untrust"), body)
@@ -157,6 +160,6 @@ add_resource_commands(
     ServiceAccountView,
     _table,
     _fields,
-    delete_help="Delete service accounts. Their API keys stop working at once.",
+    delete_help="Delete service accounts. Their API keys stop working immediately.",
     question_suffix=", with all their API keys",
 )

@@ -23,7 +23,7 @@ SLOWER_S = 5
 OUTAGES_MAX = 6
 
 code_option = click.option(
-    "--code", help="One-time password of a second factor.  [default: ask if needed]"
+    "--code", help="Two-factor authentication code.  [default: ask if needed]"
 )
 
 
@@ -56,7 +56,7 @@ def open_with_password(
         except ApiProblem as error:
             if error.problem.code != SecondFactorNeeded.code:
                 raise
-        code = ask(terminal, "One-time password", "give it with --code")
+        code = ask(terminal, "One-time password", "pass it with --code")
     return post_login(client, path_of("sessions"), body | {"code": code})
 
 
@@ -66,19 +66,19 @@ def finish_sign_on(
     """Return the session of a sign-on. Raises UsageError, and what a client raises."""
     body: dict[str, object] = {"sign_on": {"handle": pending.handle}}
     if pending.kind == "directory":
-        user = given.user or ask(terminal, f"Your name at {provider}", "give it with --user")
-        question = f"Password of {user} at {provider}"
+        user = given.user or ask(terminal, f"User name at {provider}", "pass it with --user")
+        question = f"Password for {user} at {provider}"
         password = read_password(terminal, given.password_file, question, given.password_option)
         body |= {"user": user, "password": password}
         return open_with_password(terminal, client, body, given.code)
     if given.user or given.password_file or given.code:
         raise click.UsageError(
-            f"{provider} is no directory, and asks for your name and password itself: leave out "
-            f"--user, {given.password_option} and --code"
+            f"{provider} is not an LDAP directory, and asks for your credentials in a browser: "
+            f"omit --user, {given.password_option} and --code"
         )
     terminal.tell(f"open this page in a browser: {printable(pending.url or '')}")
     terminal.tell(f"and confirm this code there: {printable(pending.user_code or '')}")
-    terminal.tell(f"waiting for {provider}; Ctrl-C gives up")
+    terminal.tell(f"waiting for {provider}; press Ctrl-C to cancel")
     return _await_confirmation(terminal, client, body, pending.interval_s or INTERVAL_S)
 
 

@@ -31,16 +31,16 @@ Limits = tuple[tuple[str, int | None], ...]
 
 @click.group()
 def tenant() -> None:
-    """Create tenants, limit what they use, and share objects with them."""
+    """Manage tenants, their quotas and shared resources."""
 
 
 @tenant.command("create")
 @click.argument("name", metavar="TENANT")
-@click.option("--description", default="", help="Text for others, such as the team's purpose.")
+@click.option("--description", default="", help="Description, such as the tenant's purpose.")
 @click.option(
     "--placement-policy",
     type=click.Choice(POLICY_NAMES),
-    help="Choice among the nodes that can run a VM.  [default: the cluster's]",
+    help="How to choose among eligible nodes.  [default: the cluster's]",
 )
 @limits_option("A limit, such as vms=10 or memory=64GiB; repeatable.  [default: none]")
 @output_option
@@ -53,7 +53,7 @@ def create_tenant(
     limits: Limits,
     form: str | None,
 ) -> None:
-    """Create a tenant: a team whose VMs others do not see."""
+    """Create a tenant. Its VMs are hidden from other tenants."""
     output = invocation.output(form)
     body: dict[str, Any] = {"name": name, "description": description, "quota": dict(limits)}
     if placement_policy is not None:
@@ -65,11 +65,11 @@ def create_tenant(
 
 @tenant.command("set")
 @click.argument("name", metavar="TENANT")
-@click.option("--description", help="New text for others; an empty one removes it.")
+@click.option("--description", help="New description; '' removes it.")
 @click.option(
     "--placement-policy",
     type=click.Choice((*POLICY_NAMES, NO_POLICY)),
-    help="Choice among the nodes that can run a VM without a policy; none: the cluster's.",
+    help="How to choose a node for VMs without their own policy; none uses the cluster's.",
 )
 @click.option(
     "--budget",
@@ -86,7 +86,7 @@ def set_tenant(
     budget: str | None,
     form: str | None,
 ) -> None:
-    """Change a tenant's description, placement policy or budget. Its VMs stay as they are."""
+    """Change a tenant's description, policy or budget. Existing VMs are not affected."""
     output = invocation.output(form)
     changes: dict[str, str | None] = {} if description is None else {"description": description}
     if placement_policy is not None:
@@ -111,9 +111,9 @@ def set_tenant(
 @output_option
 @pass_invocation
 def tenant_quota(invocation: Invocation, name: str, limits: Limits, form: str | None) -> None:
-    """Show what a tenant uses and may use, or change its limits.
+    """Show or change a tenant's quota.
 
-    Other limits stay as they are. A limit below the present usage only refuses more.
+    Omitted limits are unchanged. A limit below the current usage only blocks new allocations.
     """
     output, path = invocation.output(form), path_of("tenants", name)
     answer = invocation.client.get(path)
@@ -134,9 +134,9 @@ def tenant_quota(invocation: Invocation, name: str, limits: Limits, form: str | 
 @output_option
 @pass_invocation
 def tenant_members(invocation: Invocation, name: str, form: str | None) -> None:
-    """List the users and service accounts with a role in a tenant.
+    """List a tenant's users and service accounts.
 
-    Accounts with a role in the whole cluster may use every tenant, and are not listed.
+    Accounts with a cluster-wide role can use every tenant, and are not listed.
     """
     output = invocation.output(form)
     listing = invocation.client.collect(path_of("tenants", name, "members"))
@@ -152,16 +152,22 @@ def tenant_members(invocation: Invocation, name: str, form: str | None) -> None:
 
 
 def _note(member: TenantMemberView) -> str:
-    notes = {"disabled": member.disabled, "by a group": member.by_group}
+    notes = {"disabled": member.disabled, "through a group": member.by_group}
     return ", ".join(note for note, holds in notes.items() if holds)
 
 
 @tenant.command("share")
 @click.argument("kind", type=click.Choice(SHARED))
 @click.argument("name", metavar="NAME")
-@click.option("--with", "tenants", metavar="TENANT", multiple=True, help="Only these; repeatable.")
-@click.option("--with-none", is_flag=True, help="Only the tenant that owns it, if one does.")
-@click.option("--reset", is_flag=True, help="Use the rule for its kind again.")
+@click.option(
+    "--with",
+    "tenants",
+    metavar="TENANT",
+    multiple=True,
+    help="Share only with this tenant; repeatable.",
+)
+@click.option("--with-none", is_flag=True, help="Allow only the owning tenant, if any.")
+@click.option("--reset", is_flag=True, help="Restore the default for this kind of object.")
 @output_option
 @pass_invocation
 def share(
@@ -173,13 +179,13 @@ def share(
     reset: bool,
     form: str | None,
 ) -> None:
-    """Show which tenants may use an object, or change it.
+    """Show or change which tenants may use an object.
 
-    By default all tenants may use networks, pools, nodes and flavors, and the images and templates
-    of the tenant 'default'; other images and templates are for their own tenant.
+    By default, all tenants may use networks, pools, nodes and flavors, and the images and templates
+    of the tenant 'default'. Other images and templates are private to their tenant.
     """
     if bool(tenants) + with_none + reset > 1:
-        raise click.UsageError("--with, --with-none and --reset exclude each other")
+        raise click.UsageError("--with, --with-none and --reset are mutually exclusive")
     output, path = invocation.output(form), path_of("shares", kind, name)
     if tenants or with_none or reset:
         answer = invocation.client.put(path, {"tenants": None if reset else list(tenants)})
@@ -193,14 +199,14 @@ def share(
     if output.form is Format.NAME:
         output.names(list(shared or ()))
     elif shared is None:
-        output.line(f"{kind} {name}: the rule for its kind (novacron tenant share --help)")
+        output.line(f"{kind} {name}: default sharing (novacron tenant share --help)")
     else:
         nobody = "only the tenant that owns it" if kind in OWNED else "no tenant"
         output.line(f"{kind} {name}: {', '.join(shared) or nobody}")
     if seen.standby_copies:
         invocation.terminal.tell(
             f"{name} still has standby copies of {', '.join(seen.standby_copies)}: these VMs "
-            "cannot start from them, and the copies leave once another node has one"
+            "cannot start from them, and the copies are removed once another node has one"
         )
 
 
@@ -229,9 +235,9 @@ def _fields(seen: TenantView) -> list[tuple[str, str]]:
         ("Name", seen.name),
         ("Id", seen.id),
         ("Description", seen.description or out.NOTHING),
-        ("Uses", describe_usage(seen)),
+        ("Usage", describe_usage(seen)),
         ("Placement policy", seen.placement_policy or "the cluster's"),
-        ("Budget", "none" if seen.budget is None else f"{seen.budget} a month"),
+        ("Budget", "none" if seen.budget is None else f"{seen.budget} per month"),
         ("Created", out.stamp(seen.created_at)),
     ]
 

@@ -30,18 +30,19 @@ from controlplane.cli.identity.roles import (
 
 @click.group()
 def user() -> None:
-    """Create users, and give them roles."""
+    """Manage users and their roles."""
 
 
 @user.command("create")
 @click.argument("name", metavar="USER")
-@click.option("--description", default="", help="Text for others, such as the person's full name.")
+@click.option("--description", default="", help="Description, such as the user's full name.")
 @password_option
 @click.option("--no-password", is_flag=True, help="Create a user who cannot log in yet.")
 @click.option(
     "--login",
     metavar="PROVIDER:SUBJECT",
-    help="Who they are at an identity provider, as a refused sign-on says; no password is asked.",
+    help="The user's identity at an SSO provider, as shown when their login is refused; skips "
+    "the password prompt.",
 )
 @output_option
 @pass_invocation
@@ -54,9 +55,9 @@ def create_user(
     login: str | None,
     form: str | None,
 ) -> None:
-    """Create a user. They may do nothing until `novacron user grant` gives them a role."""
+    """Create a user. The user has no permissions until you run `novacron user grant`."""
     if no_password and password_file is not None:
-        raise click.UsageError("--no-password and --password-file exclude each other")
+        raise click.UsageError("--no-password and --password-file are mutually exclusive")
     output = invocation.output(form)
     body: dict[str, object] = {"name": name, "description": description}
     if login is not None:
@@ -65,7 +66,7 @@ def create_user(
         body["password"] = read_new_password(invocation.terminal, password_file, "Password")
     with naming_options({"/login": "--login"}):
         answer = invocation.client.post(path_of("users"), body)
-    grant = f"give a role with novacron user grant {name} ROLE --in TENANT (or --cluster)"
+    grant = f"grant a role with novacron user grant {name} ROLE --in TENANT (or --cluster)"
     show_created(output, answer, UserView, lambda _: grant)
 
 
@@ -74,7 +75,7 @@ def create_user(
 @click.argument("new_name", metavar="NAME")
 @pass_invocation
 def rename_user(invocation: Invocation, name: str, new_name: str) -> None:
-    """Give a user another name. Their roles, sessions and API keys stay."""
+    """Rename a user. Roles, sessions and API keys are kept."""
     with naming_options({"/name": "NAME"}):
         invocation.client.patch(path_of("users", name), {"name": new_name})
     invocation.terminal.print(f"{name} renamed to {new_name}")
@@ -85,18 +86,19 @@ def rename_user(invocation: Invocation, name: str, new_name: str) -> None:
 @click.argument("login", metavar="PROVIDER:SUBJECT")
 @pass_invocation
 def set_login(invocation: Invocation, name: str, login: str) -> None:
-    """Let a person of an identity provider sign on as an existing user.
+    """Link an existing user to an SSO identity.
 
-    It replaces the user's login at that provider, and ends the sessions of that login.
+    This replaces the user's previous identity at that provider, and ends its sessions.
     """
     body, keys = {"login": _parse_login(login, "the login")}, valid_keys(invocation)
     with naming_options({"/login": "PROVIDER:SUBJECT"}):
         changed = invocation.client.patch(path_of("users", name), body).decode(UserView)
-    invocation.terminal.print(f"{name} signs on as {login}")
+    invocation.terminal.print(f"{name} now logs in as {login}")
     if own := keys.get(changed.id):
         invocation.terminal.tell(
-            f"{name} keeps these API keys: {', '.join(own)}. Delete those of another person "
-            "(novacron api-key rm ID). If the user has no password, they work from the next sign-on"
+            f"{name} keeps these API keys: {', '.join(own)}. Delete any that belong to someone "
+            "else (novacron api-key rm ID). If the user has no password, the keys work after the "
+            "next SSO login"
         )
 
 
@@ -105,9 +107,9 @@ def set_login(invocation: Invocation, name: str, login: str) -> None:
 @password_option
 @pass_invocation
 def set_password(invocation: Invocation, name: str, password_file: Path | None) -> None:
-    """Give a user a new password. Their sessions end.
+    """Reset a user's password. This ends their sessions.
 
-    Your own password: novacron me set-password
+    To change your own password, use `novacron me set-password`.
     """
     password = read_new_password(invocation.terminal, password_file)
     path = path_of("users", name, "actions", "set-password")
@@ -119,16 +121,16 @@ def set_password(invocation: Invocation, name: str, password_file: Path | None) 
 @click.argument("name", metavar="USER")
 @pass_invocation
 def end_second_factor(invocation: Invocation, name: str) -> None:
-    """Let a user who has lost their app log in with the password alone."""
+    """Disable two-factor authentication for a user. Use this if their authenticator is lost."""
     invocation.client.post(path_of("users", name, "actions", "end-second-factor"))
-    invocation.terminal.print(f"{name} logs in with the password alone")
+    invocation.terminal.print(f"two-factor authentication is disabled for {name}")
 
 
 def _parse_login(text: str, what: str) -> dict[str, str]:
     # A subject may have colons, the name of a provider has none.
     provider, _, subject = text.partition(":")
     if not provider or not subject:
-        raise click.UsageError(f"{what} is PROVIDER:SUBJECT, such as company:00u1ab2c")
+        raise click.UsageError(f"{what} must be PROVIDER:SUBJECT, such as company:00u1ab2c")
     return {"provider": provider, "subject": subject}
 
 
@@ -158,9 +160,9 @@ def _login(seen: UserView) -> str:
 def _roles(seen: UserView) -> str:
     if not seen.group_roles:
         return describe_roles(seen.roles)
-    by_hand = (f"{role.role} in {place_of(role)}, by hand" for role in seen.roles)
+    by_hand = (f"{role.role} in {place_of(role)}, granted directly" for role in seen.roles)
     by_group = (
-        f"{role.role} in {place_of(role)}, by group {group_of(role)} of {role.provider_name}"
+        f"{role.role} in {place_of(role)}, through group {group_of(role)} of {role.provider_name}"
         for role in seen.group_roles
     )
     return "\n".join((*by_hand, *by_group))
@@ -185,6 +187,6 @@ add_resource_commands(
     UserView,
     _table,
     _fields,
-    delete_help="Delete users. Their sessions and API keys stop working at once.",
+    delete_help="Delete users. Their sessions and API keys stop working immediately.",
     question_suffix=", with all their API keys",
 )

@@ -16,15 +16,15 @@ from controlplane.cli.core.login_link import new_link
     "--open",
     "opens",
     is_flag=True,
-    help="Also open it in this machine's browser. Other users of the machine may see it meanwhile.",
+    help="Also open the link in a local browser. Other users of this machine may briefly see it.",
 )
 @output_option
 @pass_invocation
 def web(invocation: Invocation, opens: bool, form: str | None) -> None:
-    """Print a link that logs a browser in to the web console.
+    """Print a one-time login link for the web console.
 
-    It works once, within five minutes. The browser may do what you may do with this login, for
-    twelve hours, or until it logs out.
+    The link expires after five minutes. The browser session has the permissions of this login, and
+    lasts twelve hours or until you log out.
     """
     terminal, output = invocation.terminal, invocation.output(form)
     link = new_link(invocation.client)
@@ -32,11 +32,11 @@ def web(invocation: Invocation, opens: bool, form: str | None) -> None:
         output.json(invocation.results()[0])
     else:
         terminal.print(link.url)
-    terminal.tell(f"it works once, until {out.stamp(link.expires_at)}")
+    terminal.tell(f"the link works once, until {out.stamp(link.expires_at)}")
     if not link.url.startswith(f"{(asked := invocation.client.address)}/"):
         terminal.tell(f"if your browser cannot reach that host, begin the link with {asked}")
     if opens and not _open(link.url, invocation.environ):
-        terminal.tell("this machine has no graphical browser: open the link in another one")
+        terminal.tell("this machine has no graphical browser: open the link on another machine")
 
 
 def _open(url: str, environ: Mapping[str, str]) -> bool:

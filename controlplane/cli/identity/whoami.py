@@ -14,7 +14,7 @@ from controlplane.cli.identity.roles import describe_logins
 _KINDS = {
     "user": "user",
     "service-account": "service account",
-    "token": "token of novacron init",
+    "token": "token from novacron init",
 }
 
 
@@ -35,9 +35,9 @@ def _fields(me: MeView) -> list[tuple[str, str]]:
         ("Kind", _KINDS.get(me.kind, me.kind)),
         ("Tenant", me.tenant_name or me.tenant or out.NOTHING),
         ("Roles", "\n".join(roles) or "none: ask an administrator for one"),
-        *([("Signed on at", me.provider)] if me.provider else []),
+        *([("Logged in with", me.provider)] if me.provider else []),
         *describe_logins(me.logins),
         *([("Password", "yes" if me.has_password else "no")] if me.logins else []),
-        *([("Second factor", "yes" if me.second_factor else "no")] if me.kind == "user" else []),
-        ("Valid until", "it is deleted" if me.expires_at is None else out.stamp(me.expires_at)),
+        *([("Two-factor", "yes" if me.second_factor else "no")] if me.kind == "user" else []),
+        ("Valid until", "no expiry" if me.expires_at is None else out.stamp(me.expires_at)),
     ]

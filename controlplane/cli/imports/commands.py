@@ -23,15 +23,15 @@ from controlplane.cli.imports.plans import duration
 from controlplane.cli.imports.removal import remove
 from controlplane.cli.imports.source import import_source
 
-_BOTH_RUN = "the old guest runs, too"
+_BOTH_RUN = "the source VM is also running"
 
 
 @click.group("import")
 def imports() -> None:
-    """Move VMs in from Proxmox VE, libvirt or files, with a way back.
+    """Import VMs from Proxmox VE, libvirt or disk files. An import can be rolled back.
 
-    Begin with novacron import source create and import source vms; then come import copy and
-    import start. A source needs a backup target for its copies.
+    Run `import source create` and `import source vms`, then `import copy` and `import start`. A
+    source needs a backup target to store its copies.
     """
 
 
@@ -77,7 +77,7 @@ def _newest_copy(seen: ImportView, now: datetime) -> str:
     if seen.copy is None:
         return out.NOTHING
     made = seen.copy
-    moments = "of many moments" if made.many_moments else "at rest"
+    moments = "not consistent" if made.many_moments else "consistent"
     sent = f"{out.size(made.read_bytes)} in {duration(made.took_s or 0)}"
     return f"{made.id}, {moments}, {out.age(made.at, now)} ago, {sent}"
 
@@ -91,7 +91,7 @@ def _fields(seen: ImportView, now: datetime) -> list[tuple[str, str]]:
         ("Tenant", seen.tenant_name),
         ("Phase", seen.phase),
         *([("Problem", f"{_BOTH_RUN}, since {out.stamp(since)}")] if since else []),
-        ("VM here", seen.vm),
+        ("Imported VM", seen.vm),
         ("Disks", f"{seen.size_gib} GiB"),
         ("Copy", _newest_copy(seen, now)),
         ("Operation", seen.operation),

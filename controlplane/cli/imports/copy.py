@@ -47,40 +47,42 @@ _OF_ONE_VM = (HTTPStatus.NOT_FOUND, HTTPStatus.UNPROCESSABLE_ENTITY)
 @click.command("copy")
 @click.argument("source", metavar="SOURCE")
 @click.argument("vms", metavar="[VM]...", nargs=-1)
-@click.option("--all", "every", is_flag=True, help="Copy every VM that can come, but no template.")
-@click.option("--name", metavar="NAME", help="Name of the VM here.  [default: as there]")
+@click.option("--all", "every", is_flag=True, help="Copy every importable VM, except templates.")
+@click.option("--name", metavar="NAME", help="Name of the new VM.  [default: as at the source]")
 @tenant_option
 @network_option
 @pool_option
-@click.option("--flavor", metavar="FLAVOR", help="vCPUs and memory here; bare disks need it.")
+@click.option("--flavor", metavar="FLAVOR", help="Flavor of the new VM; required for bare disks.")
 @click.option(
     "--disk",
     "disks",
     metavar="DISK",
     multiple=True,
-    help="Further disk of a VM that is a bare disk, by its name or key there; repeatable.",
+    help="Additional disk for a bare-disk import, by its name or key at the source; repeatable.",
 )
 @click.option(
     "--nic",
     "nics",
     type=AddedNicOption(),
     multiple=True,
-    help="Add a NIC on this network here, with its old MAC; a bare disk has none. Repeatable.",
+    help="Add a NIC on this network, optionally with its original MAC; repeatable. A bare disk "
+    "has no NICs.",
 )
 @click.option(
     "--address",
     "addresses",
     metavar="ADDRESS",
     multiple=True,
-    help="IP address that the guest has by itself, to record it for its NIC; repeatable.",
+    help="Static IP address of the guest, to record for its NIC; repeatable.",
 )
 @click.option(
-    "--firmware", type=click.Choice(["bios", "uefi"]), help="Firmware.  [default: as there]"
+    "--firmware", type=click.Choice(["bios", "uefi"]), help="Firmware.  [default: as at the source]"
 )
 @click.option(
     "--hardware",
     type=HardwareOption(),
-    help="Disk controller, NIC model and windows, such as sata,e1000e.  [default: as there]",
+    help="Disk controller, NIC model and windows, such as sata,e1000e.  [default: as at the "
+    "source]",
 )
 @dry_run_option
 @output_option
@@ -98,14 +100,14 @@ def copy(
     timeout: float | None,
     **options: Any,
 ) -> None:
-    """Copy VMs of a source while they run; once more, only what differs.
+    """Copy VMs from a source while they keep running. Later runs copy only the changes.
 
-    VM is a name or a key of novacron import source vms. If one of the named VMs has a fault, none
-    is copied. With --all, a VM that is refused holds up no other.
+    VM is a name or key from `novacron import source vms`. If any named VM is refused, none is
+    copied. With --all, refused VMs are skipped.
     """
     vms = tuple(dict.fromkeys(vms))
     if every == bool(vms):
-        raise click.UsageError("say what to copy: either VMs or --all")
+        raise click.UsageError("specify either VMs or --all")
     if len(vms) != 1 and (options["name"] is not None or options["addresses"]):
         raise click.UsageError("--name and --address are for a single VM")
     if len(vms) != 1 and (options["disks"] or any("mac" in nic for nic in options["nics"])):
@@ -172,7 +174,7 @@ class _Copies:
         """Begin all copies and wait for them. Raises their failures, with the refusals."""
         tell = self._invocation.terminal.tell
         for label in self._refused:
-            tell(f"{label} is refused and left out; the reasons follow at the end")
+            tell(f"{label} is refused and skipped; the reasons follow at the end")
         for label, plan in self._plans.items():
             for line in (*(f"loses {x.what}: {x.means}" for x in plan.losses), *plan.notes):
                 tell(printable(f"{label}: {line}"))
@@ -197,7 +199,11 @@ class _Copies:
     def _name_faults(self, plan: ImportPlanView) -> list[FieldError]:
         """The API plans each VM alone, and so misses two that would get the same name."""
         return [
-            FieldError("/name", "duplicate", f"{label} becomes {plan.name!r}, too: copy it alone")
+            FieldError(
+                "/name",
+                "duplicate",
+                f"{label} would also be named {plan.name!r}: copy it separately",
+            )
             for label, other in self._plans.items()
             if other.name == plan.name
         ]
@@ -237,9 +243,11 @@ def _all_vms(invocation: Invocation, source: str) -> list[tuple[str, str]]:
         label = name if names.count(name) == 1 else printable(f"{name} ({plan.key})")
         if plan.verdict == _IMPORTED:
             why = "; ".join(fault.message for fault in plan.faults)
-            invocation.terminal.tell(printable(f"{label} is left out: {why}"))
+            invocation.terminal.tell(printable(f"{label} is skipped: {why}"))
         elif plan.template and plan.import_id is None:
-            invocation.terminal.tell(f"{label} is left out: it is a template; name it to copy it")
+            invocation.terminal.tell(
+                f"{label} is skipped: it is a template; specify it by name to copy it"
+            )
         else:
             found.append((label, plan.key))
     return found
@@ -264,7 +272,9 @@ def _devices(hardware: dict[str, Any]) -> dict[str, Any]:
     if hardware.get("virtio"):
         return {"disk_bus": DiskBus.VIRTIO_BLK, "nic_model": NicModel.VIRTIO_NET, **devices}
     if "virtio" in hardware and not devices.keys() & {"disk_bus", "nic_model"}:
-        raise click.UsageError("--hardware original is for novacron vm set: name the devices here")
+        raise click.UsageError(
+            "--hardware original is only for novacron vm set: specify the devices"
+        )
     return devices
 
 
@@ -272,9 +282,9 @@ def _next_steps(plan: ImportPlanView, seen: ImportView) -> Sequence[str]:
     assert seen.copy is not None, "it was copied"
     tenant = "" if seen.for_tenant == DEFAULT_TENANT else f"--tenant {seen.tenant_name} "
     # A start does nothing at a source of files, which cannot be asked either.
-    word = "" if plan.at_source else " --confirm-off, once its old guest is off"
+    word = "" if plan.at_source else " --confirm-off, once the source VM is off"
     return (
         f"next for {seen.name}:",
-        f"  try it without a network: novacron {tenant}backup verify {seen.copy.id} --boot",
-        f"  bring it over:            novacron import start {seen.name}{word}",
+        f"  test it without a network: novacron {tenant}backup verify {seen.copy.id} --boot",
+        f"  cut over:                  novacron import start {seen.name}{word}",
     )

@@ -27,22 +27,25 @@ _SECONDS = Whole(1, "seconds")
 # By the action of the API: what has happened after it, and what a refusal says.
 _WORDS = {
     "start": ("started here", "cannot be started"),
-    "back": ("is back at its source", "cannot go back"),
+    "back": ("rolled back to its source", "cannot be rolled back"),
 }
 
 
 @click.command("start")
 @click.argument("name", metavar="IMPORT")
-@click.option("--at-once", is_flag=True, help="Start at once; the disks follow while it runs.")
+@click.option(
+    "--at-once", is_flag=True, help="Live import: start the VM while its disks are copied."
+)
 @click.option(
     "--confirm-off",
     is_flag=True,
-    help="Say that the old guest is off, for files or a dead host; also during a start.",
+    help="Confirm that the source VM is off, for files or a failed host; also works during a "
+    "start.",
 )
 @click.option(
     "--shutdown-timeout",
     type=_SECONDS,
-    help="Give up if the old guest is not off after this time.  [default: 5m]",
+    help="Fail if the source VM has not shut down after this time.  [default: 5m]",
 )
 @dry_run_option
 @output_option
@@ -57,10 +60,11 @@ def start(
     shutdown_timeout: int | None,
     **options: Any,
 ) -> None:
-    """Shut the old guest down, lock it, copy the rest, and start the VM here.
+    """Cut over from the source VM to the imported VM. Shuts down and locks the source VM, copies
+    the remaining changes, and starts the VM here.
 
-    The old guest is never forced off. If the start fails or is cancelled before the VM here may
-    run, the old guest is started again.
+    The source VM is never forced off. If the cutover fails or is cancelled before the imported VM
+    is allowed to run, the source VM is restarted.
     """
     body = given(at_once=at_once, confirm_off=confirm_off, shutdown_timeout_s=shutdown_timeout)
     _hand_over(invocation, name, "start", body, **options)
@@ -71,7 +75,7 @@ def start(
 @click.option(
     "--shutdown-timeout",
     type=_SECONDS,
-    help="Stop the guest here by force after this time.  [default: 5m]",
+    help="Force the imported VM off after this time.  [default: 5m]",
 )
 @dry_run_option
 @output_option
@@ -80,10 +84,10 @@ def start(
 def back(
     invocation: Invocation, /, name: str, shutdown_timeout: int | None, **options: Any
 ) -> None:
-    """Shut the VM down here, and start its old guest again.
+    """Roll back an import. Shuts down the imported VM and restarts the source VM.
 
-    The old guest lacks all that was written here. The VM here keeps that on its disks, and does
-    not start again: delete it before another try.
+    Data written since the cutover is not copied back. It remains on the disks of the imported VM,
+    which cannot be started again: delete that VM before you retry.
     """
     _hand_over(invocation, name, "back", given(shutdown_timeout_s=shutdown_timeout), **options)
 
@@ -93,10 +97,11 @@ def back(
 @output_option
 @pass_invocation
 def confirm_old_off(invocation: Invocation, name: str, form: str | None) -> None:
-    """Say that an old guest is off and stays off, where its source cannot be asked.
+    """Confirm that the source VM is off and will stay off. Use this when NovaCron cannot check the
+    source.
 
-    The VM here may then run. If the old one runs all the same, both do. The audit log records who
-    has said so.
+    The imported VM is then allowed to run, even if the source VM is in fact still running. The
+    audit log records who confirmed.
     """
     output, path = invocation.output(form), path_of("imports", name, "actions", "confirm-off")
     answer = invocation.client.post(path, None, (), SOURCE_TIMEOUT_S)
@@ -106,7 +111,7 @@ def confirm_old_off(invocation: Invocation, name: str, form: str | None) -> None
     elif output.form is Format.NAME:
         output.line(seen.name)
     else:
-        output.line(f"the old guest of {seen.name} is confirmed off; the import is {seen.phase}")
+        output.line(f"the source VM of {seen.name} is confirmed off; the import is {seen.phase}")
 
 
 def _hand_over(

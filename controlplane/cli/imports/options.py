@@ -54,7 +54,7 @@ tenant_option = click.option(
     metavar="NAME",
     expose_value=False,
     callback=choose_tenant,
-    help="Tenant that gets the VMs.",
+    help="Tenant that will own the VMs.",
 )
 network_option = click.option(
     "--network",
@@ -62,10 +62,11 @@ network_option = click.option(
     type=NetworkPair(),
     multiple=True,
     callback=once_each,
-    help="Network here for one there, such as vmbr0=lan. New imports inherit it; vmbr0= forgets.",
+    help="Map a source network to a network here, such as vmbr0=lan. New imports inherit the "
+    "mapping; vmbr0= removes it.",
 )
 pool_option = click.option(
-    "--pool", metavar="POOL", help="Storage pool for the disks. The source remembers it."
+    "--pool", metavar="POOL", help="Storage pool for the disks; saved as the source's default."
 )
 
 

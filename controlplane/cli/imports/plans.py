@@ -13,7 +13,7 @@ from controlplane.cli.core.output import Format, Output, Table, printable
 from controlplane.cli.imports.refusals import describe_fault
 
 COPY, START, BACK = "import.copy", "vm.import", "import.back"
-_TITLES = {COPY: "Copy", START: "Start", BACK: "Back to"}
+_TITLES = {COPY: "Copy", START: "Start", BACK: "Roll back to"}
 
 
 def print_plans(output: Output, answers: Sequence[Response], *, single: bool) -> None:
@@ -56,14 +56,14 @@ def _print_plan(output: Output, plan: ImportPlanView) -> None:
 
 
 def _fields(plan: ImportPlanView) -> Iterator[tuple[str, Sequence[str]]]:
-    yield "Lost", [f"{loss.what}: {loss.means}" for loss in plan.losses]
+    yield "Not imported", [f"{loss.what}: {loss.means}" for loss in plan.losses]
     if plan.size_gib and plan.action != BACK:
-        yield "Room", _space_needed(plan)
+        yield "Space", _space_needed(plan)
     if plan.down_s:
         yield "Time", _times(plan)
     yield "At the source", _at_source(plan)
     yield "Notes", plan.notes
-    yield "Faults", [describe_fault(fault) for fault in plan.faults]
+    yield "Errors", [describe_fault(fault) for fault in plan.faults]
 
 
 def _space_needed(plan: ImportPlanView) -> list[str]:
@@ -78,7 +78,7 @@ def _times(plan: ImportPlanView) -> list[str]:
     if plan.action != COPY:
         return [f"the guest is down for {down}"]
     return [
-        f"the copy takes about {duration(plan.copy_s)}, and stops no guest",
+        f"the copy takes about {duration(plan.copy_s)}, with no downtime",
         f"at import start, the guest is down for {down}",
     ]
 
@@ -88,4 +88,4 @@ def _at_source(plan: ImportPlanView) -> Sequence[str]:
         return ()
     if plan.action != COPY:
         return plan.at_source or ("nothing is changed",)
-    return ("the copy only reads", *(f"at import start: {each}" for each in plan.at_source))
+    return ("the copy is read-only", *(f"at import start: {each}" for each in plan.at_source))

@@ -50,7 +50,7 @@ class Refused(CliError):
 
     def lines(self) -> list[str]:
         if self.is_shown:
-            return [f"error: {self}: see the faults in its plan"]
+            return [f"error: {self}: see the errors in its plan"]
         return [f"error: {self}", *(f"  {describe_fault(fault)}" for fault in self.faults)]
 
 

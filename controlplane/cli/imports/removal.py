@@ -26,7 +26,7 @@ class _CannotEnd(CliError):
 @click.option(
     "--confirm-off",
     is_flag=True,
-    help="Say that the old guest is off for good, where its source cannot be asked.",
+    help="Confirm that the source VM is permanently off, if NovaCron cannot check the source.",
 )
 @yes_option
 @dry_run_option
@@ -35,10 +35,10 @@ class _CannotEnd(CliError):
 def remove(
     invocation: Invocation, name: str, confirm_off: bool, yes: bool, dry_run: bool, form: str | None
 ) -> None:
-    """End an import, and with it the way back. No VM is deleted, here or there.
+    """End an import, which rules out a rollback. Neither VM is deleted.
 
-    After a start, the old guest must be off; its VM stays locked. Copies of a guest that was off
-    stay as backups.
+    After a cutover, the source VM must be off, and stays locked. Copies taken while the source VM
+    was off are kept as backups.
     """
     client, output = invocation.client, invocation.output(form)
     answer = client.get(path_of("imports", name))
@@ -64,15 +64,17 @@ def remove(
 
 
 def _what_stays(seen: ImportView, source: ImportSourceView) -> list[str]:
-    old = f"the old VM {seen.old_name} stays at {source.name}"
+    old = f"the source VM {seen.old_name} remains at {source.name}"
     if seen.phase in _LOCKED:
         lock = "" if source.kind == "files" else ", locked"
-        old += f"{lock}: keep it off, and delete it there when you need it no more"
+        old += f"{lock}: keep it off, and delete it there when you no longer need it"
     lines = [old]
     if seen.vm is not None:
-        lines.append("the VM here stays, without a way back")
+        lines.append("the imported VM remains, and can no longer be rolled back")
     if seen.copy is not None:
-        lines.append("copies at rest stay as backups (novacron backup ls); the others are deleted")
+        lines.append(
+            "consistent copies are kept as backups (novacron backup ls); the others are deleted"
+        )
     return lines
 
 
@@ -81,12 +83,12 @@ def _obstacle(
 ) -> str:
     """Return why the API would refuse the deletion, for which it has no plan; else empty."""
     if seen.operation is not None:
-        return f"it is {seen.phase}: wait until {seen.operation} has ended"
+        return f"it is {seen.phase}: wait until {seen.operation} has finished"
     if seen.phase in ("stranded", "held") and not confirmed:
         return seen.advice
     if seen.phase != "started" and not confirmed:
         return ""
-    remedy = "if its old guest is off for good, say so (--confirm-off)"
+    remedy = "if the source VM is permanently off, use --confirm-off"
     path = path_of("imports", seen.id, "actions", "back")
     try:
         # The rollback plan has the old guest's current state at the source.
@@ -96,8 +98,8 @@ def _obstacle(
             raise
         return "" if confirmed else f"{error}; {remedy}"
     if plan.power in ("running", "paused"):
-        return "its old guest runs: shut it down there"
+        return "the source VM is running: shut it down"
     is_gone = any(fault.code == "not_found" for fault in plan.faults)
     if plan.power == "off" or is_gone or confirmed or source.kind == "files":
         return ""
-    return f"{source.name} cannot tell whether its old guest runs; {remedy}"
+    return f"{source.name} cannot determine whether the source VM is running; {remedy}"

@@ -49,7 +49,7 @@ _OPTION_OF_POINTER = {
 
 def _check_fingerprint(_: click.Context, option: click.Parameter, text: str | None) -> str | None:
     if text is not None and not text.startswith("SHA256:"):
-        raise click.BadParameter("write SHA256:..., as ssh-keygen -l shows it", param=option)
+        raise click.BadParameter("expected SHA256:..., as printed by ssh-keygen -l", param=option)
     return text
 
 
@@ -65,7 +65,7 @@ _fingerprint_option = click.option(
 # Its name is that of the collection in the API.
 @click.group("import-source")
 def import_source() -> None:
-    """Create and inspect import sources, the machines that VMs come from."""
+    """Manage import sources, the hosts that VMs come from."""
 
 
 @import_source.command("create")
@@ -91,10 +91,11 @@ def create_source(
     yes: bool,
     form: str | None,
 ) -> None:
-    """Create a source: confirm its host key, and get the line for its authorized_keys.
+    """Add an import source. Asks you to confirm its host key, and prints a line for its
+    authorized_keys.
 
     URL is proxmox://USER@HOST, libvirt://USER@HOST or files://USER@HOST/DIRECTORY. The target's
-    vault goes there by ssh; the host needs python3 and qemu-nbd.
+    vault connects over SSH; the host needs python3 and qemu-nbd.
     """
     output, place = invocation.output(form), given(url=url, target=target)
     with _naming_options():
@@ -105,9 +106,9 @@ def create_source(
     if output.form is Format.JSON:
         return
     created, tell = answer.decode(ImportSourceView), invocation.terminal.tell
-    tell("add this line to ~/.ssh/authorized_keys of the user there (Proxmox VE: of root):")
+    tell("add this line to the user's ~/.ssh/authorized_keys on the source (Proxmox VE: root's):")
     (output.line if output.form is Format.TABLE else tell)(printable(created.authorized_line))
-    tell("it lets the vault in: remove it when the last import has ended (novacron import rm)")
+    tell("it gives the vault access: remove it after ending the last import (novacron import rm)")
     tell(f"next: novacron import source vms {created.name}")
 
 
@@ -117,7 +118,7 @@ def create_source(
     "--confirm-host-key",
     "confirm_key",
     is_flag=True,
-    help="Show its present host key, to confirm it.",
+    help="Show the source's current host key for confirmation.",
 )
 @_fingerprint_option
 @network_option
@@ -135,16 +136,18 @@ def change_source(
     yes: bool,
     form: str | None,
 ) -> None:
-    """Accept the new host key of a source, or change its networks or pool."""
+    """Change a source's host key, network mapping or pool."""
     output, path, body = invocation.output(form), path_of(SOURCES, name), remembered(networks, pool)
     if not (body or confirm_key or fingerprint):
         raise click.UsageError(
-            "say what to change: --confirm-host-key, --host-key, --network or --pool"
+            "nothing to change: add --confirm-host-key, --host-key, --network or --pool"
         )
     with _naming_options():
         if confirm_key or fingerprint:
             before = invocation.client.get_as(ImportSourceView, path)
-            invocation.terminal.tell(f"the key of {before.name} has been {before.fingerprint}")
+            invocation.terminal.tell(
+                f"the stored host key of {before.name} is {before.fingerprint}"
+            )
             place = {"url": before.url, "target": before.target}
             body["host_key"] = _confirmed_key(invocation, place, fingerprint, yes=yes)
         answer = invocation.client.write("PATCH", path, msgspec.json.encode(body), SOURCE_TIMEOUT_S)
@@ -161,11 +164,16 @@ def change_source(
 @output_option
 @pass_invocation
 def list_vms(invocation: Invocation, name: str, form: str | None) -> None:
-    """List the VMs of a source, each with a verdict and its first reason.
+    """List a source's VMs and whether they can be imported.
 
-    ready: all of it comes over. losses: not all of it. undecided: it needs --network or --flavor.
-    refused: it cannot, as things are. imported: it has come over. novacron import copy --dry-run
-    tells everything about a VM.
+    \b
+    ready      can be imported completely
+    losses     can be imported, but without some parts
+    undecided  needs --network or --flavor
+    refused    cannot be imported in its current state
+    imported   is already imported
+
+    Only the first reason is listed; `novacron import copy --dry-run` shows all details.
     """
     output, answer = invocation.output(form), fetch_vms(invocation, name)
     plans = answer.decode(Page[ImportPlanView]).items
@@ -183,13 +191,14 @@ def list_vms(invocation: Invocation, name: str, form: str | None) -> None:
 @yes_option
 @pass_invocation
 def forget_sources(invocation: Invocation, names: tuple[str, ...], yes: bool) -> None:
-    """Forget sources that have no imports. Nothing changes there."""
+    """Remove sources that have no imports. The source hosts are not changed."""
 
     def forget(name: str) -> None:
         gone = invocation.client.delete(path_of(SOURCES, name)).decode(ImportSourceView)
         invocation.terminal.print(f"{name} deleted")
         invocation.terminal.tell(
-            "remove this line from authorized_keys there, unless another source uses that login:"
+            "remove this line from the host's authorized_keys, unless another source uses that "
+            "login:"
         )
         invocation.terminal.tell(printable(gone.authorized_line))
 
@@ -209,11 +218,11 @@ def _confirmed_key(
     algorithm = shown.host_key.partition(" ")[0]
     kind = next((each for each in ("ecdsa", "rsa") if each in algorithm), "ed25519")
     compare = f"ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub"
-    shows = f"{place['url']} shows the host key {shown.fingerprint}"
+    shows = f"{place['url']} presents the host key {shown.fingerprint}"
     if fingerprint is None:
         invocation.terminal.tell(printable(shows))
         invocation.terminal.tell(f"compare it on that machine: {compare}")
-        confirm(invocation, "Is that its key (in scripts: --host-key SHA256:...)?", yes=yes)
+        confirm(invocation, "Accept this host key (in scripts: --host-key SHA256:...)?", yes=yes)
     elif fingerprint != shown.fingerprint:
         raise CliError(f"{shows}, not {fingerprint}", f"on that machine: {compare}")
     return shown.host_key

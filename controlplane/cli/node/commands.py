@@ -80,7 +80,7 @@ def list_nodes(
 @click.option(
     "--hands-off",
     is_flag=True,
-    help="Do not switch them off either while they are silent, as during repairs.",
+    help="Also never fence them while they are unreachable, such as during repairs.",
 )
 @output_option
 @pass_invocation
@@ -91,7 +91,7 @@ def cordon(
     hands_off: bool,
     form: str | None,
 ) -> None:
-    """Cordon nodes: place no new VMs on them. Their VMs stay."""
+    """Cordon nodes: place no new VMs on them. Existing VMs stay."""
     body: dict[str, object] = {"reason": reason}
     if hands_off:  # replicas of 0.4 do not know the field
         body["hands_off"] = True
@@ -103,7 +103,7 @@ def cordon(
 @output_option
 @pass_invocation
 def uncordon(invocation: Invocation, nodes: tuple[str, ...], form: str | None) -> None:
-    """Uncordon nodes, so that new VMs can be placed on them again."""
+    """Uncordon nodes: allow new VMs on them again."""
     _mark(invocation, nodes, "uncordon", {}, form)
 
 
@@ -195,7 +195,7 @@ def _node_of_row(item: msgspec.Raw) -> NodeView | None:
 
 
 def _fault(kind: str) -> str:
-    return "libvirt silent" if kind == "libvirt_silent" else "starts no guests"
+    return "libvirt unreachable" if kind == "libvirt_silent" else "cannot start guests"
 
 
 def _state(each: NodeView) -> str:
@@ -205,7 +205,7 @@ def _state(each: NodeView) -> str:
 
 def _power(each: NodeView) -> str:
     """Return the node's state, where an unreachable node that is proven off is "off"."""
-    return each.state if each.off is None else "off"
+    return each.state.replace("silent", "unreachable") if each.off is None else "off"
 
 
 def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
@@ -220,7 +220,10 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         ("State", f"{_power(seen)}, for {out.age(seen.state_since, now)}"),
         *([] if seen.left_at is None else [("Agent", f"stopped at {out.stamp(seen.left_at)}")]),
         *_hold(seen),
-        *(("Gets no VMs", f"{fault.why}, since {out.stamp(fault.since)}") for fault in seen.faults),
+        *(
+            ("Unschedulable", f"{fault.why}, since {out.stamp(fault.since)}")
+            for fault in seen.faults
+        ),
         ("Cordoned", _cordon(seen)),
         ("Taints", shown(seen.taints)),
         ("Can be fenced", fencing_detail(seen.power)),
@@ -257,13 +260,16 @@ def _overlay_networks(seen: NodeView, has: Inventory) -> list[tuple[str, str]]:
         has.ovn.fault,
     ]
     if seen.ovn.behind_since is not None:
-        lines.append(f"takes in no changes since {out.stamp(seen.ovn.behind_since)}")
+        lines.append(f"has applied no changes since {out.stamp(seen.ovn.behind_since)}")
     return [("Overlay networks", "\n".join(filter(None, lines)))]
 
 
 def _device(device: DeviceFacts) -> tuple[str, ...]:
     """Return how many devices VMs can have, and why they cannot have the others."""
-    return (f"{device.name}: {device.count} for VMs", *(f"not {fault}" for fault in device.faults))
+    return (
+        f"{device.name}: {device.count} for VMs",
+        *(f"unavailable: {fault}" for fault in device.faults),
+    )
 
 
 def _virtualization(has: Inventory) -> str:
@@ -280,7 +286,7 @@ def _foreign_domains(names: Sequence[str], has: Inventory) -> list[tuple[str, st
         else name
         for name in names
     ]
-    return [("Other domains", "\n".join(lines))] if lines else []
+    return [("Unmanaged domains", "\n".join(lines))] if lines else []
 
 
 def _since_restore(seen: NodeView) -> list[tuple[str, str]]:
@@ -297,14 +303,14 @@ def _since_restore(seen: NodeView) -> list[tuple[str, str]]:
 def _cordon(seen: NodeView) -> str:
     if not seen.cordoned:
         return "no"
-    state = "cordoned, and never switched off" if seen.hands_off else "cordoned"
+    state = "cordoned, fencing disabled" if seen.hands_off else "cordoned"
     return f"{state}: {seen.cordon_reason}" if seen.cordon_reason else state
 
 
 def _hold(seen: NodeView) -> list[tuple[str, str]]:
     """Return why an unreachable node is not switched off, if it is not."""
     hold = seen.not_switched_off
-    return [] if hold is None else [("Not switched off", hold.why)]
+    return [] if hold is None else [("Not fenced", hold.why)]
 
 
 node.add_command(show_command("node", NodeView, _node_fields))

@@ -42,11 +42,11 @@ def drain(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Cordon a node and live-migrate its VMs to other nodes.
+    """Migrate all VMs off a node (maintenance mode). Cordons the node and live-migrates its VMs.
 
-    The drain succeeds only when no VM, nor any file of one, is left on the node, and every VM
-    with standby copies there has one elsewhere. Ctrl-C ends only the waiting; `novacron op cancel`
-    undoes the drain.
+    The drain succeeds only when no VMs or VM files remain on the node, and every VM with standby
+    copies there has a copy elsewhere. Ctrl-C only stops waiting; `novacron op cancel` undoes the
+    drain.
     """
 
     def submit(node: str) -> Response:
@@ -84,11 +84,11 @@ def _warn_of_unmanaged(invocation: Invocation, name: str) -> None:
     try:
         node = invocation.client.get_as(NodeView, path_of("nodes", name))
     except CliError as error:
-        invocation.terminal.tell(f"it is unknown whether {name} runs other domains: {error}")
+        invocation.terminal.tell(f"could not check {name} for unmanaged domains: {error}")
         return
     if names := ", ".join(_unmanaged_guests(node)):
         invocation.terminal.tell(
-            f"do not switch {node.name} off yet: it runs domains that NovaCron does not manage, "
-            f"and that a drain leaves there: {names}. Shut them down (virsh shutdown), or let "
-            f"NovaCron move them: novacron node adopt {node.name} --manage, and drain again"
+            f"do not power off {node.name} yet: it runs unmanaged domains, which a drain does not "
+            f"move: {names}. Shut them down (virsh shutdown), or adopt them (novacron node adopt "
+            f"{node.name} --manage) and drain again"
         )

@@ -35,18 +35,18 @@ def fence(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Switch silent nodes off and on again, so that their VMs start elsewhere. Guests that still
-    run there end.
+    """Fence unreachable nodes so their VMs restart elsewhere. The nodes are powered off and on
+    again, which kills any guests still running there.
 
-    The cluster does that by itself for a lost node, except when many nodes are silent at once, or
-    when the machine seems to be alive. This command overrides both. It works only for silent nodes
-    with power devices, and never for a machine that the control plane needs. It first says
-    which VMs would start from the copies of standbys, and how much each would lose.
+    The cluster fences a failed node automatically, unless many nodes are unreachable at once or the
+    machine still appears to be alive. This command overrides both safeguards. It works only for
+    unreachable nodes with power devices, and never for a machine that the control plane needs. It
+    first lists the VMs that would start from standby copies, and how much data each would lose.
     """
     for node in nodes:
         warn_of_losses(invocation, node, "fence")
     names = ", ".join(nodes)
-    confirm(invocation, f"Switch {names} off, with all VMs that still run there?", yes=yes)
+    confirm(invocation, f"Power off {names}, including any VMs still running there?", yes=yes)
     output = invocation.output(form)
 
     def submit(node: str) -> Response:
@@ -54,11 +54,11 @@ def fence(
 
     def check(node: str, operation: OperationView) -> None:
         if operation.details is not None and (over := operation.details.get("over")):
-            why = Problem(title="not switched off", detail=over)
+            why = Problem(title="not fenced", detail=over)
             raise OperationFailed(why, f"{operation.kind} of {node}")
 
     def done(node: str, _: OperationView) -> None:
-        output.line(node if output.form is Format.NAME else f"{node} was switched off")
+        output.line(node if output.form is Format.NAME else f"{node} was powered off")
 
     waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
     run_operations(invocation, output, nodes, submit, done, waiting, check=check)

@@ -69,7 +69,7 @@ def join_token(
 @output_option
 @pass_invocation
 def join_tokens(invocation: Invocation, form: str | None) -> None:
-    """List join tokens, including those that expired during the last day."""
+    """List join tokens. Includes tokens that expired in the last day."""
     output = invocation.output(form)
     show_list(invocation, output, "join-tokens", (), NewJoinTokenView, _token_table)
 
@@ -78,7 +78,7 @@ def join_tokens(invocation: Invocation, form: str | None) -> None:
 @click.argument("tokens", metavar="TOKEN-ID...", nargs=-1, required=True)
 @pass_invocation
 def withdraw_token(invocation: Invocation, tokens: tuple[str, ...]) -> None:
-    """Withdraw join tokens, so that nothing can join with them."""
+    """Revoke join tokens."""
 
     def withdraw(token: str) -> None:
         invocation.client.delete(path_of("join-tokens", token))
@@ -91,7 +91,7 @@ def withdraw_token(invocation: Invocation, tokens: tuple[str, ...]) -> None:
 @output_option
 @pass_invocation
 def admissions(invocation: Invocation, form: str | None) -> None:
-    """List nodes that are admitted, revoked or waiting for approval."""
+    """List admitted, revoked and pending nodes."""
     output = invocation.output(form)
     show_list(
         invocation,
@@ -122,10 +122,10 @@ def approve(invocation: Invocation, nodes: tuple[str, ...]) -> None:
 @yes_option
 @pass_invocation
 def revoke(invocation: Invocation, name: str, reason: str, yes: bool) -> None:
-    """Revoke a node's certificates, so that the control plane refuses its agent.
+    """Revoke a node's certificates. The control plane then refuses its agent.
 
-    Its VMs keep running, but the control plane no longer sees them. To readmit the node, let it
-    join with a new token.
+    The node's VMs keep running, but the control plane no longer sees them. To readmit the node,
+    join it with a new token.
     """
     confirm(invocation, f"Revoke all certificates of node {name}?", yes=yes)
     invocation.client.post(path_of("admissions", name, "actions", "revoke"), {"reason": reason})
@@ -143,7 +143,7 @@ def _allowed_nodes(token: NewJoinTokenView) -> str:
 
 def _token_table(tokens: Sequence[NewJoinTokenView]) -> Table:
     return Table(
-        ("ID", "FOR", "APPROVAL", "UNTIL", "USED BY", "MADE BY"),
+        ("ID", "FOR", "APPROVAL", "EXPIRES", "USED BY", "CREATED BY"),
         tuple(
             (
                 token.id,
@@ -161,7 +161,7 @@ def _token_table(tokens: Sequence[NewJoinTokenView]) -> Table:
 def _admission_table(invocation: Invocation, found: Sequence[AdmissionView]) -> Table:
     now = invocation.terminal.now()
     return Table(
-        ("NAME", "STATE", "ADDRESS", "CERTIFICATE UNTIL", "AGE", "REASON"),
+        ("NAME", "STATE", "ADDRESS", "CERTIFICATE EXPIRES", "AGE", "REASON"),
         tuple(
             (
                 each.name,
@@ -179,4 +179,4 @@ def _admission_table(invocation: Invocation, found: Sequence[AdmissionView]) -> 
 def _state(each: AdmissionView) -> str:
     if each.revoked_at is not None:
         return "revoked"
-    return "admitted" if each.approved else "waits for approval"
+    return "admitted" if each.approved else "pending approval"

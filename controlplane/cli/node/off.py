@@ -31,12 +31,12 @@ def _command(name: str, summary: str, detail: str) -> click.Command:
 
 def _confirm_off(invocation: Invocation, node: str, form: str | None, *, yes: bool) -> None:
     click.echo(
-        f"VMs of {node} start on other nodes at once. If {node} still runs them, each runs twice, "
-        "and both write to the same disks.",
+        f"The VMs of {node} will start on other nodes immediately. If {node} is still running "
+        "them, each VM runs twice, and both instances write to the same disks.",
         err=True,
     )
     warn_of_losses(invocation, node, "confirm-off")
-    confirm(invocation, f"Have you made sure that {node} is switched off?", yes=yes)
+    confirm(invocation, f"Have you verified that {node} is powered off?", yes=yes)
     output = invocation.output(form)
     answer = invocation.client.post(path_of("nodes", node, "actions", "confirm-off"))
     if output.form is Format.JSON:
@@ -49,16 +49,16 @@ def _confirm_off(invocation: Invocation, node: str, form: str | None, *, yes: bo
 COMMANDS = (
     _command(
         "confirm-off",
-        "Confirm that a silent node is switched off, so that its VMs start elsewhere. Look at the "
-        "machine or its management controller first: a node that is only cut off from the network "
+        "Confirm that an unreachable node is powered off. Its VMs then start elsewhere. Check "
+        "the machine or its management controller first: a node that has only lost its network "
         "still runs its VMs, and each would run twice, on the same disks.",
-        "Where no power device switches the node, only a person can know that it is off. VMs whose "
-        "disks are only on the node wait for its return, unless they have a standby: the command "
-        "first says which of them would lose how much.",
+        "Use this for nodes without a power device (manual fencing). VMs with local disks wait "
+        "for the node to return, unless they have a standby copy: the command first lists how "
+        "much data each of those would lose.",
     ),
     _command(
         "declare-gone",
-        "Confirm that a silent node is switched off (the older name of confirm-off).",
+        "Older name of confirm-off. Confirms that an unreachable node is powered off.",
         "After a restore this also makes the cluster stop waiting for the node's report.",
     ),
 )

@@ -52,8 +52,8 @@ class DeviceOption(click.ParamType[Document]):
                 self.fail(f"{part!r} in {value!r} is not of the form key=value", param, ctx)
             if key == "password":
                 self.fail(
-                    "arguments can be read by other users: leave the password out, then it is "
-                    "asked for, or give --password-file",
+                    "other users can read command arguments: omit the password to be prompted "
+                    "for it, or use --password-file",
                     param,
                     ctx,
                 )
@@ -79,9 +79,9 @@ class DeviceOption(click.ParamType[Document]):
 
 @click.group()
 def power() -> None:
-    """Set, test and show the power devices that can switch a node off.
+    """Manage a node's power devices (fence devices).
 
-    With them, VMs of a node that dies start on other nodes without a person's help.
+    High availability (HA) needs them to restart a failed node's VMs on other nodes automatically.
     """
 
 
@@ -93,14 +93,14 @@ def power() -> None:
     type=DeviceOption(),
     multiple=True,
     required=True,
-    help="A fence agent with its device, such as fence_ipmilan,address=10.0.0.11,user=admin,"
-    "cipher=17; repeat it for each supply. Also: port, plug, group, and the agent's options.",
+    help="Fence agent and device, such as fence_ipmilan,address=10.0.0.11,user=admin,cipher=17; "
+    "repeat it for each power supply. Other keys: port, plug, group, and the agent's options.",
 )
 @click.option(
     "--password-file",
     metavar="FILE",
-    help="File with a password for each device, one a line, or one for all; - reads stdin.  "
-    "[default: ask]",
+    help="File with one password per device and line, or one for all; - reads stdin.  [default: "
+    "ask]",
 )
 @click.option("--no-return", is_flag=True, help="Leave the node off after its VMs have moved.")
 @output_option
@@ -113,10 +113,10 @@ def set_power(
     no_return: bool,
     form: str | None,
 ) -> None:
-    """Set the devices that switch a node off, in place of those that it has.
+    """Set a node's power devices, replacing existing ones.
 
-    All devices of a group are switched, as for a machine with two supplies. The next group is tried
-    when one of them fails. An empty password keeps the stored one.
+    All devices in a group are switched together, as needed for redundant power supplies. If one of
+    them fails, the next group is tried. An empty password keeps the stored one.
     """
     passwords = (
         _ask_passwords(invocation, devices)
@@ -137,7 +137,7 @@ def set_power(
     output.line(name if output.form is Format.NAME else f"power devices of {name} set")
     if output.form is Format.TABLE:
         invocation.terminal.tell(
-            f"Every replica asks them within seconds: novacron node power show {name}"
+            f"Every replica checks them within seconds: novacron node power show {name}"
         )
 
 
@@ -146,7 +146,7 @@ def set_power(
 @output_option
 @pass_invocation
 def show_power(invocation: Invocation, node: str, form: str | None) -> None:
-    """Show a node's power devices, and whether every replica can ask them."""
+    """Show a node's power devices and fencing status."""
     output = invocation.output(form)
     answer = invocation.client.get(path_of("nodes", node, "power"))
     seen = answer.decode(PowerView)
@@ -159,7 +159,7 @@ def show_power(invocation: Invocation, node: str, form: str | None) -> None:
             [
                 ("Devices", "\n".join(map(_device_line, seen.devices)) or out.NOTHING),
                 ("Can be fenced", fencing_detail(seen)),
-                ("Switched on again", "yes" if seen.on_again else "no"),
+                ("Power on after fencing", "yes" if seen.on_again else "no"),
             ]
         )
 
@@ -170,7 +170,7 @@ def show_power(invocation: Invocation, node: str, form: str | None) -> None:
 @output_option
 @pass_invocation
 def remove_power(invocation: Invocation, node: str, yes: bool, form: str | None) -> None:
-    """Remove a node's power devices. VMs then wait for a person if the node dies."""
+    """Remove a node's power devices. If the node fails, its VMs then wait for manual fencing."""
     confirm(invocation, f"Remove the power devices of node {node}?", yes=yes)
     output = invocation.output(form)
     answer = invocation.client.delete(path_of("nodes", node, "power"))
@@ -183,7 +183,7 @@ def remove_power(invocation: Invocation, node: str, yes: bool, form: str | None)
 
 @power.command("test")
 @click.argument("node", metavar="NODE")
-@click.option("--off", is_flag=True, required=True, help="Switch the node off for the test.")
+@click.option("--off", is_flag=True, required=True, help="Power the node off for the test.")
 @output_option
 @wait_options
 @pass_invocation
@@ -195,10 +195,10 @@ def test_power(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Prove that the devices switch this node and no other.
+    """Verify that the devices power off only this node.
 
-    The node must be cordoned and without VMs: drain it first. It is switched off until the cluster
-    has seen which nodes fall silent, and then on again.
+    The node must be cordoned and have no VMs: drain it first. It is powered off until the cluster
+    has seen which nodes become unreachable, and then powered on again.
     """
     assert off, "it is required"
     output = invocation.output(form)
@@ -208,7 +208,9 @@ def test_power(
 
     def done(name: str, operation: OperationView) -> None:
         output.line(
-            name if output.form is Format.NAME else f"power devices of {name} proven; it boots"
+            name
+            if output.form is Format.NAME
+            else f"power devices of {name} verified; the node is booting"
         )
 
     waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
@@ -232,7 +234,7 @@ def fencing_detail(power: PowerView | None) -> str:
     unheard = [_name(device) for device in power.devices if device.says_on is None]
     lines = [
         *(
-            f"no: {each} says that the node is off, but its agent is connected: the device's "
+            f"no: {each} reports that the node is off, but its agent is connected: the device's "
             "address or plug is wrong, or the node does not need it"
             for each in wrong
         ),
@@ -240,12 +242,15 @@ def fencing_detail(power: PowerView | None) -> str:
     ]
     if not lines:
         lines = [
-            f'not yet: {each} has not said "on" while the node was connected' for each in unheard
+            f'not yet: {each} has not reported "on" while the node was connected'
+            for each in unheard
         ] or ["yes"]
     if power.proven_at is None:
-        lines.append("mapping not proven: novacron node power test --off NODE, once it is empty")
+        lines.append(
+            "mapping not verified: drain the node, then novacron node power test --off NODE"
+        )
     else:
-        lines.append(f"mapping proven at {out.stamp(power.proven_at)}")
+        lines.append(f"mapping verified at {out.stamp(power.proven_at)}")
     return "\n".join(lines)
 
 
@@ -262,7 +267,7 @@ def _device_line(device: PowerDeviceView) -> str:
         f"plug {device.plug}" if device.plug else "",
         f"user {device.user}" if device.user else "",
         *(f"{key}={value}" for key, value in options.items()),
-        "own CA" if _CA in device.options else "",
+        "custom CA" if _CA in device.options else "",
         "" if device.has_password else "no password",
         f"group {device.group}" if device.group != 1 else "",
     ]
@@ -271,7 +276,7 @@ def _device_line(device: PowerDeviceView) -> str:
 
 def _ask_passwords(invocation: Invocation, devices: tuple[Document, ...]) -> list[str]:
     if not invocation.terminal.stdin_is_tty:
-        raise click.UsageError("stdin is not a terminal: give the passwords with --password-file")
+        raise click.UsageError("stdin is not a terminal: pass the passwords with --password-file")
     return [
         click.prompt(
             f"Password for {device['agent']} at {device['address']}",
@@ -292,6 +297,6 @@ def _read_passwords(file: str, count: int) -> list[str]:
         raise click.UsageError(str(error)) from error
     if len(lines) not in (1, count):
         raise click.UsageError(
-            f"{file} has {len(lines)} lines: give one password, or one for each --device"
+            f"{file} has {len(lines)} lines: expected one password, or one for each --device"
         )
     return lines * count if len(lines) == 1 else lines

@@ -30,18 +30,18 @@ POLL_S = 0.5
 @click.option(
     "--lost",
     is_flag=True,
-    help="The node is off and never returns: delete what only it had, after a list of it.",
+    help="The node is permanently off: list, then delete, everything stored only on it.",
 )
-@click.option("--dry-run", is_flag=True, help="Only list what goes with the node.")
+@click.option("--dry-run", is_flag=True, help="Only list what would be deleted with the node.")
 @yes_option
 @output_option
 @pass_invocation
 def remove(
     invocation: Invocation, name: str, lost: bool, dry_run: bool, yes: bool, form: str | None
 ) -> None:
-    """Remove a node without VMs from the cell, and revoke its certificate.
+    """Remove an empty node and revoke its certificate.
 
-    Drain the node first. To add it again, let it join with a new token.
+    Drain the node first. To add it again, join it with a new token.
     """
     output = invocation.output(form)
     path = path_of("nodes", name)
@@ -55,7 +55,7 @@ def remove(
         return
     if lost or plan.vms:
         invocation.terminal.tell(_losses(name, plan))
-    confirm(invocation, f"Remove node {name}{' for good' if lost else ''}?", yes=yes)
+    confirm(invocation, f"Remove node {name}{' permanently' if lost else ''}?", yes=yes)
     answer = invocation.client.delete(path, (LOST,) if lost else ())
     if lost:
         _wait_until_gone(invocation, answer.decode(NodeView).id)
@@ -72,18 +72,18 @@ def _losses(name: str, plan: PlanView) -> str:
     moved = [vm.vm_name for vm in plan.vms if vm.action == "move"]
     lines = []
     if deleted:
-        lines.append(f"VMs that are deleted: {', '.join(deleted)}")
+        lines.append(f"VMs that will be deleted: {', '.join(deleted)}")
     if moved:
-        lines.append(f"VMs that move to other nodes: {', '.join(moved)}")
+        lines.append(f"VMs that will move to other nodes: {', '.join(moved)}")
     if exposed := [vm.vm_name for vm in plan.vms if vm.action == "lose copies"]:
-        lines.append(f"VMs that lose their only standby copies: {', '.join(exposed)}")
+        lines.append(f"VMs that will lose their only standby copies: {', '.join(exposed)}")
     if plan.losses:
         rows = tuple(
             (loss.kind, loss.name, loss.pool, f"{loss.size_gib} GiB") for loss in plan.losses
         )
-        lines.append(f"Only {name} has these contents; they are lost:")
+        lines.append(f"This data exists only on {name} and will be lost:")
         lines.append(render_table(Table(("KIND", "NAME", "POOL", "SIZE"), rows, states=())))
-    return "\n".join(lines) or f"Nothing goes with {name}."
+    return "\n".join(lines) or f"Nothing is lost by removing {name}."
 
 
 def _wait_until_gone(invocation: Invocation, node_id: str) -> None:
@@ -99,6 +99,6 @@ def _wait_until_gone(invocation: Invocation, node_id: str) -> None:
             raise
         terminal.sleep(POLL_S)
     raise WaitTimedOut(
-        f"the records of {node_id} are still being cleared away",
-        "see `novacron node ls` in a minute; the node is shut out already",
+        f"the records of {node_id} are still being deleted",
+        "check `novacron node ls` in a minute; the node is already revoked",
     )

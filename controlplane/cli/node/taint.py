@@ -37,9 +37,10 @@ class TaintOption(click.ParamType[dict[str, str]]):
 @output_option
 @pass_invocation
 def taint(invocation: Invocation, node: str, taint: dict[str, str], form: str | None) -> None:
-    """Keep VMs away from a node unless they tolerate its taint. VMs that are there stay.
+    """Keep VMs off a node unless they tolerate its taint. Existing VMs stay.
 
-    refuse, the default, keeps new VMs away; avoid takes them if other nodes are a worse choice.
+    With refuse (the default), no new VMs are placed on the node. With avoid, they are placed there
+    only if the other nodes are a worse choice.
     """
     _change(invocation, node, "taint", taint, form)
 

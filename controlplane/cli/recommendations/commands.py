@@ -39,7 +39,7 @@ DEFAULT_DEADLINE_S = 600.0
 
 @click.group()
 def recommendation() -> None:
-    """See which VMs and volumes hold more, or less, than they need. Nothing is applied unasked."""
+    """Find oversized, undersized and idle VMs and volumes. Nothing is applied automatically."""
 
 
 @recommendation.command("ls")
@@ -51,7 +51,7 @@ def recommendation() -> None:
 def list_recommendations(
     invocation: Invocation, name: str | None, kind: str | None, dismissed: bool, form: str | None
 ) -> None:
-    """List recommendations, with what each frees and saves a month."""
+    """List recommendations and their monthly savings."""
     output = invocation.output(form)
     query = query_of(
         object=name, kind=kind and kind.replace("-", "_"), dismissed="true" if dismissed else None
@@ -88,15 +88,15 @@ def apply_recommendation(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Give a VM the recommended size from its next start on, or shut an idle one down.
+    """Apply a recommendation. Resizes a VM at its next start, or shuts down an idle VM.
 
-    It never deletes: for other recommendations it names the command that would.
+    This never deletes anything: for other recommendations, it prints the command to run.
     """
     client, output = invocation.client, invocation.output(form)
     seen = client.get_as(RecommendationView, path_of("recommendations", reference))
     if seen.action == "shut_down" and seen.dismissed is None:
-        forced = f"power it off if its guest has not followed in {deadline:g} s"
-        confirm(invocation, f"Shut {seen.object_name} down, and {forced}?", yes=yes)
+        forced = f"force it off if it is still running after {deadline:g} s"
+        confirm(invocation, f"Shut down {seen.object_name}, and {forced}?", yes=yes)
     waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
     path = path_of("recommendations", reference, "actions", "apply")
     answer = client.post(path, {"deadline_s": deadline})
@@ -119,20 +119,20 @@ def apply_recommendation(
 
 @recommendation.command("dismiss")
 @click.argument("references", metavar="RECOMMENDATION...", nargs=-1, required=True)
-@click.option("--reason", default="", help="Tell others why, in one line.")
+@click.option("--reason", default="", help="One-line reason, shown to other users.")
 @click.option("--undo", is_flag=True, help="Show them again.")
 @pass_invocation
 def dismiss_recommendations(
     invocation: Invocation, references: tuple[str, ...], reason: str, undo: bool
 ) -> None:
-    """Hide recommendations from everybody, for as long as their VMs or volumes exist."""
+    """Hide recommendations for all users. They stay hidden as long as the VM or volume exists."""
     if undo and reason:
-        raise click.UsageError("--undo and --reason exclude each other")
+        raise click.UsageError("--undo and --reason are mutually exclusive")
 
     def dismiss(reference: str) -> None:
         path = path_of("recommendations", reference, "actions", "dismiss")
         seen = invocation.client.post(path, {"reason": reason, "undo": undo}).decode(DismissedView)
-        state = "is not dismissed any more" if seen.dismissed is None else "dismissed"
+        state = "is no longer dismissed" if seen.dismissed is None else "dismissed"
         invocation.terminal.print(f"{seen.id} ({seen.object_name}) {state}")
 
     for_each(references, dismiss)
@@ -143,7 +143,7 @@ def _table(items: Sequence[RecommendationView]) -> Table:
         (item.id, item.object_name, item.advice, _freed(item.frees), _saved(item.saves))
         for item in items
     )
-    return Table(("ID", "NAME", "ADVICE", "FREES", "SAVES A MONTH"), rows)
+    return Table(("ID", "NAME", "ADVICE", "FREES", "MONTHLY SAVINGS"), rows)
 
 
 def _summary(whole: RecommendationList, name: str | None, *, dismissed: bool) -> str:
@@ -152,8 +152,8 @@ def _summary(whole: RecommendationList, name: str | None, *, dismissed: bool) ->
         about = f" for a VM or volume called {name}" if name else ""
         return f"No {'dismissed ' if dismissed else ''}recommendations{about}, {as_of}."
     if whole.frees == FreedRoom():
-        return f"\nFigures {as_of}."
-    saves = "" if whole.saves is None else f" and save {_saved(whole.saves)} a month"
+        return f"\nData {as_of}."
+    saves = "" if whole.saves is None else f" and save {_saved(whole.saves)} per month"
     return f"\nTogether they free {_freed(whole.frees)}{saves}, {as_of}."
 
 
@@ -162,7 +162,7 @@ def _freed(capacity: FreedRoom) -> str:
     parts = (
         (capacity.vcpus, f"{capacity.vcpus} vCPU{'' if abs(capacity.vcpus) == 1 else 's'}"),
         (capacity.memory_mib, f"{memory} of memory"),
-        (capacity.disk_gib, f"{capacity.disk_gib} GiB of disks"),
+        (capacity.disk_gib, f"{capacity.disk_gib} GiB of disk space"),
         (
             capacity.snapshot_gib,
             f"{'up to ' * capacity.at_most}{capacity.snapshot_gib} GiB of snapshots",
@@ -179,11 +179,11 @@ def _fields(seen: RecommendationView, _: datetime) -> list[tuple[str, str]]:
     fields = [
         ("Id", seen.id),
         ("Volume" if seen.kind == "unattached" else "VM", seen.object_name),
-        ("Why", seen.reason),
+        ("Reason", seen.reason),
         *([] if seen.figures is None else _figure_fields(seen.figures)),
         ("Advice", seen.advice),
         ("Frees", _freed(seen.frees)),
-        ("Saves a month", _saved(seen.saves)),
+        ("Monthly savings", _saved(seen.saves)),
         *(("Command", command) for command in seen.commands),
         ("As of", out.stamp(seen.as_of)),
     ]
@@ -197,10 +197,10 @@ def _figure_fields(figures: UsageFigures) -> list[tuple[str, str]]:
     memory = figures.memory_used_mib
     traffic, disks = figures.network_bytes_per_day, figures.disk_bytes_per_day
     return [
-        ("Figures of", f"{figures.days:g} days"),
-        ("CPU", f"{figures.busiest_cpu_percent:g} % of one in the busiest quarter hour"),
+        ("Based on", f"{figures.days:g} days"),
+        ("CPU", f"{figures.busiest_cpu_percent:g} % of one vCPU in the busiest 15 minutes"),
         ("Memory", "not reported" if memory is None else f"at most {out.mebibytes(memory)}"),
-        ("Busiest day", f"{out.size(traffic)} of traffic, {out.size(disks)} on disks"),
+        ("Busiest day", f"{out.size(traffic)} of network traffic, {out.size(disks)} of disk I/O"),
     ]
 
 

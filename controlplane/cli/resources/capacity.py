@@ -29,7 +29,7 @@ NAMES_MAX = 5
 
 @click.group()
 def capacity() -> None:
-    """Show the room for VMs, also after the loss of nodes."""
+    """Show free capacity, now and after node failures."""
 
 
 @capacity.command()
@@ -37,7 +37,7 @@ def capacity() -> None:
 @watch_options
 @pass_invocation
 def show(invocation: Invocation, form: str | None, watch: bool, interval: float) -> None:
-    """Show what is free, which nodes cannot be lost, and which VMs wait for room."""
+    """Show free capacity, failover gaps and pending VMs."""
     output = invocation.output(form)
 
     def view() -> None:
@@ -51,8 +51,8 @@ def show(invocation: Invocation, form: str | None, watch: bool, interval: float)
             output.description(
                 [
                     *capacity_fields(seen.room, seen.largest_vm),
-                    ("Nodes that cannot be lost", str(seen.cannot_lose_count or "none")),
-                    ("VMs that wait for room", str(seen.waiting_count or "none")),
+                    ("Nodes without failover", str(seen.cannot_lose_count or "none")),
+                    ("VMs awaiting capacity", str(seen.waiting_count or "none")),
                 ]
             )
             if seen.cannot_lose:
@@ -70,11 +70,11 @@ def show(invocation: Invocation, form: str | None, watch: bool, interval: float)
 @capacity.command()
 @click.option("--template", help="Template for the VM; options and --file override it.")
 @vm_options
-@click.option("--lose", type=int, metavar="N", help="Count also without the N fullest nodes.")
+@click.option("--lose", type=int, metavar="N", help="Also count with the N fullest nodes failed.")
 @click.option(
     "--lose-label",
     metavar="LABEL",
-    help="Count also without all nodes of one value of this label, such as rack.",
+    help="Also count after a failure of all nodes that share a value of this label, such as rack.",
 )
 @output_option
 @pass_invocation
@@ -87,10 +87,10 @@ def fit(
     form: str | None,
     **options: Any,
 ) -> None:
-    """Count how many more VMs of one kind fit, now and with any one node lost.
+    """Count how many more VMs of a given size fit. Also counts with any one node failed.
 
-    The VM is described as for vm create, but needs no name and nothing to boot from. VMs of lost
-    nodes that would restart elsewhere have their places first.
+    Describe the VM as for `vm create`; it needs no name or boot source. Capacity is first reserved
+    for the VMs that would restart from failed nodes.
     """
     output = invocation.output(form)
     body = body_of(file, {"name": None, **options})
@@ -138,7 +138,7 @@ def _losses(seen: CapacityView) -> Table:
     if seen.cannot_lose_count > len(seen.cannot_lose):
         more = seen.cannot_lose_count - len(seen.cannot_lose)
         rows.append((f"and {more} more", "", ""))
-    return Table(("NODE", "VM WITHOUT A PLACE", "REASON"), tuple(rows))
+    return Table(("NODE", "VM THAT WOULD NOT FIT", "REASON"), tuple(rows))
 
 
 def _loss(loss: NodeLossView) -> list[tuple[str, str, str]]:
@@ -172,4 +172,4 @@ def _waiting(seen: CapacityView, now: datetime) -> Table:
     ]
     if seen.waiting_count > len(rows):
         rows.append((f"and {seen.waiting_count - len(rows)} more", "", "", "", ""))
-    return Table(("WAITING VM", "PRIORITY", "SINCE", "WANTS", "REASON"), tuple(rows))
+    return Table(("WAITING VM", "PRIORITY", "SINCE", "SIZE", "REASON"), tuple(rows))

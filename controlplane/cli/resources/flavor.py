@@ -19,7 +19,7 @@ from controlplane.cli.vm.options import Size
 
 @click.group()
 def flavor() -> None:
-    """Create and delete flavors, the sizes of VMs."""
+    """Manage flavors (predefined VM sizes)."""
 
 
 @flavor.command("create")
@@ -29,7 +29,7 @@ def flavor() -> None:
     "--memory", type=Size("MiB"), required=True, help="Memory in MiB, or with a unit, such as 2GiB."
 )
 @click.option("--root", type=Size("GiB"), help="Size of the first disk, such as 20GiB.")
-@click.option("--description", help="Text for users, such as the flavor's purpose.")
+@click.option("--description", help="Description, such as the flavor's purpose.")
 @output_option
 @pass_invocation
 def create_flavor(

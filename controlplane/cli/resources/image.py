@@ -51,7 +51,7 @@ def import_image(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Download an image (qcow2, raw or ISO) from an https URL to the control plane."""
+    """Download an image (qcow2, raw or ISO) from a URL. The control plane fetches it over https."""
 
     def submit(_: str) -> Response:
         source = {"url": url} | ({} if sha256 is None else {"sha256": sha256.lower()})
@@ -136,7 +136,7 @@ def _fields(seen: ImageView) -> list[tuple[str, str]]:
         ("Name", seen.name),
         ("Id", seen.id),
         ("State", seen.state),
-        ("Fault", describe_error(seen.fault)),
+        ("Error", describe_error(seen.fault)),
         ("Source", seen.source or out.NOTHING),
         ("Format", seen.format if seen.size_bytes else out.NOTHING),
         ("Size", out.size(seen.size_bytes or None)),

@@ -10,11 +10,12 @@ import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
+from controlplane.cli.answers.operation import Progress
 from controlplane.cli.answers.resource import ImageView
-from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Query, Response, decode, path_of
 from controlplane.cli.core.errors import ApiProblem, Exit, OverLimit, Unreachable
 from controlplane.cli.core.invocation import Invocation
+from controlplane.cli.core.progress_line import ProgressLine
 from controlplane.cli.core.views import Reference
 from shared.text.units import KIB
 
@@ -87,22 +88,19 @@ def _operation(invocation: Invocation, image: ImageView) -> Response:
 def _pieces(
     invocation: Invocation, name: str, file: Path, sent: int, size_bytes: int
 ) -> Iterator[bytes]:
-    """Yield the file's content from byte ``sent`` on, and show the progress on a terminal."""
+    """Yield the file's content from byte ``sent`` on, and show the progress."""
     terminal = invocation.terminal
-    shown_s = began_s = terminal.monotonic_s()
-    first = sent
-    with file.open("rb") as content:
+    shown_s = terminal.monotonic_s()
+    with file.open("rb") as content, contextlib.closing(ProgressLine(terminal)) as line:
         content.seek(sent)
         while piece := content.read(PIECE_BYTES):
             yield piece
             sent += len(piece)
             now_s = terminal.monotonic_s()
-            if terminal.stderr_is_tty and now_s - shown_s >= PROGRESS_PERIOD_S:
+            if now_s - shown_s >= PROGRESS_PERIOD_S:
                 shown_s = now_s
-                rate = out.rate((sent - first) / (now_s - began_s))
-                terminal.status(f"image.upload {name}: {100 * sent // size_bytes}%, {rate}")
-    if terminal.stderr_is_tty:
-        terminal.status("")
+                done = Progress(100 * sent / size_bytes, bytes_done=sent, bytes_total=size_bytes)
+                line.show(f"{name}: uploading", done)
 
 
 def _fetch(invocation: Invocation, name: str) -> ImageView:

@@ -26,7 +26,7 @@ def network() -> None:
 @click.option(
     "--overlay",
     is_flag=True,
-    help="Create a private network of your tenant, over all nodes that have OVN.",
+    help="Create a private tenant network (SDN) across all nodes that have OVN.",
 )
 @click.option("--bridge", help="Use the bridge of this name on every node that has it.")
 @click.option("--vlan", type=int, help="VLAN ID on the bridge.")
@@ -35,7 +35,7 @@ def network() -> None:
     is_flag=True,
     help="Create a private network on each node, with outgoing access by NAT.",
 )
-@click.option("--subnet", help="Assign guests addresses of this subnet, such as 10.0.4.0/24.")
+@click.option("--subnet", help="Assign guest addresses from this subnet, such as 10.0.4.0/24.")
 @click.option("--gateway", help="Default gateway for guests.")
 @click.option("--dns", multiple=True, metavar="ADDRESS", help="DNS server for guests; repeatable.")
 @click.option("--first", help="First address to assign.")
@@ -65,8 +65,8 @@ def create_network(
 ) -> None:
     """Create a network.
 
-    A tenant's operators can create overlay networks. The others belong to the whole cluster:
-    without --bridge and --nat, each node uses the bridge from its agent's configuration.
+    Tenant operators can create overlay networks. All other networks are cluster-wide. Without
+    --bridge or --nat, each node uses the bridge from its agent's configuration.
     """
     body: dict[str, object] = {key: value for key, value in given.items() if value is not None}
     body |= {"name": name, "nat": nat, "dns": list(dns), "guarded": not unguarded}
@@ -98,22 +98,22 @@ def _table(networks: Sequence[NetworkView], _: datetime) -> Table:
         )
         for each in networks
     )
-    return Table(("NAME", "WHERE", "SUBNET", "NODES", "VMS"), rows)
+    return Table(("NAME", "TYPE", "SUBNET", "NODES", "VMS"), rows)
 
 
 def _fields(seen: NetworkView) -> list[tuple[str, str]]:
     by = "DHCP and DHCPv6" if seen.dhcp6 else "DHCP"
-    assigned = f"{seen.first} to {seen.last}" if seen.first else f"none: guests get them by {by}"
+    assigned = f"{seen.first} to {seen.last}" if seen.first else f"none: guests use {by}"
     return [
         ("Name", seen.name),
         ("Id", seen.id),
-        ("Where", _where(seen)),
+        ("Type", _where(seen)),
         ("Subnet", seen.subnet or out.NOTHING),
         ("Gateway", seen.gateway or out.NOTHING),
         ("Name servers", ", ".join(seen.dns) or out.NOTHING),
-        ("Gives out", assigned),
+        ("Address range", assigned),
         *([("MTU", str(seen.mtu))] if seen.mtu else []),
-        ("Guarded", "yes" if seen.guarded else "no: guests can use other guests' addresses"),
+        ("Anti-spoofing", "yes" if seen.guarded else "no: guests can use other guests' addresses"),
         ("Nodes", ", ".join(seen.nodes) or out.NOTHING),
         ("VMs", str(seen.vms)),
     ]

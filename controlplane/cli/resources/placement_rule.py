@@ -18,22 +18,24 @@ from controlplane.cli.core.output import Format, Table
 
 @click.group("placement-rule")
 def placement_rule() -> None:
-    """Add and delete placement rules: conditions on which nodes can take which VMs."""
+    """Manage rules that restrict where VMs are placed."""
 
 
 @placement_rule.command("add")
 @click.argument("name", metavar="RULE")
 @click.argument("expression")
-@click.option("--message", required=True, help="Why a node is refused, for users.")
+@click.option("--message", required=True, help="Message shown when the rule rejects a node.")
 @output_option
 @pass_invocation
 def add_rule(
     invocation: Invocation, name: str, expression: str, message: str, form: str | None
 ) -> None:
-    """Add a rule: a node can take a VM only if EXPRESSION, in CEL, is true of the two.
+    """Add a placement rule. A VM can be placed on a node only if the CEL EXPRESSION is true for
+    that VM and node.
 
-    For example: 'vm.tenant != "web" || node.labels.zone == "dmz"'. Rules hold for new places only:
-    no running VM is moved or stopped. A rule cannot be changed, only deleted and added again.
+    For example: 'vm.tenant != "web" || node.labels.zone == "dmz"'. Rules apply only to new
+    placements: no running VM is moved or stopped. A rule cannot be changed, only deleted and added
+    again.
     """
     body = {"name": name, "expression": expression, "message": message}
     answer = invocation.client.post(path_of("placement-rules"), body)
@@ -42,11 +44,11 @@ def add_rule(
 
 @placement_rule.command("check")
 @click.argument("expression")
-@click.option("--vm", required=True, metavar="VM", help="The VM to try it on.")
+@click.option("--vm", required=True, metavar="VM", help="VM to test the expression with.")
 @output_option
 @pass_invocation
 def check_expression(invocation: Invocation, expression: str, vm: str, form: str | None) -> None:
-    """Show for each node whether EXPRESSION would let it take a VM, without adding a rule."""
+    """Test EXPRESSION against a VM and every node. No rule is added."""
     output = invocation.output(form)
     path = path_of("placement-rules", "actions", "check")
     answer = invocation.client.post(path, {"expression": expression, "vm": vm})
@@ -66,7 +68,7 @@ def check_expression(invocation: Invocation, expression: str, vm: str, form: str
             for node in seen.nodes
         )
         output.table(Table(("NODE", "RESULT", "DETAIL"), rows, states=("RESULT",)))
-        output.line(f"{len(allowed)} of {len(seen.nodes)} nodes could take {seen.vm_name}.")
+        output.line(f"{len(allowed)} of {len(seen.nodes)} nodes could run {seen.vm_name}.")
 
 
 def _table(rules: Sequence[PlacementRuleView], _: datetime) -> Table:

@@ -32,7 +32,7 @@ def ssh_key() -> None:
 @click.argument("file", type=Path, required=False)
 @pass_invocation
 def add_key(invocation: Invocation, name: str, file: Path | None) -> None:
-    """Add a public key from FILE (- for stdin), or your own from ~/.ssh."""
+    """Add an SSH public key. Reads FILE (- for stdin), or by default your own key in ~/.ssh."""
     body = {"name": name, "public_key": _read_key(_own_key() if file is None else file)}
     added = invocation.client.post(path_of("ssh-keys"), body).decode(SshKeyView)
     invocation.terminal.print(f"{added.name} added: {added.fingerprint}")
@@ -60,7 +60,7 @@ def _own_key() -> Path:
         if (directory / name).exists():
             return directory / name
     raise CliError(
-        f"there is no public key in {directory}", "name a FILE, or create a key: ssh-keygen"
+        f"there is no public key in {directory}", "specify a FILE, or create a key: ssh-keygen"
     )
 
 

@@ -56,27 +56,28 @@ def _standby_options(function: Function) -> Function:
             type=KeyValue(),
             multiple=True,
             callback=once_each,
-            help="Cover the VMs with this label, later ones too; with several, those with all.",
+            help="Replicate current and future VMs with this label; if repeated, VMs must have "
+            "all labels.",
         ),
         click.option(
             "--every",
             "every_s",
             type=Whole(1, "seconds"),
-            help="Time between two copies, from 5s to 1d.  [new standbys: 5m]",
+            help="Replication interval, from 5s to 1d.  [new standbys: 5m]",
         ),
         click.option("--keep", type=int, metavar="N", help="Keep N copies.  [new standbys: 3]"),
         click.option(
-            "--to", "node", metavar="NODE", help="Node for the copies.  [new standbys: the best]"
+            "--to", "node", metavar="NODE", help="Destination node.  [new standbys: automatic]"
         ),
         click.option("--pool", help="Storage pool for the copies on that node."),
         click.option(
-            "--mib-per-s", type=int, metavar="N", help="Limit each transfer; 0 for no limit."
+            "--mib-per-s", type=int, metavar="N", help="Bandwidth limit per transfer; 0 for none."
         ),
         click.option(
             "--on-node-loss",
             type=click.Choice(("restart", "wait")),
-            help="When a VM's node is proven off: start it from its newest copy, without its last "
-            "minutes, or wait for `standby start`.  [new standbys: wait]",
+            help="When a VM's node is confirmed off: restart the VM from its newest copy, losing "
+            "later writes, or wait for `standby start`.  [new standbys: wait]",
         ),
     )
     for option in reversed(options):
@@ -86,22 +87,26 @@ def _standby_options(function: Function) -> Function:
 
 @click.group()
 def standby() -> None:
-    """Keep recent copies of VMs on other nodes, and start VMs from them when a node is lost."""
+    """Replicate VM disks to other nodes for failover.
+
+    A standby is a replication job: it keeps recent copies of VMs on other nodes. If a node fails,
+    its VMs can start from these standby copies.
+    """
 
 
 @standby.command("create")
 @click.argument("name", metavar="STANDBY")
-@click.option("--vm", metavar="VM", help="Cover this VM.")
+@click.option("--vm", metavar="VM", help="Replicate this VM.")
 @_standby_options
 @output_option
 @pass_invocation
 def create_standby(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
-    """Create a standby, for one VM or for all with a label.
+    """Set up replication for one VM or all with a label.
 
-    Its copies count a second time towards the tenant's disk quota.
+    The standby copies count towards the tenant's disk quota, in addition to the VMs' disks.
     """
     if (options["vm"] is None) == (not options["labels"]):
-        raise click.UsageError("say which VMs it is for, with either --vm or --label")
+        raise click.UsageError("specify the VMs to replicate with either --vm or --label")
     body = {"name": name, **_body(options)}
     answer = _sent(lambda: invocation.client.post(path_of("standbys"), body))
     output = invocation.output(form)
@@ -109,27 +114,27 @@ def create_standby(invocation: Invocation, /, name: str, form: str | None, **opt
     if output.form is Format.TABLE:
         for item in _summary(invocation, answer.decode(StandbyView).id).items:
             if item.state == "no_copies":
-                invocation.terminal.tell(f"{item.vm_name} gets no copies now: {item.detail}")
+                invocation.terminal.tell(f"{item.vm_name} cannot be replicated now: {item.detail}")
 
 
 @standby.command("set")
 @click.argument("name", metavar="STANDBY")
 @_standby_options
-@click.option("--any-node", is_flag=True, help="Forget --to: the node is chosen.")
-@click.option("--any-pool", is_flag=True, help="Forget --pool: the pool is chosen.")
+@click.option("--any-node", is_flag=True, help="Clear --to: choose the node automatically.")
+@click.option("--any-pool", is_flag=True, help="Clear --pool: choose the pool automatically.")
 @output_option
 @pass_invocation
 def set_standby(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
-    """Change a standby. What is not given stays.
+    """Change a standby. Omitted settings are unchanged.
 
-    Labels are replaced: VMs that no standby covers any more lose their copies.
+    Labels are replaced: VMs that are no longer covered by any standby lose their copies.
     """
     for part, option in (("node", "--to"), ("pool", "--pool")):
         if options[f"any_{part}"] and options[part] is not None:
-            raise click.UsageError(f"--any-{part} and {option} exclude each other")
+            raise click.UsageError(f"--any-{part} and {option} are mutually exclusive")
     body = _body(options)
     if not body:
-        raise click.UsageError("say what to change, such as --every 1m")
+        raise click.UsageError("nothing to change: add an option, such as --every 1m")
     answer = _sent(lambda: invocation.client.patch(path_of("standbys", name), body))
     output, changed = invocation.output(form), answer.decode(StandbyView)
     if output.form is Format.JSON:
@@ -160,7 +165,7 @@ def show_standby(
         output.description(_fields(seen))
         _show_vms(output, summary, invocation.terminal.now())
         if seen.vms > summary.vms:
-            output.line(f"Other standbys count for {seen.vms - summary.vms} of its VMs.")
+            output.line(f"Other standbys take precedence for {seen.vms - summary.vms} of its VMs.")
 
     show(invocation.terminal, draw, watch=watch, interval_s=interval)
 
@@ -185,10 +190,10 @@ def start_vm(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Start a VM from a copy, once it is stopped or its node is proven off.
+    """Fail over: start a VM from a standby copy. The VM must be stopped, or its node confirmed off.
 
-    It lacks what it has written since that copy, and its snapshots; --dry-run says which minutes
-    and which disks. Its old disks become protected volumes.
+    The VM loses its snapshots and all writes since that copy; --dry-run shows the time span and the
+    disks affected. Its old disks become protected volumes.
     """
 
     def submit(_: str) -> Response:
@@ -197,7 +202,7 @@ def start_vm(
         return _sent(lambda: invocation.client.post(path, body, DRY_RUN if dry_run else ()))
 
     if dry_run:
-        show_dry_runs(invocation, form, (vm,), submit, "fix that on the node of the copy")
+        show_dry_runs(invocation, form, (vm,), submit, "fix this on the node that has the copy")
     else:
         change(invocation, (vm,), form, submit, "started from its standby", no_wait, timeout)
 
@@ -251,7 +256,7 @@ def _table(standbys: Sequence[StandbyView], _: datetime) -> Table:
         )
         for each in standbys
     )
-    return Table(("NAME", "VMS", "SELECTS", "EVERY", "KEEPS", "TO", "ON NODE LOSS"), rows)
+    return Table(("NAME", "VMS", "SELECTOR", "EVERY", "KEEP", "TO", "ON NODE LOSS"), rows)
 
 
 def _fields(seen: StandbyView) -> list[tuple[str, str]]:
@@ -260,7 +265,7 @@ def _fields(seen: StandbyView) -> list[tuple[str, str]]:
         ("Id", seen.id),
         ("VMs", f"{seen.vms}, selected by {_selector(seen)}"),
         ("Copies", f"every {span(seen.every_s)}, keeps {seen.keep}"),
-        ("To", seen.node_name or seen.node or "any node"),
+        ("Destination", seen.node_name or seen.node or "any node"),
         ("Pool", seen.pool or "any"),
         ("Limit", f"{seen.mib_per_s} MiB/s" if seen.mib_per_s else "none"),
         ("On node loss", _after_loss(seen)),
@@ -299,7 +304,8 @@ add_resource_commands(
     StandbyView,
     _table,
     _fields,
-    delete_help="Delete standbys, and the copies of VMs that no other standby covers.",
+    delete_help="Delete standbys and their copies. VMs that another standby covers keep their "
+    "copies.",
     question_suffix=" and its copies",
 )
 standby.add_command(show_standby)

@@ -28,7 +28,7 @@ def template() -> None:
 
 @template.command("create")
 @click.argument("name", metavar="[TEMPLATE]", required=False)
-@click.option("--description", help="Text for users, such as the template's purpose.")
+@click.option("--description", help="Description, such as the template's purpose.")
 @vm_options
 @output_option
 @pass_invocation
@@ -40,7 +40,7 @@ def create_template(
     form: str | None,
     **options: Any,
 ) -> None:
-    """Create a template from the options of `vm create`, except cloud-init data.
+    """Create a VM template. Accepts the options of `vm create`, except cloud-init data.
 
     A template cannot be changed, only deleted and created again. Existing VMs keep their settings.
     """

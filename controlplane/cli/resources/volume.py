@@ -130,7 +130,7 @@ def _holder(seen: VolumeView) -> str:
     if seen.deleting:
         return "is being deleted"
     if seen.vm is None and seen.salvage is not None:
-        return "salvaged, its node is away" if seen.salvage.waits else "salvaged"
+        return "salvaged, its node is offline" if seen.salvage.waits else "salvaged"
     if seen.vm is None:
         return out.NOTHING
     return f"{seen.vm_name or seen.vm}, as {seen.disk}"
@@ -139,7 +139,7 @@ def _holder(seen: VolumeView) -> str:
 def _origin(salvage: SalvageView) -> str:
     away = "; its node has not returned yet" if salvage.waits else ""
     vm = salvage.vm_name or "a deleted VM"
-    return f"disk {salvage.disk} of {vm}, until that started from its standby{away}"
+    return f"disk {salvage.disk} of {vm}, from before its failover to a standby copy{away}"
 
 
 def _yes(truth: bool) -> str:

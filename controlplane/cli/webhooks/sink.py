@@ -38,23 +38,33 @@ _OPTION_OF_POINTER = {
 # Its name is that of the collection in the API.
 @click.group("event-sink")
 def sink() -> None:
-    """Send events and audit records to a log server, or events to NATS JetStream."""
+    """Forward events to syslog or NATS JetStream. Syslog also gets audit records."""
 
 
 @sink.command("create")
 @click.argument("name", metavar="SINK")
 @click.argument("url", metavar="URL")
 @click.option(
-    "--kind", "kinds", metavar="KIND", multiple=True, help="Only this, such as 'vm.*'; repeatable."
+    "--kind",
+    "kinds",
+    metavar="KIND",
+    multiple=True,
+    help="Send only this kind, such as 'vm.*'; repeatable.",
 )
 @click.option(
-    "--object", "objects", metavar="NAME", multiple=True, help="Only of this object; repeatable."
+    "--object", "objects", metavar="NAME", multiple=True, help="Filter by this object; repeatable."
 )
 @click.option(
-    "--of-tenant", "tenants", metavar="NAME", multiple=True, help="Only of this tenant; repeatable."
+    "--of-tenant",
+    "tenants",
+    metavar="NAME",
+    multiple=True,
+    help="Filter by this tenant; repeatable.",
 )
 @click.option(
-    "--only", type=click.Choice(("events", "audit")), help="syslog: send only these, not both."
+    "--only",
+    type=click.Choice(("events", "audit")),
+    help="syslog: send only events or only audit records.",
 )
 @click.option("--user", metavar="NAME", help="NATS: log in as this user.")
 @click.option(
@@ -62,12 +72,14 @@ def sink() -> None:
     type=click.Path(dir_okay=False, allow_dash=True, path_type=Path),
     help="NATS: file with the user's password, - for standard input.  [default: ask]",
 )
-@click.option("--stream", metavar="NAME", help="NATS: the stream.  [default: novacron-CELL-SINK]")
 @click.option(
-    "--max-size", type=Size("MiB"), help="NATS: the most that a new stream holds.  [default: 1GiB]"
+    "--stream", metavar="NAME", help="NATS: stream name.  [default: novacron-CLUSTER-SINK]"
 )
 @click.option(
-    "--max-days", type=int, metavar="N", help="NATS: how long a new stream keeps.  [default: 7]"
+    "--max-size", type=Size("MiB"), help="NATS: size limit of a new stream.  [default: 1GiB]"
+)
+@click.option(
+    "--max-days", type=int, metavar="N", help="NATS: retention of a new stream.  [default: 7]"
 )
 @output_option
 @pass_invocation
@@ -79,10 +91,10 @@ def create(
     form: str | None,
     **body: Any,
 ) -> None:
-    """Create a sink for the cluster's history from now on.
+    """Create a sink for new events and audit records.
 
-    URL is syslog://HOST[:PORT] or nats://HOST[:PORT], with TLS. On loopback, syslog+tcp:// and
-    nats+tcp:// do without. Then try it: novacron sink test SINK.
+    URL is syslog://HOST[:PORT] or nats://HOST[:PORT], both with TLS. On loopback, syslog+tcp:// and
+    nats+tcp:// work without TLS. Test the sink with `novacron sink test SINK`.
     """
     output = invocation.output(form)
     if password_file is not None or (body["user"] and body["url"].startswith("nats")):
@@ -104,15 +116,15 @@ def create(
 @click.argument("names", metavar="SINK...", nargs=-1, required=True)
 @pass_invocation
 def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
-    """Send a log server a test message, or check that a stream can be used.
+    """Send a syslog test message, or check a NATS stream.
 
-    If that works, all that waits follows at once.
+    If the test succeeds, pending messages are sent immediately.
     """
 
     def send(name: str) -> None:
         answer = invocation.client.post(path_of("event-sinks", name, "actions", "test"), {})
         seen = answer.decode(EventSinkView)
-        result = "is ready" if seen.stream else "has read the test"
+        result = "is ready" if seen.stream else "received the test message"
         invocation.terminal.print(f"{name}: {_destination(seen)} {result}")
         print_warnings(invocation, seen.delivery)
 
@@ -122,14 +134,17 @@ def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
 @sink.command("replay")
 @click.argument("name", metavar="SINK")
 @click.option(
-    "--since", type=SinceOption(), required=True, help="Since when: 2h, or 2026-03-02T10:00Z."
+    "--since",
+    type=SinceOption(),
+    required=True,
+    help="Start time, such as 2h or 2026-03-02T10:00Z.",
 )
 @pass_invocation
 def replay(invocation: Invocation, name: str, since: dict[str, object]) -> None:
-    """Send a log server all since a time again."""
+    """Resend everything since a given time to syslog."""
     answer = invocation.client.post(path_of("event-sinks", name, "actions", "replay"), since)
     seen = answer.decode(EventSinkView)
-    invocation.terminal.print(f"{name}: {_entries(seen)} since then are sent again")
+    invocation.terminal.print(f"{name}: resending {_entries(seen)} since that time")
 
 
 def _entries(seen: EventSinkView) -> str:
@@ -156,22 +171,23 @@ def _table(sinks: Sequence[EventSinkView], now: datetime) -> Table:
             problem_of(delivery) or out.NOTHING,
         )
 
-    return Table(("NAME", "GETS", "URL", "STATE", "BEHIND", "PROBLEM"), tuple(map(row, sinks)))
+    return Table(("NAME", "RECEIVES", "URL", "STATE", "BEHIND", "PROBLEM"), tuple(map(row, sinks)))
 
 
 def _fields(seen: EventSinkView) -> list[tuple[str, str]]:
     delivery = seen.delivery or DeliveryView()
     since = f" since {out.stamp(delivery.since)}" if delivery.since else ""
-    behind = delivery.behind_since and f"all from {out.stamp(delivery.behind_since)} on waits"
+    behind = delivery.behind_since and f"pending since {out.stamp(delivery.behind_since)}"
     fields = {
         "Name": seen.name,
         "Id": seen.id,
-        "Gets": _entries(seen),
+        "Receives": _entries(seen),
         "URL": seen.url,
         "User": seen.user,
         "Stream": seen.stream,
         "Subject": seen.subject,
-        "Made with": seen.stream and f"at most {out.size(seen.max_bytes)}, {seen.max_days} days",
+        "Initial limits": seen.stream
+        and f"at most {out.size(seen.max_bytes)}, {seen.max_days} days",
         "State": f"{delivery.phase}{since}",
         "Problem": problem_of(delivery),
         "Behind": behind or out.NOTHING,
@@ -186,5 +202,5 @@ add_resource_commands(
     EventSinkView,
     _table,
     _fields,
-    delete_help="Delete sinks: they get nothing more, and their streams stay.",
+    delete_help="Delete sinks. Their NATS streams are kept.",
 )

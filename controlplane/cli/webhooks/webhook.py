@@ -26,7 +26,7 @@ from shared.text.text_files import read_given
 _secret_option = click.option(
     "--secret-file",
     metavar="FILE",
-    help="File with the secret that signs messages, - for standard input.  [default: a new one]",
+    help="File with the signing secret; - reads stdin.  [default: generate one]",
 )
 
 
@@ -43,27 +43,31 @@ class SinceOption(click.ParamType[dict[str, object]]):
                 return {"since": datetime.fromisoformat(value).astimezone().isoformat()}
             return {"last_s": Duration().convert(value, param, ctx)}
         except (ValueError, OverflowError, click.BadParameter):
-            hint = "write 90m, 2h, 7d or 2026-03-02T10:00Z"
+            hint = "use 90m, 2h, 7d or 2026-03-02T10:00Z"
             self.fail(f"{value!r} is neither a duration nor a time; {hint}", param, ctx)
 
 
 @click.group()
 def webhook() -> None:
-    """Send events to other programs and to chats."""
+    """Send events to HTTP endpoints and chats."""
 
 
 @webhook.command("create")
 @click.argument("name", metavar="WEBHOOK")
 @click.argument("url", metavar="URL")
 @click.option(
-    "--kind", "kinds", metavar="KIND", multiple=True, help="Only this, such as 'vm.*'; repeatable."
+    "--kind",
+    "kinds",
+    metavar="KIND",
+    multiple=True,
+    help="Send only this kind, such as 'vm.*'; repeatable.",
 )
 @click.option(
     "--object",
     "objects",
     metavar="NAME",
     multiple=True,
-    help="Only events of this: an ID, or a name, also of a later object; repeatable.",
+    help="Send only events for this ID or name; the name need not exist yet. Repeatable.",
 )
 @click.option("--cluster", is_flag=True, help="Send the events of all tenants and of the cluster.")
 @click.option(
@@ -72,7 +76,7 @@ def webhook() -> None:
     type=click.Choice(("standard", "chat", "teams")),
     default="standard",
     show_default=True,
-    help="Signed events for a program, lines for a chat, or cards for Microsoft Teams.",
+    help="Message format: signed JSON, text for a chat, or cards for Microsoft Teams.",
 )
 @_secret_option
 @output_option
@@ -88,9 +92,9 @@ def create(
     secret_file: str | None,
     form: str | None,
 ) -> None:
-    """Create a webhook for the tenant's events from now on, and print its new secret.
+    """Create a webhook and print its signing secret. It receives the tenant's new events.
 
-    Then try it: novacron webhook test WEBHOOK.
+    Test it with `novacron webhook test WEBHOOK`.
     """
     output = invocation.output(form)
     body = {"name": name, "url": url, "kinds": kinds, "objects": objects, "cluster": cluster}
@@ -110,13 +114,14 @@ def create(
 def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
     """Send a test message.
 
-    If it arrives, all that waits follows at once, also after the answer 410.
+    If the test succeeds, pending events are sent immediately, even if a 410 response had stopped
+    delivery.
     """
 
     def send(name: str) -> None:
         answer = invocation.client.post(path_of("webhooks", name, "actions", "test"), {})
         seen = answer.decode(WebhookView)
-        invocation.terminal.print(f"{name}: the test has reached {seen.url}")
+        invocation.terminal.print(f"{name}: test message delivered to {seen.url}")
         print_warnings(invocation, seen.delivery)
 
     for_each(names, send)
@@ -126,7 +131,9 @@ def send_test(invocation: Invocation, names: tuple[str, ...]) -> None:
 @click.argument("name", metavar="WEBHOOK")
 @click.argument("events", metavar="[EVENT]...", nargs=-1)
 @click.option(
-    "--since", type=SinceOption(), help="All events since then, such as 2h or 2026-03-02T10:00Z."
+    "--since",
+    type=SinceOption(),
+    help="All events since this time, such as 2h or 2026-03-02T10:00Z.",
 )
 @click.option("--dead-letters", is_flag=True, help="All dead letters.")
 @pass_invocation
@@ -137,17 +144,17 @@ def replay(
     since: dict[str, object] | None,
     dead_letters: bool,
 ) -> None:
-    """Send events again, with the same IDs: since a time, by ID, or the dead letters."""
+    """Resend events with their original IDs. Select them by ID, --since or --dead-letters."""
     if sum(map(bool, (events, since, dead_letters))) != 1:
-        raise click.UsageError("give one of these: IDs of events, --since, --dead-letters")
+        raise click.UsageError("specify exactly one of: event IDs, --since, --dead-letters")
     body = since or ({"events": events} if events else {"dead_letters": True})
     answer = invocation.client.post(path_of("webhooks", name, "actions", "replay"), body)
     delivery = answer.decode(WebhookView).delivery
     if since:
-        invocation.terminal.print(f"{name}: the events since then are sent again")
+        invocation.terminal.print(f"{name}: resending the events since that time")
     else:
         waiting = delivery.refused + delivery.replays
-        invocation.terminal.print(f"{name}: messages that wait to be sent again: {waiting}")
+        invocation.terminal.print(f"{name}: messages queued for resending: {waiting}")
     if delivery.why:
         invocation.terminal.tell(f"{name} is {delivery.phase}: {out.printable(delivery.why)}")
 
@@ -157,7 +164,7 @@ def replay(
 @output_option
 @pass_invocation
 def list_dead_letters(invocation: Invocation, name: str, form: str | None) -> None:
-    """List the messages of the last 30 days that were refused for good."""
+    """List permanently failed messages of the last 30 days."""
     output = invocation.output(form)
     answer = invocation.client.get(path_of("webhooks", name, "dead-letters"))
     letters = answer.decode(DeadLetterList).items
@@ -177,7 +184,7 @@ def list_dead_letters(invocation: Invocation, name: str, form: str | None) -> No
             )
             for letter in letters
         )
-        output.table(Table(("EVENT", "KIND", "OBJECT", "LAST TRY", "STATUS", "REASON"), rows))
+        output.table(Table(("EVENT", "KIND", "OBJECT", "LAST ATTEMPT", "STATUS", "REASON"), rows))
 
 
 @webhook.command("rotate-secret")
@@ -186,20 +193,22 @@ def list_dead_letters(invocation: Invocation, name: str, form: str | None) -> No
 @click.option(
     "--keep",
     type=click.Choice(("present", "earlier", "none")),
-    help="Which secret signs beside the new one: none if it has leaked. Needed while two sign.  "
-    "[default: present]",
+    help="Old secret that keeps signing alongside the new one; use none after a leak. Required "
+    "while two secrets are active.  [default: present]",
 )
 @output_option
 @pass_invocation
 def rotate_secret(
     invocation: Invocation, name: str, secret_file: str | None, keep: str | None, form: str | None
 ) -> None:
-    """Print a new secret; the present one signs, too, for a day."""
+    """Rotate the signing secret and print the new one. The old secret also signs for a day."""
     output = invocation.output(form)
     body = {"keep": keep, **_given_secret(secret_file)}
     answer = invocation.client.post(path_of("webhooks", name, "actions", "rotate-secret"), body)
     until = answer.decode(WebhookView).earlier_secret_until
-    old = f"the old one signs, too, until {out.stamp(until)}" if until else "no other one signs"
+    old = (
+        f"the old one also signs until {out.stamp(until)}" if until else "no other secret is active"
+    )
     line = f"{name} has a new secret: {old}"
     _print(invocation, output, answer, line, has_secret=secret_file is None)
 
@@ -233,12 +242,12 @@ def _print(
     if has_secret and seen.secret is None:
         keep = " --keep earlier" if seen.earlier_secret_until else " --keep none"
         invocation.terminal.tell(
-            "its secret was in an answer that was lost, and is not shown again: novacron webhook "
-            f"rotate-secret {seen.name}{keep}"
+            "the response with the secret was lost, and the secret cannot be shown again: "
+            f"novacron webhook rotate-secret {seen.name}{keep}"
         )
     elif has_secret and seen.secret and output.form is not Format.JSON:
         output.line(seen.secret)
-        invocation.terminal.tell("keep this secret, by which the receiver checks signatures")
+        invocation.terminal.tell("save this secret: the receiver needs it to verify signatures")
 
 
 def _filters(seen: WebhookView) -> str:
@@ -263,21 +272,21 @@ def _table(webhooks: Sequence[WebhookView], now: datetime) -> Table:
             problem_of(delivery) or out.NOTHING,
         )
 
-    columns = ("NAME", "OF", "EVENTS", "URL", "STATE", "BEHIND", "REFUSED", "DEAD", "PROBLEM")
+    columns = ("NAME", "SCOPE", "EVENTS", "URL", "STATE", "BEHIND", "REFUSED", "DEAD", "PROBLEM")
     return Table(columns, tuple(map(row, webhooks)))
 
 
 def _fields(seen: WebhookView) -> list[tuple[str, str]]:
     delivery = seen.delivery
     since = f" since {out.stamp(delivery.since)}" if delivery.since else ""
-    behind = delivery.behind_since and f"the events from {out.stamp(delivery.behind_since)} on wait"
+    behind = delivery.behind_since and f"events pending since {out.stamp(delivery.behind_since)}"
     fields = {
         "Name": seen.name,
         "Id": seen.id,
-        "Of": "the tenant" if seen.tenant else "the cluster",
+        "Scope": "the tenant" if seen.tenant else "the cluster",
         "Events": _filters(seen),
         "URL": seen.url,
-        "Form": seen.form,
+        "Format": seen.form,
         "State": f"{delivery.phase}{since}",
         "Problem": problem_of(delivery),
         "Paused until": delivery.quiet_until and out.stamp(delivery.quiet_until),
@@ -297,5 +306,5 @@ add_resource_commands(
     WebhookView,
     _table,
     _fields,
-    delete_help="Delete webhooks with their dead letters: they get no further event.",
+    delete_help="Delete webhooks and their dead letters.",
 )
