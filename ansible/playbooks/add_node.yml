@@ -3,21 +3,21 @@
 #
 #     ansible-playbook -i mine novacron.cluster.add_node -e novacron_node=n4
 #
-# It joins with its own token, and the other nodes open their ports of migrations and tunnels to it.
+# The node joins with its own token, and the other nodes open their migration and tunnel ports to it.
 - name: Check the arguments
   hosts: novacron_controlplane[0]
   gather_facts: false
   tags: [always]
   tasks:
-    - name: Check that the node is named
+    - name: Check that a node is specified
       ansible.builtin.assert:
         that:
           - novacron_node is defined
           - novacron_node in groups['novacron_agents']
-        fail_msg: "Name a node that is in the inventory's group novacron_agents: -e novacron_node=NAME"
+        fail_msg: "Specify a node from the inventory group novacron_agents: -e novacron_node=NAME"
         quiet: true
 
-    - name: Refuse a version older than the one that runs
+    - name: Refuse a downgrade
       ansible.builtin.include_role:
         name: novacron.cluster.release
         tasks_from: forward
@@ -32,7 +32,7 @@
         name: novacron.cluster.release
         tasks_from: named
 
-    - name: Refuse a machine that NovaCron would damage, or that cannot run it
+    - name: Check that NovaCron can run safely on the machine
       ansible.builtin.include_role:
         name: novacron.cluster.release
         tasks_from: machine
@@ -42,17 +42,17 @@
         name: novacron.cluster.release
         tasks_from: python
 
-    - name: Refuse a node that cannot get OVN
+    - name: Check that OVN can be set up on the node
       ansible.builtin.include_role:
         name: novacron.cluster.agent
         tasks_from: ovn_check
 
-- name: Give the replicas OVN's databases, if the node is the first with OVN
+- name: Set up the OVN databases on the replicas, if this is the first OVN node
   hosts: novacron_controlplane
   gather_facts: false
   tags: [controlplane]
   tasks:
-    - name: Install their programs
+    - name: Install the OVN database packages
       ansible.builtin.include_role:
         name: novacron.cluster.controlplane
         tasks_from: ovn
@@ -64,7 +64,7 @@
   roles:
     - novacron.cluster.agent
   post_tasks:
-    - name: Wait until it is connected
+    - name: Wait until the node is connected
       ansible.builtin.include_role:
         name: novacron.cluster.agent
         tasks_from: ready

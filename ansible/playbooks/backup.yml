@@ -1,5 +1,5 @@
 ---
-# Backs the control plane up to a file on the machine that runs Ansible:
+# Backs up the control plane to a file on the machine that runs Ansible:
 #
 #     ansible-playbook -i mine novacron.cluster.backup -e novacron_backup_dir=/backup
 #
@@ -19,7 +19,7 @@
           novacron_backup_certificate, if used, to an existing file
         quiet: true
 
-    - name: Name the files
+    - name: Choose the file names
       ansible.builtin.set_fact:
         novacron_backup_names: >-
           {{ ['backup', 'pki'][:1 if novacron_backup_certificate is not defined else 2]
@@ -35,7 +35,7 @@
             controlplane_words: [cluster, backup, "/root/{{ novacron_backup_names[0] }}"]
             controlplane_changes: true
 
-        - name: Encrypt the CAs' keys and the other files of the cell
+        - name: Encrypt the CAs' keys and the other files of the cluster
           ansible.builtin.include_role:
             name: novacron.cluster.pki
             tasks_from: seal

@@ -8,7 +8,7 @@
   gather_facts: false
   tags: [always]
   tasks:
-    - name: Check that there is a machine for it
+    - name: Check that the inventory has a monitoring host
       ansible.builtin.assert:
         that:
           - groups['novacron_monitoring'] | default([]) | length > 0
@@ -39,7 +39,7 @@
   gather_facts: false
   tags: [agent]
   tasks:
-    - name: Open their port to it alone
+    - name: Open the metrics port to Prometheus only
       ansible.builtin.include_role:
         name: novacron.cluster.agent
         tasks_from: monitored

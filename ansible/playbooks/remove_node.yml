@@ -10,12 +10,12 @@
   gather_facts: false
   tags: [always]
   tasks:
-    - name: Check that the node is named
+    - name: Check that a node is specified
       ansible.builtin.assert:
         that:
           - novacron_node is defined
           - novacron_node in groups['novacron_agents']
-        fail_msg: "Name a node that is in the inventory's group novacron_agents: -e novacron_node=NAME"
+        fail_msg: "Specify a node from the inventory group novacron_agents: -e novacron_node=NAME"
         quiet: true
 
 - name: Drain and remove the node
@@ -33,10 +33,10 @@
       ansible.builtin.set_fact:
         novacron_node_is_there: "{{ novacron_node in controlplane_answer.stdout_lines }}"
 
-    - name: Remove it from the cell
+    - name: Remove the node from the cluster
       when: novacron_node_is_there
       block:
-        - name: Drain it
+        - name: Drain the node
           ansible.builtin.include_role:
             name: novacron.cluster.controlplane
             tasks_from: ask
@@ -45,7 +45,7 @@
             controlplane_changes: true
           when: not (novacron_node_is_gone | default(false) | bool)
 
-        - name: Remove it, and revoke its certificate
+        - name: Remove the node and revoke its certificate
           ansible.builtin.include_role:
             name: novacron.cluster.controlplane
             tasks_from: ask

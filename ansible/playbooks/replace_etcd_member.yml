@@ -7,20 +7,20 @@
 # If several are lost, name them all, as m3,m4: etcd adds no member while another one is missing.
 #
 # The other members must be a majority. Everything else on the machine is set up by `site`. Never reuse an old
-# disk of a member: it lacks the votes that the member has given since.
+# disk of a member: it lacks the votes that the member has cast since.
 - name: Check the arguments
   hosts: novacron_controlplane[0]
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Check that the member is named
+    - name: Check that a member is specified
       ansible.builtin.assert:
         that:
           - novacron_member is defined
           - novacron_member.split(',') | difference(groups['novacron_etcd']) | length == 0
           - groups['novacron_etcd'] | difference(novacron_member.split(',')) | length > 0
         fail_msg: >-
-          Name some, but not all, members of the inventory's group novacron_etcd: -e novacron_member=NAME or
+          Specify some, but not all, members of the inventory's group novacron_etcd: -e novacron_member=NAME or
           NAME,NAME. If all are lost, restore a backup (docs/backup.md)
         quiet: true
 
@@ -37,15 +37,15 @@
   vars:
     novacron_serving: "{{ ansible_play_hosts | map('extract', hostvars) | selectattr('etcd_serves') | map(attribute='inventory_hostname') }}"
   tasks:
-    - name: Check which members serve
+    - name: Check which members are healthy
       ansible.builtin.include_role:
         name: novacron.cluster.etcd
         tasks_from: serves
 
-    - name: Check that a member serves
+    - name: Check that at least one member is healthy
       ansible.builtin.assert:
         that: novacron_serving | length > 0
-        fail_msg: No other member serves. The other members must be a majority; otherwise restore a backup (docs/backup.md)
+        fail_msg: No other member is healthy. The other members must be a majority; otherwise restore a backup (docs/backup.md)
         quiet: true
 
     - name: Remove the member

@@ -47,7 +47,7 @@
 
         # As the service's user, with the key that otherwise only its unit receives. A replica's registration
         # expires 15 s after it stops; until then the restore is refused.
-        - name: Write it into etcd
+        - name: Load the backup into etcd
           ansible.builtin.command:
             argv: >-
               {{ ['systemd-run', '--wait', '--pipe', '--quiet', '--collect', '--unit=novacron-controlplane-restore',

@@ -33,9 +33,9 @@
           vars:
             controlplane_words: [cluster, status, -o, json]
       rescue:
-        - name: Warn that no replica answers
+        - name: Warn that no replica responds
           ansible.builtin.debug:
-            msg: No replica answers, so this playbook cannot check whether the upgrade was finalized.
+            msg: No replica responds, so this playbook cannot check whether the upgrade was finalized.
 
     - name: Stop if the upgrade was finalized
       ansible.builtin.assert:
@@ -45,7 +45,7 @@
       when: controlplane_answer.rc == 0
 
 # A file that the previous version refuses would keep its process from starting.
-- name: Have the previous version check its configuration
+- name: Validate the configuration with the previous version
   hosts: "{{ ['novacron_controlplane', 'novacron_agents'] + groups['novacron_vaults'] | default([]) }}"
   any_errors_fatal: true
   tags: [always]
@@ -58,25 +58,25 @@
         release_part: "{{ item }}"
       loop: "{{ novacron_parts }}"
 
-    - name: Have it check the replica's configuration
+    - name: Validate the replica's configuration
       ansible.builtin.include_role:
         name: novacron.cluster.controlplane
         tasks_from: accepts
       when: "'controlplane' in novacron_parts"
 
-    - name: Have it check the agent's configuration
+    - name: Validate the agent's configuration
       ansible.builtin.include_role:
         name: novacron.cluster.agent
         tasks_from: accepts
       when: "'agent' in novacron_parts"
 
-    - name: Have it check the vault's configuration
+    - name: Validate the vault's configuration
       ansible.builtin.include_role:
         name: novacron.cluster.vault
         tasks_from: accepts
       when: "'vault' in novacron_parts"
 
-    - name: Stop if it refuses any
+    - name: Stop if any configuration is invalid
       ansible.builtin.assert:
         that: release_refusals | default([]) | length == 0
         fail_msg: >-
@@ -126,7 +126,7 @@
   hosts: novacron_controlplane[0]
   gather_facts: false
   tasks:
-    - name: Wait until it is healthy
+    - name: Wait until the cluster is healthy
       ansible.builtin.include_role:
         name: novacron.cluster.controlplane
         tasks_from: health

@@ -1,5 +1,5 @@
 ---
-# Issues new certificates and keys to replicas, etcd members and vaults. Nodes renew theirs by themselves.
+# Issues new certificates and keys to replicas, etcd members and vaults. Nodes renew theirs automatically.
 #
 #     ansible-playbook -i mine novacron.cluster.rotate_certificates
 #
@@ -12,7 +12,7 @@
   gather_facts: false
   tasks:
     # A machine that is down would miss a step.
-    - name: Wait until it is healthy
+    - name: Wait until the cluster is healthy
       ansible.builtin.include_role:
         name: novacron.cluster.controlplane
         tasks_from: health
@@ -36,7 +36,7 @@
   hosts: novacron_controlplane[0]
   gather_facts: false
   tasks:
-    - name: Issue them
+    - name: Issue the certificates
       ansible.builtin.include_role:
         name: novacron.cluster.pki
       vars:

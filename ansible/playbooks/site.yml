@@ -14,12 +14,12 @@
         tasks_from: named
 
 # On all machines before the first one is changed.
-- name: Look at the machines
+- name: Run preflight checks
   hosts: "{{ ['novacron_etcd', 'novacron_controlplane', 'novacron_agents'] + groups['novacron_vaults'] | default([]) }}"
   gather_facts: false
   tags: [always]
   tasks:
-    - name: Refuse a machine that NovaCron would damage, or that cannot run it
+    - name: Check that NovaCron can run safely on the machine
       ansible.builtin.include_role:
         name: novacron.cluster.release
         tasks_from: machine
@@ -57,27 +57,27 @@
         name: novacron.cluster.release
         tasks_from: named
 
-    - name: Refuse a version older than the one that runs
+    - name: Refuse a downgrade
       ansible.builtin.include_role:
         name: novacron.cluster.release
         tasks_from: forward
 
 # On all machines before the first one is changed.
-- name: Check what OVN needs
+- name: Check the OVN prerequisites
   hosts: novacron_controlplane:novacron_agents
   gather_facts: false
   any_errors_fatal: true
   tags: [always]
   tasks:
-    - name: Name the faults of nodes and replicas in one run
+    - name: Report node and replica errors together
       block:
-        - name: Refuse a node that cannot get OVN, or cannot do without
+        - name: Check that OVN can be set up on, or removed from, the node
           ansible.builtin.include_role:
             name: novacron.cluster.agent
             tasks_from: ovn_check
           when: inventory_hostname in groups['novacron_agents']
       always:
-        - name: Refuse a replica that cannot serve its databases
+        - name: Check that the replica can serve the OVN databases
           ansible.builtin.include_role:
             name: novacron.cluster.controlplane
             tasks_from: ovn_check
@@ -88,12 +88,12 @@
   gather_facts: false
   tags: [controlplane, pki, etcd]
   tasks:
-    - name: Install the program
+    - name: Install the control plane
       ansible.builtin.include_role:
         name: novacron.cluster.controlplane
         tasks_from: install
 
-- name: Create the cell's CAs and certificates
+- name: Create the cluster's CAs and certificates
   hosts: novacron_controlplane[0]
   gather_facts: false
   tags: [pki]
@@ -129,12 +129,12 @@
     - novacron.cluster.vault
 
 # After the nodes, which need them for as long as they have OVN.
-- name: Take OVN's databases away where they are not wanted
+- name: Remove the OVN databases where they are disabled
   hosts: novacron_controlplane
   gather_facts: false
   tags: [controlplane]
   tasks:
-    - name: Remove their programs
+    - name: Remove the OVN database packages
       ansible.builtin.include_role:
         name: novacron.cluster.controlplane
         tasks_from: ovn_remove

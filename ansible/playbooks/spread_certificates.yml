@@ -1,5 +1,5 @@
 ---
-# A part of `rotate_certificates`: copies the cell's current files to each machine, one at a time.
+# A part of `rotate_certificates`: copies the cluster's current files to each machine, one at a time.
 - name: Update the etcd members
   hosts: novacron_etcd
   gather_facts: false
@@ -25,12 +25,12 @@
         controlplane_nodes_silent_max: "{{ groups['novacron_agents'] | length }}"
         controlplane_awaits_ovn_copies: true
 
-- name: Update the CA's certificate of Prometheus
+- name: Update the CA certificate for Prometheus
   hosts: "{{ groups['novacron_monitoring'] | default([]) }}"
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Copy it
+    - name: Copy the CA certificate
       ansible.builtin.include_role:
         name: novacron.cluster.monitoring
         tasks_from: ca
@@ -52,7 +52,7 @@
   gather_facts: false
   any_errors_fatal: true
   tasks:
-    - name: Let the vault join again
+    - name: Rejoin the vault
       ansible.builtin.include_role:
         name: novacron.cluster.vault
         tasks_from: join

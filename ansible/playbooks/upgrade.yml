@@ -7,7 +7,7 @@
 # The members of etcd come first, one after the other; one whose files have not changed is left alone. Then come
 # replicas, one at a time, and the leader last, so that leadership changes only once. Then come vaults, and then
 # agents: one first, then a quarter at a time (novacron_batches). Guests keep running while their agent is replaced; a
-# backup that is being made fails, and the next one is larger. Until you finalize the upgrade (`novacron cluster
+# backup in progress fails, and the next one is larger. Until you finalize the upgrade (`novacron cluster
 # finalize-upgrade`), the playbook `rollback` can undo it.
 - name: Check the cluster
   hosts: novacron_controlplane[0]
@@ -23,12 +23,12 @@
         controlplane_members_lost_max: "{{ (groups['novacron_etcd'] | length - 1) // 2 }}"
         controlplane_nodes_silent_max: "{{ groups['novacron_agents'] | length }}"
 
-- name: Look at the machines
+- name: Run preflight checks
   hosts: "{{ ['novacron_etcd', 'novacron_controlplane', 'novacron_agents'] + groups['novacron_vaults'] | default([]) }}"
   gather_facts: false
   tags: [always]
   tasks:
-    - name: Refuse a machine that NovaCron would damage, or that cannot run it
+    - name: Check that NovaCron can run safely on the machine
       ansible.builtin.include_role:
         name: novacron.cluster.release
         tasks_from: machine
@@ -45,7 +45,7 @@
       vars:
         release_part: controlplane
 
-- name: Create files that the version adds to the cell
+- name: Create files that the version adds to the cluster
   hosts: novacron_controlplane[0]
   tags: [controlplane]
   roles:
@@ -65,7 +65,7 @@
 
 # Its unit keeps a member that has lost its data from starting, and so from voting. Members that do not serve come
 # first: while one is missing, the restart of another one could leave no majority.
-- name: Find etcd members that do not serve
+- name: Find unhealthy etcd members
   hosts: novacron_etcd
   any_errors_fatal: true
   tags: [etcd]
@@ -75,12 +75,12 @@
         name: novacron.cluster.etcd
         tasks_from: look
 
-    - name: Check which members serve
+    - name: Check which members are healthy
       ansible.builtin.include_role:
         name: novacron.cluster.etcd
         tasks_from: serves
 
-    - name: Separate them from the others
+    - name: Group the members by health
       ansible.builtin.group_by:
         key: novacron_etcd_{{ 'serving' if etcd_serves else 'silent' }}
       changed_when: false
@@ -126,7 +126,7 @@
   any_errors_fatal: true
   tags: [controlplane]
   pre_tasks:
-    - name: Wait until the followers can take overlay networks over
+    - name: Wait until the followers can take over overlay networks
       ansible.builtin.include_role:
         name: novacron.cluster.controlplane
         tasks_from: health
@@ -181,7 +181,7 @@
   gather_facts: false
   tags: [always]
   tasks:
-    - name: Wait until it is healthy
+    - name: Wait until the cluster is healthy
       ansible.builtin.include_role:
         name: novacron.cluster.controlplane
         tasks_from: health

@@ -1,5 +1,5 @@
 ---
-# One machine, for trials: if it fails, the whole cell is down.
+# One machine, for trials: if it fails, the whole cluster is down.
 novacron_etcd:
   hosts:
     node1:
@@ -10,7 +10,7 @@ novacron_controlplane:
 novacron_agents:
   hosts:
     node1:
-# A machine that keeps the VMs' backups, best none of these (docs/backup.md):
+# A vault (backup server) for VM backups, ideally a separate machine (docs/backup.md):
 # novacron_vaults:
 #   hosts:
 #     vault1:

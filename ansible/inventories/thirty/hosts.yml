@@ -9,7 +9,7 @@ novacron_controlplane:
 novacron_agents:
   hosts:
     node[01:30]:
-# A machine that keeps the VMs' backups, best none of these (docs/backup.md):
+# A vault (backup server) for VM backups, ideally a separate machine (docs/backup.md):
 # novacron_vaults:
 #   hosts:
 #     vault1:

@@ -1,5 +1,5 @@
 ---
-# Three machines with all parts: the smallest cluster that survives the loss of a machine.
+# Three machines with all roles: the smallest cluster that survives the loss of a machine.
 novacron_etcd:
   hosts:
     node1:
@@ -18,7 +18,7 @@ novacron_agents:
     node1:
     node2:
     node3:
-# A machine that keeps the VMs' backups, best none of these (docs/backup.md):
+# A vault (backup server) for VM backups, ideally a separate machine (docs/backup.md):
 # novacron_vaults:
 #   hosts:
 #     vault1:

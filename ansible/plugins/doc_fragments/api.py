@@ -8,13 +8,13 @@ class ModuleDocFragment:
 options:
   endpoint:
     description:
-      - The URLs of the replicas. Any replica can answer; if one does not, the next is tried.
+      - The URLs of the replicas. Any replica can respond; if one does not, the next is tried.
       - "Defaults to C(NOVACRON_ENDPOINT) from the environment, separated by commas."
     type: list
     elements: str
   ca:
     description:
-      - The file with the cell's CA certificate, on the machine that runs the task.
+      - The file with the cluster's CA certificate, on the machine that runs the task.
       - "Defaults to C(NOVACRON_CA) from the environment."
     type: path
   token:
@@ -24,7 +24,7 @@ options:
     type: str
   tenant:
     description:
-      - The tenant to work in, by name or ID. Without it, that of the token.
+      - The tenant to work in, by name or ID. Defaults to the token's tenant.
       - "Defaults to C(NOVACRON_TENANT) from the environment."
     type: str
     version_added: 0.5.0

@@ -20,7 +20,7 @@ options:
     description: Return a complete https URL with this port.
     type: int
   listens:
-    description: Return where a server with this address listens. For a name, that is everywhere.
+    description: Return the listen address for a server. For a DNS name, this is 0.0.0.0.
     type: bool
     default: false
 """

@@ -1,4 +1,4 @@
-"""Checks whether a machine's name and address are valid in a cell."""
+"""Checks whether a machine's name and address are valid in a cluster."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ options:
     type: str
     required: true
   address:
-    description: The machine's address for others; not checked if omitted.
+    description: The address at which other machines reach it; not checked if omitted.
     type: str
 """
 
@@ -28,7 +28,7 @@ EXAMPLES = r"""
 
 RETURN = r"""
 _value:
-  description: A sentence for each fault; empty if there are none.
+  description: One message per error; empty if there are none.
   type: list
   elements: str
 """

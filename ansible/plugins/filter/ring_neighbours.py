@@ -4,10 +4,10 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 name: ring_neighbours
-short_description: Choose the machines with which one tests its connections
+short_description: Choose the peers for a machine's connectivity test
 description:
-  - Returns all others of up to 16 machines. Of more, it returns those that are 1, 2, 4, 8 ...
-    places before and after this one in the sorted ring of names, which are 18 of 300.
+  - With up to 16 machines, returns all the others. With more, returns those 1, 2, 4, 8 ...
+    places before and after this machine in the sorted ring of names (18 of 300).
   - Each machine is a neighbour of its neighbours.
 version_added: 0.6.0
 author:

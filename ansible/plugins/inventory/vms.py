@@ -4,7 +4,7 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 name: vms
-short_description: VMs of NovaCron as an inventory
+short_description: Dynamic inventory of NovaCron VMs
 description:
   - Lists VMs through the API, and groups them by their properties.
   - The file's name must end in C(novacron.yml) or C(novacron.yaml).
@@ -25,7 +25,7 @@ options:
     env: [{name: NOVACRON_ENDPOINT}]
     required: true
   ca:
-    description: The file with the cell's CA certificate.
+    description: The file with the cluster's CA certificate.
     type: path
     env: [{name: NOVACRON_CA}]
     required: true
@@ -35,7 +35,7 @@ options:
     env: [{name: NOVACRON_TOKEN}]
     required: true
   tenant:
-    description: The tenant whose VMs to list, by name or ID. Without it, that of the token.
+    description: The tenant whose VMs to list, by name or ID. Defaults to the token's tenant.
     type: str
     env: [{name: NOVACRON_TENANT}]
     version_added: 0.5.0

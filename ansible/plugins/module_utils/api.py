@@ -132,7 +132,7 @@ class Api:
         while operation["state"] in ("pending", "running", "cancelling"):
             left = until - time.monotonic()
             if left <= 0:
-                raise ApiError(f"{operation['id']} has not ended after {timeout_s} s; it continues")
+                raise ApiError(f"{operation['id']} did not finish in {timeout_s} s; it continues")
             query = {"wait": int(min(max(left, 1), WAIT_S))}
             operation = self.request("GET", f"/operations/{operation['id']}", query=query)
         if operation["state"] != "succeeded":
@@ -160,7 +160,7 @@ class Api:
         except HTTPError as error:
             raise _refusal(error) from error
         except (URLError, OSError, HTTPException) as error:
-            raise ApiError(f"{endpoint} does not answer: {error}") from error
+            raise ApiError(f"{endpoint} does not respond: {error}") from error
         return json.loads(text) if text else None
 
 

@@ -17,7 +17,7 @@ def resolve(name):
     try:
         found = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError) as error:
-        raise OvnFault(f"it finds no IP address for {name!r} ({error})") from error
+        raise OvnFault(f"cannot resolve {name!r} ({error})") from error
     addresses = {ipaddress.ip_address(each[4][0]) for each in found}
     return sorted(addresses, key=lambda address: (address.version, address))
 
@@ -44,7 +44,7 @@ def tunnel_end(module, name):
             return address, own[address]
     meaning = ", ".join(map(str, addresses))
     told = name if meaning == name else f"{name} ({meaning})"
-    raise OvnFault(f"none of its network cards has the address {told}: {remedy}")
+    raise OvnFault(f"no network interface has the address {told}: {remedy}")
 
 
 def is_installed(module, package):

@@ -1,11 +1,11 @@
 #!/usr/bin/python
-"""Writes several files of the cell, such as keys and certificates."""
+"""Writes several files of the cluster, such as keys and certificates."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: handed_files
-short_description: Write several files of the cell
+short_description: Write cluster keys and certificates
 description:
   - Writes the files that kept_files_info has read, each atomically and unreadable for other users.
   - The contents are secret, so the task must set C(no_log).

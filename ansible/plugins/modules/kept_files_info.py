@@ -1,13 +1,13 @@
 #!/usr/bin/python
-"""Reads several files of the cell, such as keys and certificates."""
+"""Reads several files of the cluster, such as keys and certificates."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: kept_files_info
-short_description: Read several files of the cell
+short_description: Read cluster keys and certificates
 description:
-  - Reads the cell's keys and certificates, for handed_files to write.
+  - Reads the cluster's keys and certificates, for handed_files to write.
   - The result is secret, so the task must set C(no_log).
 version_added: 0.3.0
 author:

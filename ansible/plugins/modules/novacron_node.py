@@ -5,7 +5,7 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: novacron_node
-short_description: Manage nodes of NovaCron
+short_description: Manage NovaCron nodes
 description:
   - Cordons, uncordons and drains nodes through the API.
 version_added: 0.3.0
@@ -55,7 +55,7 @@ EXAMPLES = r"""
     state: drained
     reason: new memory
 
-- name: Use the node again
+- name: Uncordon the node
   novacron.cluster.novacron_node:
     name: node1
     state: uncordoned
@@ -68,7 +68,7 @@ node:
   type: dict
 plan:
   description: The API's plan with the destination of each VM.
-  returned: in check mode, of a node that would be drained
+  returned: in check mode, for a node that would be drained
   type: dict
 """
 
@@ -115,7 +115,7 @@ class NodeTask:
         if names := [name for name in node["foreign_domains"] if name in running]:
             self.module.warn(
                 f"{node['name']} still runs domains that NovaCron does not manage: "
-                f"{', '.join(names)}. Shut them down before you switch it off"
+                f"{', '.join(names)}. Shut them down before you power off the node"
             )
 
     def _change(self, node, state):

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: novacron_vm
-short_description: Manage VMs of NovaCron
+short_description: Manage NovaCron VMs
 description:
   - Creates, changes, starts, stops and deletes VMs through the API, and waits until it is done.
   - In check mode it returns the API's plan for the change, and changes nothing.
@@ -40,8 +40,8 @@ options:
     version_added: 0.4.0
   next_start:
     description:
-      - An existing VM with other C(vcpus), C(memory_mib) or another C(flavor) gets those of the
-          task at its next start. The task does not restart it.
+      - If an existing VM has a different C(vcpus), C(memory_mib) or C(flavor), apply the task's
+          values at the VM's next start. The task does not restart the VM.
     type: bool
     default: false
     version_added: 0.6.0

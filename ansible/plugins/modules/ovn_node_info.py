@@ -1,25 +1,25 @@
 #!/usr/bin/python
-"""Compares Open vSwitch and OVN on a node with what the cell needs there."""
+"""Compares Open vSwitch and OVN on a node with what the cluster needs there."""
 
 from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: ovn_node_info
-short_description: Look at Open vSwitch and OVN on a node
+short_description: Inspect Open vSwitch and OVN on a node
 description:
-  - Finds what keeps the role C(agent) from setting OVN up on a node, or from taking it away.
-  - What it cannot look at is a fault, too.
+  - Finds problems that prevent the C(agent) role from setting up or removing OVN on a node.
+  - A check that cannot be run is also reported as an error.
 version_added: 0.6.0
 author:
   - NovaCron
 options:
   record:
-    description: The file in which the role notes what it has done.
+    description: The state file in which the role records its changes.
     type: path
     required: true
   state:
     description:
-      - What is wanted. C(unchanged) only reads the record, and so does C(absent) if there is none.
+      - The desired state. C(unchanged) only reads the record, as does C(absent) if there is none.
     type: str
     choices: [present, absent, unchanged]
     required: true
@@ -27,7 +27,7 @@ options:
     description: The node's name.
     type: str
   address:
-    description: The name or address of its tunnels.
+    description: The DNS name or IP address of the node's tunnel endpoint.
     type: str
   replicas:
     description: The C(address) and C(port) of each replica's database.
@@ -43,7 +43,7 @@ attributes:
 """
 
 EXAMPLES = r"""
-- name: Check whether OVN can be taken away
+- name: Check whether OVN can be removed
   novacron.cluster.ovn_node_info:
     record: /etc/novacron/ovn.json
     state: absent
@@ -59,11 +59,11 @@ record:
   returned: always
   type: dict
 faults:
-  description: A sentence for each fault.
+  description: One message per error.
   returned: always
   type: list
 wanted:
-  description: The record as it should be.
+  description: The desired record.
   returned: for C(present), without faults
   type: dict
 is_set:
@@ -79,7 +79,7 @@ has_switch:
   returned: for C(absent), with a record
   type: bool
 removable:
-  description: The packages that the role has installed, and that nothing else needs by now.
+  description: The packages that the role installed and that nothing else needs.
   returned: for C(absent), with a record
   type: list
 """
@@ -110,7 +110,7 @@ PROBE_MS = 4000
 # it has heard of all its ports, and guests lose packets.
 KEEP_FLOWS_MS = 2000
 LIMIT_S = 10
-FOREIGN = "A node can serve one OVN only: take the other one away, or set agent_ovn to false here"
+FOREIGN = "A node can belong to only one OVN: remove the other one, or set agent_ovn to false here"
 
 
 class Switch:
@@ -134,7 +134,7 @@ class Switch:
         )
         if status:
             raise OvnFault(
-                f"its Open vSwitch does not say who uses it ({error.strip() or 'it hangs'}): start "
+                f"cannot query Open vSwitch ({error.strip() or 'timed out'}): start "
                 "it (dpkg --configure --pending; systemctl restart openvswitch-switch)"
             )
         return said
@@ -178,7 +178,7 @@ def _plan_setup(module, record):
             faults.append(str(fault))
     signs = _signs_of_other_ovn(switch, record, settings)
     if signs:
-        faults.append(f"it serves another OVN: {', and '.join(signs)}. {FOREIGN}")
+        faults.append(f"it belongs to another OVN: {', and '.join(signs)}. {FOREIGN}")
     if switch.has_ssl:
         faults.append(
             "its Open vSwitch has certificates (ovs-vsctl get-ssl), which OVN would use instead of "
@@ -248,7 +248,7 @@ def _signs_of_other_ovn(switch, record, wanted):
         devices = [each for each in (BRIDGE, "ovs-system") if Path("/sys/class/net", each).exists()]
         signs += [f"it has the device {each} without Debian's Open vSwitch" for each in devices]
         if "ovn-remote" in _read_text(DATABASE):
-            signs.append(f"{DATABASE} is left of one")
+            signs.append(f"{DATABASE} is left over from another OVN")
     return signs
 
 
@@ -261,13 +261,13 @@ def _plan_removal(module, record):
         faults.append(str(fault))
     if signs := _signs_of_other_ovn(switch, record, record["settings"]):
         faults.append(
-            f"it serves another OVN by now: {signs[0]}. Delete {module.params['record']}, and "
-            "NovaCron leaves it alone"
+            f"it now belongs to another OVN: {signs[0]}. Delete {module.params['record']}, and "
+            "NovaCron will no longer manage it"
         )
     try:
         if guests := _guests_on_bridge(module):
             faults.append(
-                f"its libvirt has domains on {BRIDGE}: {', '.join(guests)} (that of a VM keeps a "
+                f"its libvirt has domains on {BRIDGE}: {', '.join(guests)} (a VM's domain keeps a "
                 "removed NIC until its next start)"
             )
     except OvnFault as fault:
@@ -290,8 +290,8 @@ def _guests_on_bridge(module):
             ["timeout", str(LIMIT_S), "virsh", "--connect", "qemu:///system", "--quiet", *words]
         )
         if status:
-            why = " ".join(error.split()) or "it hangs"
-            raise OvnFault(f"its libvirt does not say which domains it has ({why})")
+            why = " ".join(error.split()) or "timed out"
+            raise OvnFault(f"cannot list libvirt domains ({why})")
         return said
 
     return [

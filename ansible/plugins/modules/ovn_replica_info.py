@@ -5,9 +5,9 @@ from __future__ import annotations
 
 DOCUMENTATION = r"""
 module: ovn_replica_info
-short_description: Look at OVN on a replica's machine
+short_description: Inspect OVN on a replica's machine
 description:
-  - Finds an C(ovn-central) of somebody else, and other programs on the databases' ports.
+  - Detects an unmanaged C(ovn-central), and other programs listening on the database ports.
 version_added: 0.6.0
 author:
   - NovaCron
@@ -27,7 +27,7 @@ attributes:
 """
 
 EXAMPLES = r"""
-- name: Check whether the databases could serve
+- name: Check that the database ports are free
   novacron.cluster.ovn_replica_info:
     record: /etc/novacron/ovn-central.json
     ports:
@@ -37,11 +37,11 @@ EXAMPLES = r"""
 
 RETURN = r"""
 is_foreign:
-  description: Whether somebody else has installed the package.
+  description: Whether the package was installed outside this collection.
   returned: always
   type: bool
 faults:
-  description: A sentence for each port that is taken.
+  description: One message per port that is in use.
   returned: always
   type: list
 """
@@ -67,7 +67,7 @@ def main():
     )
     taken = _ports_of_others()
     faults = [
-        f"another program listens on TCP port {port}: end it, or choose another port with "
+        f"another program listens on TCP port {port}: stop it, or choose another port with "
         f"controlplane_settings: {{ovn: {{{setting}: PORT}}}}"
         for setting, port in module.params["ports"].items()
         if int(port) in taken

@@ -15,7 +15,7 @@ author:
   - NovaCron
 options:
   step:
-    description: C(listen) leaves a process, which ends with C(collect) or after half an hour.
+    description: C(listen) starts a process that exits at C(collect) or after half an hour.
     type: str
     choices: [listen, send, collect]
     required: true
@@ -24,7 +24,7 @@ options:
     type: str
     required: true
   address:
-    description: The name or address of its tunnels.
+    description: The DNS name or IP address of the node's tunnel endpoint.
     type: str
     required: true
   listener:
@@ -37,19 +37,19 @@ options:
     choices: [system, netdev]
     default: system
   peers:
-    description: What C(listen) has returned as C(end) on the other nodes.
+    description: The C(end) values that C(listen) returned on the other nodes.
     type: list
     elements: dict
     default: []
   replicas:
-    description: The C(name), C(address) and C(port) of databases that C(collect) tries, too.
+    description: The C(name), C(address) and C(port) of databases that C(collect) also tests.
     type: list
     elements: dict
     default: []
 attributes:
   check_mode:
     support: none
-    description: Changes nothing, but needs firewalls as the run leaves them.
+    description: Changes nothing, but needs the firewall rules of a real run.
 """
 
 EXAMPLES = r"""
@@ -68,7 +68,7 @@ end:
   returned: always
   type: dict
 faults:
-  description: A sentence for each path that does not work.
+  description: One message per failed path.
   returned: for C(collect)
   type: list
 """
@@ -232,13 +232,13 @@ def _tunnel_fault(end, peer, heard):
     path = f"from {peer['name']} ({peer['address']}) to {end['name']} ({end['address']})"
     sender, largest = _packed(peer["address"]).hex(), _largest(end["mtu"], peer)
     if (":" in peer["address"]) != (":" in end["address"]):
-        return f"No tunnel can lead {path}: give all nodes an agent_ovn_address of one IP version"
+        return f"No tunnel is possible {path}: use one IP version for every agent_ovn_address"
     if (sender, largest) in heard:
         return ""
     if (sender, SMALL_BYTES) in heard:
         return (
-            f"Packets of {largest} bytes do not get {path}, but small ones do: raise the MTU of "
-            "the switches and routers between them, or lower that of the nodes' cards"
+            f"Packets of {largest} bytes are lost {path}, but small ones arrive: raise the MTU of "
+            "the switches and routers between them, or lower that of the nodes' interfaces"
         )
     return (
         f"UDP port {PORT} is blocked {path}: open it in the firewalls on and between them. If the "

@@ -6,14 +6,14 @@ agent_controlplane: >-
   {{ groups['novacron_controlplane'] | map('extract', hostvars, 'novacron_address') | map('novacron.cluster.in_url') | map('regex_replace', '$', ':8444') }}
 agent_log_level: info
 agent_labels: {}
-# Networks for VMs, each with its bridge on this node: {lan: br0}. You create the bridges.
+# Networks for VMs, each with its bridge on this node: {lan: br0}. Create the bridges yourself.
 agent_networks: {}
-# Installs Open vSwitch and OVN, for overlay networks. false takes them away again, unless a VM here has such a network.
+# Installs Open vSwitch and OVN, for overlay networks. false removes them, unless a VM on this node uses an overlay.
 agent_ovn: false
-# The address of this node's tunnels; set it for a network of their own.
+# This node's tunnel endpoint address; set it to use a dedicated network.
 agent_ovn_address: "{{ agent_address }}"
-# The data path of Open vSwitch: system is the kernel's. netdev runs in user space and is slow; you put the tunnels'
-# address on a bridge of Open vSwitch for it.
+# The Open vSwitch datapath: system uses the kernel. netdev runs in user space and is slow; it requires the tunnel
+# address to be on an Open vSwitch bridge.
 agent_ovn_datapath: system
 # libvirt pools for disks; a missing one is created as a directory. Pools on NFS need no_root_squash.
 agent_pools:
@@ -22,24 +22,24 @@ agent_pools:
 agent_shared_pools: []
 # Turns on virtlockd, which prevents two nodes from using the same disk. Only shared pools need it.
 agent_disk_leases: "{{ agent_shared_pools | length > 0 }}"
-# Limits for VMs; null allows all of the machine.
+# CPUs and memory available to VMs; null allows the whole machine.
 agent_cpus: null
 agent_memory_mib: null
 # The hypervisor for guests: auto checks whether KVM works, kvm and emulated force one.
 agent_virtualization: auto
 # Seconds that a machine waits at shutdown for its guests; 0 waits without limit.
 agent_guests_shutdown_s: 300
-# Opens the ports of migrations and of OVN only to nodes of this cell, and the metrics only to agent_monitors.
+# Opens the migration and OVN ports only to nodes of this cluster, and the metrics only to agent_monitors.
 agent_firewall: true
-# The addresses from which a Prometheus may read the agent's metrics, on port 9177. Without any, or without the
+# The addresses from which Prometheus may read the agent's metrics, on port 9177. Without any, or without the
 # firewall, only the node itself can read them.
 agent_monitors: "{{ groups['novacron_monitoring'] | default([]) | map('extract', hostvars, 'novacron_address') | list }}"
-# More settings for agent.toml, by section: {telemetry: {sample_period_s: 10.0}}.
+# Additional settings for agent.toml, by section: {telemetry: {sample_period_s: 10.0}}.
 agent_settings: {}
-# More settings for /etc/libvirt/qemu.conf.
+# Additional settings for /etc/libvirt/qemu.conf.
 agent_qemu_settings: {}
 # Joins again despite existing certificates: for a node that was revoked, or whose certificates have expired. Its
 # name must be revoked first. Never set this for all nodes.
 agent_rejoin: false
-# The directory with the cell's CAs and the first administrator's token, on the first control plane machine.
+# The directory with the cluster's CAs and the initial admin token, on the first control plane machine.
 agent_pki_dir: /etc/novacron/pki

@@ -32,12 +32,12 @@ argument_specs:
         default: {}
       agent_ovn:
         description: >-
-          Whether the node has Open vSwitch and OVN, for overlay networks. They are not taken away while a VM on the node
+          Whether the node has Open vSwitch and OVN, for overlay networks. They are not removed while a VM on the node
           has such a network.
         type: bool
         default: false
       agent_ovn_address:
-        description: The address of the node's tunnels; by default C(agent_address).
+        description: The node's tunnel endpoint address; defaults to C(agent_address).
         type: str
       agent_ovn_datapath:
         description: The data path of Open vSwitch; C(netdev) runs in user space.
@@ -76,20 +76,20 @@ argument_specs:
         default: auto
       agent_firewall:
         description: >-
-          Whether the ports of migrations and of OVN are open only to nodes of this cell, and the metrics only to
+          Whether the migration and OVN ports are open only to nodes of this cluster, and the metrics only to
           C(agent_monitors).
         type: bool
         default: true
       agent_monitors:
-        description: The addresses from which a Prometheus may read the agent's metrics.
+        description: The addresses from which Prometheus may read the agent's metrics.
         type: list
         elements: str
       agent_settings:
-        description: More settings of C(agent.toml), by section.
+        description: Additional settings for C(agent.toml), by section.
         type: dict
         default: {}
       agent_qemu_settings:
-        description: More settings of C(qemu.conf).
+        description: Additional settings for C(qemu.conf).
         type: dict
         default: {}
       agent_rejoin:
@@ -97,13 +97,13 @@ argument_specs:
         type: bool
         default: false
       agent_pki_dir:
-        description: Directory with the cell's CAs and the first administrator's token, on the first replica.
+        description: Directory with the cluster's CAs and the initial admin token, on the first replica.
         type: path
         default: /etc/novacron/pki
   firewall:
     short_description: Opens the migration ports only to nodes of the inventory, and the metrics to Prometheus
   ovn_check:
-    short_description: Refuses a node on which OVN cannot be set up, or cannot be taken away
+    short_description: Checks that OVN can be set up on, or removed from, a node
   tunnels:
     short_description: Tests that the nodes with OVN reach each other and the replicas
   monitored:
@@ -113,4 +113,4 @@ argument_specs:
   renew:
     short_description: Makes the agent renew its certificates, and waits for them
   ready:
-    short_description: Waits until the node is connected and runs the wanted version
+    short_description: Waits until the node is connected and runs the requested version

@@ -1,6 +1,6 @@
 ---
 # For another version than the one that runs: its program has to be there, but nothing else of it.
-- name: Have the version check the agent's configuration
+- name: Validate the agent's configuration
   ansible.builtin.command:
     argv:
       - "{{ agent_program_of_version }}"
@@ -13,7 +13,7 @@
   failed_when: false
   check_mode: false
 
-- name: Keep its refusal for the end of the checks
+- name: Record validation errors
   ansible.builtin.include_role:
     name: novacron.cluster.release
     tasks_from: refused

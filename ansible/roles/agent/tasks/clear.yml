@@ -14,8 +14,8 @@
     that: agent_vms.matched == 0
     fail_msg: >-
       {{ inventory_hostname }} still has VMs ({{ agent_vms.files | map(attribute='path') | map('basename') | unique |
-      join(', ') }}), which may run on other nodes, too. Let its agent join again (add_node with agent_rejoin=true): it
-      removes them. Or end and undefine these domains with virsh, and run this playbook again
+      join(', ') }}), which may also be running on other nodes. Rejoin its agent (add_node with agent_rejoin=true): it
+      removes them. Or destroy and undefine these domains with virsh, and run this playbook again
     quiet: true
 
 - name: List the guests that stay on the machine
@@ -25,15 +25,15 @@
   changed_when: false
   check_mode: false
 
-- name: Look at OVN
+- name: Inspect OVN
   ansible.builtin.include_tasks: ovn_look.yml
   vars:
     agent_ovn_state: absent
 
-- name: Check that OVN can be taken away
+- name: Check that OVN can be removed
   ansible.builtin.assert:
     that: agent_ovn_node.faults | length == 0
-    fail_msg: "OVN stays on {{ inventory_hostname }}: {{ agent_ovn_node.faults | join('; ') }}. Mend that and run this playbook again"
+    fail_msg: "OVN cannot be removed from {{ inventory_hostname }}: {{ agent_ovn_node.faults | join('; ') }}. Fix this and run this playbook again"
     quiet: true
 
 # Before the firewall, which guards its tunnels.
@@ -64,7 +64,7 @@
     - /etc/pki/qemu/ca-cert.pem
     - /etc/novacron/agent.toml
 
-- name: Name the guests that stay on the machine
+- name: Report the guests that remain on the machine
   ansible.builtin.debug:
-    msg: "These guests stay on {{ inventory_hostname }}, as domains of libvirt's own: {{ agent_domains.stdout_lines | select | join(', ') }}"
+    msg: "These guests stay on {{ inventory_hostname }}, as unmanaged libvirt domains: {{ agent_domains.stdout_lines | select | join(', ') }}"
   when: agent_domains.stdout | trim | length > 0

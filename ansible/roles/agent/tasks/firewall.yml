@@ -14,7 +14,7 @@
     mode: "0644"
     validate: nft --check --file %s
 
-- name: Create the service that loads them
+- name: Create the firewall service
   ansible.builtin.template:
     src: novacron-firewall.service.j2
     dest: /etc/systemd/system/novacron-firewall.service

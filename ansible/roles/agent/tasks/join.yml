@@ -4,12 +4,12 @@
     path: "{{ agent_tls_dir }}/agent.pem"
   register: agent_identity
 
-- name: Join the cell
+- name: Join the cluster
   when:
     - not agent_identity.stat.exists or agent_rejoin | bool
     - not ansible_check_mode
   block:
-    # Runs on the machine with the first administrator's token, so that this token is never copied.
+    # Runs on the machine with the initial admin token, so that this token is never copied.
     - name: Create a join token for this node only
       ansible.builtin.shell:
         cmd: >-
@@ -24,7 +24,7 @@
       no_log: true
 
     # The node creates its keys itself, and they never leave it.
-    - name: Join with it
+    - name: Join with the token
       ansible.builtin.command:
         argv: >-
           {{ ['runuser', '-u', 'novacron-agent', '--', '/opt/novacron/current/agent/bin/novacron-agent', 'join',

@@ -96,7 +96,7 @@
     contains: 'lock_manager = "lockd"'
   register: agent_leases
 
-- name: Check whether guests run
+- name: Check for running guests
   ansible.builtin.find:
     paths: /run/libvirt/qemu
     patterns: "*.xml"

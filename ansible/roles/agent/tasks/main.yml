@@ -1,5 +1,5 @@
 ---
-- name: Check what OVN needs
+- name: Check the OVN prerequisites
   ansible.builtin.include_tasks: ovn_check.yml
 
 - name: Install libvirt and QEMU
@@ -64,17 +64,17 @@
         label: "{{ item.path }}"
 
     # After QEMU's directory was created: libvirt does not start without it.
-    - name: Set libvirt up
+    - name: Set up libvirt
       ansible.builtin.include_tasks: libvirt.yml
       when: agent_libvirt.stat.exists
 
-    - name: Write its configuration
+    - name: Write the agent's configuration
       ansible.builtin.include_tasks: configuration.yml
 
-    - name: Join the node to the cell
+    - name: Join the node to the cluster
       ansible.builtin.include_tasks: join.yml
 
-    - name: Open its ports only to those that need them
+    - name: Configure the firewall
       ansible.builtin.include_tasks: firewall.yml
       when: agent_firewall
 
@@ -86,6 +86,6 @@
     - name: Start the agent, or restart it after changes
       ansible.builtin.include_tasks: start.yml
 
-    - name: Take OVN away
+    - name: Remove OVN
       ansible.builtin.include_tasks: ovn_withdraw.yml
       when: not agent_ovn | bool and agent_ovn_node.record is not none

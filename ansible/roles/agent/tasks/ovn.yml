@@ -1,7 +1,7 @@
 ---
 # First of all, so that a run that was interrupted still knows which packages were not here before. Settings are noted
 # once they are made: other remotes than those noted or wanted are somebody else's.
-- name: Note what this role installs
+- name: Record which packages this role installs
   ansible.builtin.copy:
     content: "{{ agent_ovn_node.wanted | combine({'settings': agent_ovn_before.settings}) | to_nice_json }}\n"
     dest: "{{ agent_ovn_record }}"
@@ -28,7 +28,7 @@
   when: agent_ovn_directories is not changed or not ansible_check_mode
   block:
     # Each start of Open vSwitch reads it. The leader accepts only the name in the node's certificate.
-    - name: Give Open vSwitch the node's name
+    - name: Set the Open vSwitch system ID to the node's name
       ansible.builtin.copy:
         content: "{{ agent_node_name }}\n"
         dest: /etc/openvswitch/system-id.conf
@@ -37,7 +37,7 @@
         mode: "0644"
 
     # They apply from a unit's next start on: a restart of Open vSwitch would interrupt guests.
-    - name: Write the settings of their units
+    - name: Write the systemd drop-ins
       ansible.builtin.template:
         src: "{{ item.value }}"
         dest: /etc/systemd/system/{{ item.key }}.service.d/novacron.conf
@@ -56,7 +56,7 @@
         group: root
         mode: "0644"
 
-    - name: Create its service
+    - name: Create the reconnect service
       ansible.builtin.template:
         src: novacron-ovn-reconnect.service.j2
         dest: /etc/systemd/system/novacron-ovn-reconnect.service
@@ -74,7 +74,7 @@
       - ovn-host
     release_recommended: false
 
-- name: Run them
+- name: Start Open vSwitch and OVN
   when: agent_ovn_node.record is not none or not ansible_check_mode
   block:
     - name: Start Open vSwitch, now and at boot
@@ -85,7 +85,7 @@
         daemon_reload: true
 
     # ovn-controller follows at once, and guests go on.
-    - name: Tell it the replicas, and the address of the tunnels
+    - name: Configure the OVN remotes and the tunnel address
       ansible.builtin.command:
         argv: "{{ ['ovs-vsctl', '--no-wait', '--timeout=20', 'set', 'Open_vSwitch', '.'] + agent_ovn_assignments }}"
       changed_when: true
@@ -103,7 +103,7 @@
         name: ovn-controller
         state: "{{ 'restarted' if agent_ovn_node.lacks_certificate else 'started' }}"
 
-    - name: Note the settings
+    - name: Record the settings
       ansible.builtin.copy:
         content: "{{ agent_ovn_node.wanted | to_nice_json }}\n"
         dest: "{{ agent_ovn_record }}"
@@ -111,7 +111,7 @@
         group: root
         mode: "0644"
 
-    - name: Start the service that connects it to a new leader
+    - name: Start the reconnect service
       ansible.builtin.include_role:
         name: novacron.cluster.release
         tasks_from: service

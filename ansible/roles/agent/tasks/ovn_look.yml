@@ -1,6 +1,6 @@
 ---
 # `agent_ovn_state` is what is wanted. A node has OVN until it was taken away, whatever the inventory says.
-- name: Look at Open vSwitch and OVN
+- name: Inspect Open vSwitch and OVN
   novacron.cluster.ovn_node_info:
     record: "{{ agent_ovn_record }}"
     state: "{{ agent_ovn_state }}"
@@ -10,6 +10,6 @@
     datapath: "{{ agent_ovn_datapath }}"
   register: agent_ovn_node
 
-- name: Note the address of the node's tunnels, if it has or gets any
+- name: Record the node's tunnel address, if any
   ansible.builtin.set_fact:
     agent_ovn_tunnel: "{{ (agent_ovn_node.wanted | default(agent_ovn_node.record)).settings['ovn-encap-ip'] | default('') }}"

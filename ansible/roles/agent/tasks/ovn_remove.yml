@@ -5,14 +5,14 @@
     path: /etc/systemd/system/novacron-ovn-reconnect.service
   register: agent_ovn_reconnecting
 
-- name: Stop it
+- name: Stop the reconnect service
   ansible.builtin.systemd_service:
     name: novacron-ovn-reconnect
     state: stopped
     enabled: false
   when: agent_ovn_reconnecting.stat.exists
 
-- name: Remove it, and the settings of Debian's units
+- name: Remove the reconnect service and the systemd drop-ins
   ansible.builtin.file:
     path: "{{ item }}"
     state: absent
@@ -43,7 +43,7 @@
   changed_when: true
   when: agent_ovn_node.has_switch
 
-- name: Give Open vSwitch its earlier name back
+- name: Restore the previous Open vSwitch system ID
   ansible.builtin.copy:
     content: "{{ agent_ovn_node.record.system_id }}\n"
     dest: /etc/openvswitch/system-id.conf
@@ -66,9 +66,9 @@
     purge: true
   when: agent_ovn_node.removable | length > 0
 
-- name: Name the packages that stay
+- name: Report the packages that remain
   ansible.builtin.debug:
-    msg: "{{ agent_ovn_staying | join(' and ') }} stays on {{ inventory_hostname }}: other bridges or packages need it by now"
+    msg: "{{ agent_ovn_staying | join(' and ') }} stays on {{ inventory_hostname }}: other bridges or packages now depend on it"
   when: agent_ovn_staying | length > 0
   vars:
     agent_ovn_staying: "{{ agent_ovn_node.record.packages | difference(agent_ovn_node.removable) }}"
@@ -78,6 +78,6 @@
     path: "{{ agent_ovn_record }}"
     state: absent
 
-- name: Note that the node has no tunnels
+- name: Record that the node has no tunnels
   ansible.builtin.set_fact:
     agent_ovn_tunnel: ""

@@ -1,6 +1,6 @@
 ---
 # The cluster knows stopped VMs and those that are about to arrive; `ovn_look.yml` has asked the node's libvirt. Runs on
-# the machine with the first administrator's token, so that this token is never copied. 3 means: no such node.
+# the machine with the initial admin token, so that this token is never copied. 3 means: no such node.
 - name: Ask the cluster for the node's VMs in overlay networks
   ansible.builtin.shell:
     cmd: >-
@@ -25,7 +25,7 @@
   ansible.builtin.assert:
     that: agent_ovn_objections | length == 0
     fail_msg: >-
-      OVN stays on {{ inventory_hostname }}: {{ agent_ovn_objections | join('; ') }}. Mend that and run this playbook
+      OVN cannot be removed from {{ inventory_hostname }}: {{ agent_ovn_objections | join('; ') }}. Fix this and run this playbook
       again, or set agent_ovn to true
     quiet: true
   vars:
@@ -34,10 +34,10 @@
     # Release 0.5 has no such fields, and no such VMs.
     agent_ovn_vms: "{{ agent_ovn_view.ovn.vms | default(0) }}"
     agent_ovn_objections: >-
-      {{ (['the cluster could not be asked for its VMs (' ~ agent_ovn_asked.stderr | default(agent_ovn_asked.msg, true) | trim ~ ')']
+      {{ (['cannot query the cluster for its VMs (' ~ agent_ovn_asked.stderr | default(agent_ovn_asked.msg, true) | trim ~ ')']
       if agent_ovn_status | int not in (0, 3) else [])
-      + (['VMs in overlay networks are on it or on their way to it (' ~ agent_ovn_vms ~ '): move them away (novacron node drain '
-      ~ agent_node_name ~ '), or take their NICs out (novacron vm nic rm) and start them once'] if agent_ovn_vms | int else [])
-      + (['the cluster has not heard from its agent that it takes no more such VMs']
+      + (['VMs in overlay networks are on it or migrating to it (' ~ agent_ovn_vms ~ '): move them away (novacron node drain '
+      ~ agent_node_name ~ '), or remove their NICs (novacron vm nic rm) and start them once'] if agent_ovn_vms | int else [])
+      + (['its agent has not yet reported that it no longer accepts VMs in overlay networks']
       if agent_ovn_withdrawn | default(false) and agent_ovn_view.inventory.ovn | default(none) else [])
       + agent_ovn_node.faults }}

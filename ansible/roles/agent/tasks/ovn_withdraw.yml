@@ -1,7 +1,7 @@
 ---
 # A VM may have been placed here since the first check. So the node first stops offering OVN, and is checked again once
 # the cluster knows that.
-- name: Have the node get no more VMs in overlay networks
+- name: Stop placing VMs with overlay networks on the node
   when: not ansible_check_mode
   block:
     - name: Leave OVN out of the agent's configuration
@@ -14,7 +14,7 @@
     - name: Restart the agent
       ansible.builtin.include_tasks: start.yml
 
-    - name: Look at the node again
+    - name: Inspect the node again
       ansible.builtin.include_tasks: ovn_look.yml
       vars:
         agent_ovn_state: absent
@@ -24,7 +24,7 @@
       vars:
         agent_ovn_withdrawn: true
   rescue:
-    - name: Keep the reason
+    - name: Record the error
       ansible.builtin.set_fact:
         agent_ovn_refusal: "{{ ansible_failed_result.msg | default('a task has failed') }}"
         agent_ovn_tunnel: "{{ agent_ovn_node.record.settings['ovn-encap-ip'] }}"
@@ -32,10 +32,10 @@
     - name: Put OVN back into the configuration
       ansible.builtin.include_tasks: configuration.yml
 
-    - name: Restart the agent with it
+    - name: Restart the agent with OVN
       ansible.builtin.include_tasks: start.yml
 
-    - name: Stop here
+    - name: Report the error
       ansible.builtin.fail:
         msg: "{{ agent_ovn_refusal }}"
 

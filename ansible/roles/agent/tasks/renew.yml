@@ -5,7 +5,7 @@
     checksum_algorithm: sha256
   register: agent_before
 
-- name: Make the agent renew it
+- name: Trigger the certificate renewal
   ansible.builtin.systemd_service:
     name: novacron-agent
     state: reloaded

@@ -1,7 +1,7 @@
 ---
 # For the nodes of the play that have OVN, which test each other. If the play is limited, each also tests against two of
 # the other nodes: the tasks then run there, too, and pass over one that cannot be reached.
-- name: Choose the nodes that take part
+- name: Select the nodes to test
   ansible.builtin.set_fact:
     agent_probe_run: "{{ 1000000000 | random }}"
     agent_probe_all: >-
@@ -41,7 +41,7 @@
       failed_when: false
       ignore_unreachable: true
 
-    - name: Send from there
+    - name: Send probes from nodes outside the play
       novacron.cluster.tunnel_probe:
         step: send
         name: "{{ item.end.name }}"
@@ -53,14 +53,14 @@
         label: "{{ item.item }}"
       register: agent_probe_sent
 
-    - name: Send to the other nodes
+    - name: Send probes to the other nodes
       novacron.cluster.tunnel_probe:
         step: send
         name: "{{ agent_node_name }}"
         address: "{{ agent_ovn_address }}"
         peers: "{{ agent_probe_inside + agent_probe_sent.results | default([]) | map(attribute='end') | list }}"
 
-    - name: Collect what has arrived, and try the replicas
+    - name: Collect the probes and test the replicas
       novacron.cluster.tunnel_probe:
         step: collect
         name: "{{ agent_node_name }}"
@@ -70,7 +70,7 @@
         replicas: "{{ agent_ovn_replicas }}"
       register: agent_probe_heard
 
-    - name: Collect what has arrived outside the play
+    - name: Collect the probes on nodes outside the play
       novacron.cluster.tunnel_probe:
         step: collect
         name: "{{ item.end.name }}"
@@ -83,7 +83,7 @@
         label: "{{ item.item.item }}"
       register: agent_probe_heard_there
 
-    - name: Name the nodes that could not take part
+    - name: Report the nodes that were not tested
       ansible.builtin.debug:
         msg: "The tunnels between {{ inventory_hostname }} and {{ item.item }} were not tested: {{ item.msg | default('') }}"
       loop: "{{ agent_probe_there.results | default([]) | rejectattr('end', 'defined') | list }}"

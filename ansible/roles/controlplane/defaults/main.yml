@@ -7,17 +7,17 @@ controlplane_etcd_endpoints: >-
   {{ groups['novacron_etcd'] | map('extract', hostvars, 'novacron_address') | map('novacron.cluster.in_url') | map('regex_replace', '$', ':2379') }}
 # Must be the same as etcd_quota_bytes.
 controlplane_etcd_quota_bytes: 2147483648
-# More settings for controlplane.toml, by section: {scheduler: {cpu_overcommit: 4.0}}.
+# Additional settings for controlplane.toml, by section: {scheduler: {cpu_overcommit: 4.0}}.
 controlplane_settings: {}
-# The password of user in [alerts.mail]; the role writes it to /etc/novacron/mail-password, for password_file.
+# The SMTP password for [alerts.mail]; the role writes it to /etc/novacron/mail-password, for password_file.
 controlplane_mail_password: ""
-# Whether nodes have power devices that this replica can switch them off with; installs the fence agents.
+# Installs the fence agents, which this replica needs to fence nodes through their power devices.
 controlplane_power_devices: false
-# Installs the programs of OVN's databases, for overlay networks; by default if any node has OVN.
+# Installs the OVN database packages, for overlay networks; by default if any node has OVN.
 controlplane_ovn: "{{ groups['novacron_agents'] | map('extract', hostvars) | map(attribute='agent_ovn', default=false) | map('bool') is any }}"
 # Skips the installation of the program.
 controlplane_installed: false
-# The directory with the cell's CAs and the first administrator's token, on the first control plane machine.
+# The directory with the cluster's CAs and the initial admin token, on the first control plane machine.
 controlplane_pki_dir: /etc/novacron/pki
 # Whether the command of `ask` changes something.
 controlplane_changes: false
@@ -25,6 +25,6 @@ controlplane_changes: false
 controlplane_needed: "{{ groups['novacron_controlplane'] }}"
 controlplane_members_lost_max: 0
 controlplane_nodes_silent_max: 0
-# Whether `health` also waits until the followers have a copy of OVN's database, and how many seconds at least.
+# Whether `health` also waits until the followers have a copy of OVN's database, and the minimum timeout.
 controlplane_awaits_ovn_copies: false
 controlplane_ovn_copy_wait_s: 60

@@ -25,28 +25,28 @@ argument_specs:
         type: int
         default: 2147483648
       controlplane_settings:
-        description: More settings of C(controlplane.toml), by section.
+        description: Additional settings for C(controlplane.toml), by section.
         type: dict
         default: {}
       controlplane_mail_password:
         description:
-          - The password for the mail server that takes mails about alerts.
-          - It is written to C(/etc/novacron/mail-password), which C(password_file) in C([alerts.mail]) has to name.
+          - The SMTP password for alert emails.
+          - It is written to C(/etc/novacron/mail-password), which C(password_file) in C([alerts.mail]) must point to.
         type: str
         default: ""
       controlplane_power_devices:
-        description: Whether to install the programs that switch nodes off through their power devices.
+        description: Whether to install the fence agents, which power off nodes through their power devices.
         type: bool
         default: false
       controlplane_ovn:
-        description: Whether to install the programs of OVN's databases; by default if any node has C(agent_ovn).
+        description: Whether to install the OVN database packages; by default if any node has C(agent_ovn).
         type: bool
       controlplane_installed:
         description: Whether to skip the installation of the program.
         type: bool
         default: false
       controlplane_pki_dir:
-        description: Directory with the cell's CAs and the first administrator's token, on the first replica.
+        description: Directory with the cluster's CAs and the initial admin token, on the first replica.
         type: path
         default: /etc/novacron/pki
   health:
@@ -61,25 +61,25 @@ argument_specs:
         type: int
         default: 0
       controlplane_nodes_silent_max:
-        description: How many nodes may be silent.
+        description: How many nodes may be unreachable.
         type: int
         default: 0
       controlplane_awaits_ovn_copies:
-        description: Whether to wait, too, until the followers have a copy of OVN's database.
+        description: Whether to also wait until the followers have a copy of OVN's database.
         type: bool
         default: false
       controlplane_ovn_copy_wait_s:
-        description: The playbook goes on without these copies after at least so many seconds.
+        description: The minimum number of seconds to wait for these copies before continuing without them.
         type: int
         default: 60
   ovn_check:
-    short_description: Refuses a machine on which other programs have the ports of OVN's databases
+    short_description: Checks that the OVN database ports are free
   ovn:
-    short_description: Installs the programs of OVN's databases, without their units
+    short_description: Installs the OVN database packages, without their units
   ovn_remove:
-    short_description: Removes these programs, unless an overlay network needs them
+    short_description: Removes the OVN database packages, unless an overlay network needs them
   ask:
-    short_description: Runs the command novacron on the machine with the first administrator's token
+    short_description: Runs the command novacron on the machine with the initial admin token
     description:
       - The result is in C(controlplane_answer).
     options:

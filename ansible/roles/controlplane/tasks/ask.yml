@@ -1,5 +1,5 @@
 ---
-# Runs on the machine with the first administrator's token, so that this token is never copied.
+# Runs on the machine with the initial admin token, so that this token is never copied.
 - name: Run novacron
   ansible.builtin.shell:
     cmd: >-

@@ -1,5 +1,5 @@
 ---
-# Runs on the machine with the first administrator's token, so that this token is never copied. The caller
+# Runs on the machine with the initial admin token, so that this token is never copied. The caller
 # excludes machines that it has not reached yet: a new run must be able to reach the one that failed.
 - name: Wait until the cluster is healthy
   ansible.builtin.shell:
@@ -48,8 +48,8 @@
       changed_when: false
       check_mode: false
   rescue:
-    - name: Go on without them
+    - name: Continue without the copies
       ansible.builtin.debug:
         msg: >-
-          Not every follower has a copy of OVN's database (novacron doctor names them). If one of them leads next, overlay
+          Not every follower has a copy of OVN's database (novacron doctor lists them). If one of them leads next, overlay
           networks pause for up to 2 s.

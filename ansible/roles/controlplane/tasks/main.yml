@@ -4,7 +4,7 @@
   when: not controlplane_installed
 
 # What they recommend is for other devices.
-- name: Install the programs that switch nodes off
+- name: Install the fence agents
   ansible.builtin.include_role:
     name: novacron.cluster.release
     tasks_from: packages
@@ -18,7 +18,7 @@
   when: controlplane_power_devices
 
 # Always: an identity provider is added through the API, without a playbook.
-- name: Install the program that asks directories, and the public CAs
+- name: Install the LDAP client and the public CAs
   ansible.builtin.include_role:
     name: novacron.cluster.release
     tasks_from: packages
@@ -28,19 +28,19 @@
       - ca-certificates
     release_recommended: false
 
-- name: Check whether it is installed
+- name: Check whether the control plane is installed
   ansible.builtin.stat:
     path: /etc/novacron/tls
   register: controlplane_tls
 
 # In check mode before the first run, there is nothing to compare with.
-- name: Configure it
+- name: Configure the replica
   when: controlplane_tls.stat.exists
   block:
-    - name: Install the programs of OVN's databases
+    - name: Install the OVN database packages
       ansible.builtin.include_tasks: ovn.yml
 
-    - name: Copy its certificates
+    - name: Copy the replica's certificates
       ansible.builtin.include_role:
         name: novacron.cluster.pki
         tasks_from: hand_over
@@ -58,7 +58,7 @@
       when: controlplane_mail_password | length > 0
       no_log: true
 
-    - name: Write its configuration
+    - name: Write the replica's configuration
       ansible.builtin.template:
         src: controlplane.toml.j2
         dest: /etc/novacron/controlplane.toml

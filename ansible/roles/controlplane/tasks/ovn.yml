@@ -7,7 +7,7 @@
 - name: Install OVN's databases
   when: controlplane_ovn | bool and not controlplane_ovn_found.is_foreign
   block:
-    - name: Note that this role installs them
+    - name: Record that this role installs ovn-central
       ansible.builtin.copy:
         content: "{{ {'packages': ['ovn-central']} | to_nice_json }}\n"
         dest: "{{ controlplane_ovn_record }}"
@@ -16,7 +16,7 @@
         mode: "0644"
 
     # The package would start databases of its own. `systemctl mask` is this link.
-    - name: Mask their units
+    - name: Mask the ovn-central units
       ansible.builtin.file:
         src: /dev/null
         dest: /etc/systemd/system/{{ item }}.service

@@ -1,5 +1,5 @@
 ---
-- name: Look for OVN's databases, and at their ports
+- name: Check for existing OVN databases and port conflicts
   novacron.cluster.ovn_replica_info:
     record: "{{ controlplane_ovn_record }}"
     ports:
@@ -8,7 +8,7 @@
   register: controlplane_ovn_found
   when: controlplane_ovn | bool
 
-- name: Refuse a replica on which they could not serve
+- name: Check that the replica can serve the OVN databases
   ansible.builtin.assert:
     that: controlplane_ovn_found.faults | length == 0
     fail_msg: >-

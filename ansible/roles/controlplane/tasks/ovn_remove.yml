@@ -5,7 +5,7 @@
   register: controlplane_ovn_noted
   when: not controlplane_ovn | bool
 
-- name: Take them away, unless an overlay network needs them
+- name: Remove the OVN databases, unless an overlay network needs them
   when: not controlplane_ovn | bool and controlplane_ovn_noted.stat.exists
   block:
     - name: Read the cluster's status
@@ -15,12 +15,12 @@
         controlplane_members_lost_max: "{{ groups['novacron_etcd'] | length }}"
         controlplane_nodes_silent_max: "{{ groups['novacron_agents'] | length }}"
 
-    - name: Say why they stay
+    - name: Report why the OVN databases remain
       ansible.builtin.debug:
         msg: ovn-central stays on {{ inventory_hostname }} until the last overlay network is deleted (novacron network rm)
       when: controlplane_cluster.ovn | default(none) is not none
 
-    - name: Remove them
+    - name: Remove the OVN databases
       when: controlplane_cluster.ovn | default(none) is none
       block:
         - name: Remove the package
@@ -29,7 +29,7 @@
             state: absent
             purge: true
 
-        - name: Remove the masks of its units, and then the record
+        - name: Unmask the units and remove the record
           ansible.builtin.file:
             path: "{{ item }}"
             state: absent

@@ -2,7 +2,7 @@
 controlplane_command: /opt/novacron/current/controlplane/bin/novacron
 controlplane_urls: >-
   {{ groups['novacron_controlplane'] | map('extract', hostvars, 'novacron_address') | map('novacron.cluster.in_url', 8443) }}
-# The cell's files that a replica needs, with their source and destination.
+# The cluster's files that a replica needs, with their source and destination.
 controlplane_files:
   - from: ca.crt
     to: /etc/novacron/tls/ca.crt

@@ -8,13 +8,13 @@ argument_specs:
         type: str
         required: true
   serves:
-    short_description: Checks whether a member serves
+    short_description: Checks whether a member is healthy
   rejoin:
     short_description: Adds a member without data to the cluster, and starts it
   main:
-    short_description: A member of the etcd cluster that holds the cell's records
+    short_description: A member of the etcd cluster that holds the cluster's records
     description:
-      - Only members and replicas, with certificates from the cell's etcd CA, can connect.
+      - Only members and replicas, with certificates from the cluster's etcd CA, can connect.
     options:
       etcd_members:
         description: The inventory names of all members; 1, 3 or 5.

@@ -16,7 +16,7 @@
     # ID, whether it has started, name, peer URL and client URL. Empty for a new member.
     etcd_listed: "{{ etcd_list.stdout_lines | map('split', ', ') | selectattr('3', 'equalto', etcd_joining_url) }}"
 
-- name: Check that it does not answer
+- name: Check that the lost member does not respond
   ansible.builtin.command:
     argv: "{{ etcd_command[:1] + ['--endpoints=' ~ etcd_joining_client_url] + etcd_command[2:] + etcd_answers }}"
   environment: "{{ etcd_environment }}"

@@ -13,13 +13,13 @@
   failed_when: false
   changed_when: etcd_added.rc == 0
 
-- name: Check that it was added
+- name: Check that the member was added
   ansible.builtin.assert:
     that: etcd_added.rc == 0
     fail_msg: >-
       The other members refuse to add {{ inventory_hostname }}: {{ etcd_added.stderr_lines | last | default('no
-      answer') }}. They always do while another member is missing. Name all lost members (-e novacron_member=A,B),
-      which removes them first. Its data were not changed
+      response') }}. This always happens while another member is missing. Name all lost members (-e novacron_member=A,B),
+      which removes them first. The member's data was not changed
     quiet: true
 
 - name: List the members again
@@ -30,7 +30,7 @@
   register: etcd_list
   changed_when: false
 
-- name: Store the settings for its start
+- name: Store the member's startup settings
   ansible.builtin.set_fact:
     etcd_joins:
       host: "{{ etcd_asked.host }}"

@@ -20,7 +20,7 @@
   register: etcd_found
 
 # A member whose first start has not completed has never served, even if it has written data.
-- name: Record whether it has data, and whether it has ever served
+- name: Record whether the member has data, and whether it has ever served
   ansible.builtin.set_fact:
     etcd_has_data: "{{ etcd_found.results[1].stat.exists }}"
     etcd_is_new: "{{ etcd_found.results[3].stat.exists or not (etcd_found.results[1].stat.exists or etcd_found.results[2].stat.exists) }}"
@@ -30,7 +30,7 @@
     - etcd_has_data
     - etcd_members | map('extract', hostvars) | selectattr('etcd_has_data', 'defined') | rejectattr('etcd_has_data') | length > 0
   block:
-    - name: Check whether it serves
+    - name: Check whether the member is healthy
       ansible.builtin.include_tasks: serves.yml
 
     # Only a serving member has the current list; without a majority, etcd 3.4 returns an old one.

@@ -34,7 +34,7 @@
         - "{{ etcd_tls_dir }}"
         - /etc/systemd/system/etcd.service.d
 
-    - name: Copy its certificate
+    - name: Copy the member's certificate
       ansible.builtin.include_role:
         name: novacron.cluster.pki
         tasks_from: hand_over
@@ -57,7 +57,7 @@
         - not etcd_has_data
         - etcd_joins is not defined
 
-    - name: Write its settings
+    - name: Write the member's settings
       ansible.builtin.template:
         src: etcd.j2
         dest: /etc/default/etcd
@@ -125,7 +125,7 @@
   ansible.builtin.include_tasks: promote.yml
   when: etcd_joins is defined
 
-- name: Wait until it answers
+- name: Wait until the member responds
   ansible.builtin.command:
     argv: "{{ etcd_health }}"
   environment: "{{ etcd_environment }}"

@@ -1,6 +1,6 @@
 ---
 # Before its old data are deleted.
-- name: Add it to the cluster
+- name: Add the member to the cluster
   ansible.builtin.include_tasks: join.yml
   vars:
     etcd_asked: >-
@@ -26,7 +26,7 @@
     group: root
     mode: "0755"
 
-- name: Make the unit read them
+- name: Add the join settings to the unit
   ansible.builtin.copy:
     dest: /run/systemd/system/etcd.service.d/novacron-rejoin.conf
     content: |
@@ -43,7 +43,7 @@
     daemon_reload: true
   failed_when: false
 
-- name: Delete its old data
+- name: Delete the member's old data
   ansible.builtin.file:
     path: "{{ etcd_data_dir }}/member"
     state: absent

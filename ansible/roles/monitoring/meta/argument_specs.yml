@@ -1,9 +1,9 @@
 ---
 argument_specs:
   main:
-    short_description: Prometheus and Alertmanager for a cell
+    short_description: Prometheus and Alertmanager for a cluster
     description:
-      - Sets up Debian's packages with NovaCron's alert rules, and the dashboards where a Grafana is installed.
+      - Sets up Debian's packages with NovaCron's alert rules, and the dashboards if Grafana is installed.
     options:
       monitoring_listen:
         description: The address at which Prometheus and Alertmanager listen, without a password.
@@ -22,7 +22,7 @@ argument_specs:
         type: str
         default: 15s
       monitoring_receivers:
-        description: Alertmanager's receivers; the first one gets what no route sends elsewhere.
+        description: Alertmanager receivers; the first is the default for alerts that match no route.
         type: list
         elements: dict
         default: []
@@ -32,7 +32,7 @@ argument_specs:
         elements: dict
         default: []
       monitoring_global:
-        description: Alertmanager's global settings, such as those for mail.
+        description: Alertmanager's global settings, such as those for email.
         type: dict
         default: {}
       monitoring_group_wait:
@@ -44,7 +44,7 @@ argument_specs:
         type: str
         default: 1m
       monitoring_repeat_interval:
-        description: When a message is repeated if nothing has changed.
+        description: How often a notification is repeated if nothing has changed.
         type: str
         default: 12h
       monitoring_alerts_max:
@@ -52,7 +52,7 @@ argument_specs:
         type: int
         default: 100
       monitoring_docs_url:
-        description: Where the manual is, for the links to runbooks in alerts; every replica serves it below C(/docs).
+        description: The manual's URL, for runbook links in alerts; every replica serves the manual at C(/docs).
         type: str
         default: docs
       monitoring_scrape_configs:
@@ -64,8 +64,8 @@ argument_specs:
         description: This machine's service account in NovaCron.
         type: str
       monitoring_pki_dir:
-        description: Directory with the cell's CAs and the first administrator's token, on the first replica.
+        description: Directory with the cluster's CAs and the initial admin token, on the first replica.
         type: path
         default: /etc/novacron/pki
   ca:
-    short_description: Copies the CA's certificate, by which Prometheus knows the replicas
+    short_description: Copies the CA certificate with which Prometheus verifies the replicas

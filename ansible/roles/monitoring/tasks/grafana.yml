@@ -8,7 +8,7 @@
     mode: "0644"
     directory_mode: "0755"
 
-- name: Name them and Prometheus to Grafana
+- name: Provision the dashboards and the data source in Grafana
   ansible.builtin.template:
     src: grafana_{{ item }}.yml.j2
     dest: /etc/grafana/provisioning/{{ item }}s/novacron.yml

@@ -6,8 +6,8 @@
   failed_when: false
   no_log: true
 
-# It may have been deleted, or belong to a cell that was replaced.
-- name: Check whether the control plane still takes it
+# It may have been deleted, or belong to a cluster that was replaced.
+- name: Check whether the key is still valid
   ansible.builtin.uri:
     url: "{{ monitoring_urls | first }}/api/v1/me"
     ca_path: "{{ monitoring_dir }}/novacron-ca.crt"
@@ -25,9 +25,9 @@
     - monitoring_key.content is not defined or monitoring_answer.status == 401
     - not ansible_check_mode
   block:
-    # Runs on the machine with the first administrator's token, so that this token is never copied. A key can not be
+    # Runs on the machine with the initial admin token, so that this token is never copied. A key can not be
     # read again, so the account of a lost one is replaced.
-    - name: Create a service account that may only read, with a key
+    - name: Create a read-only service account and its key
       ansible.builtin.shell:
         cmd: >-
           set -e;

@@ -1,5 +1,5 @@
 ---
-- name: Check for configurations that the packages did not bring
+- name: Check for modified package configuration files
   ansible.builtin.command:
     argv: [dpkg, --verify, "{{ item }}"]
   loop: [prometheus, prometheus-alertmanager]
@@ -9,25 +9,25 @@
   failed_when: false
   check_mode: false
 
-- name: Check which configurations there are
+- name: Find existing configuration files
   ansible.builtin.find:
     paths: "{{ monitoring_dir }}"
     patterns: [prometheus.yml, alertmanager.yml]
   register: monitoring_there
 
-- name: Check which of them are this role's
+- name: Find the configuration files that this role manages
   ansible.builtin.find:
     paths: "{{ monitoring_dir }}"
     patterns: [prometheus.yml, alertmanager.yml]
     contains: "# NovaCron"
   register: monitoring_own
 
-- name: Refuse to replace a configuration of somebody else
+- name: Refuse to replace an unmanaged configuration
   ansible.builtin.assert:
     that: monitoring_foreign | length == 0
     fail_msg: >-
-      {{ inventory_hostname }} has a Prometheus of its own, with {{ monitoring_foreign | join(' and ') }}. Add NovaCron's
-      jobs, rules and dashboards to it by hand (docs/alerts.md), or delete these files and run this playbook again
+      {{ inventory_hostname }} already has its own Prometheus, with {{ monitoring_foreign | join(' and ') }}. Add NovaCron's
+      jobs, rules and dashboards to it manually (docs/alerts.md), or delete these files and run this playbook again
     quiet: true
   vars:
     # Without the package, a file of that name is of another installation.
@@ -57,13 +57,13 @@
       - prometheus-alertmanager
     release_recommended: false
 
-- name: Check whether they are installed
+- name: Check whether the packages are installed
   ansible.builtin.stat:
     path: /usr/bin/amtool
   register: monitoring_tool
 
 # In check mode before the first run, there is nothing to compare with.
-- name: Configure them
+- name: Configure Prometheus and Alertmanager
   when: monitoring_tool.stat.exists
   block:
     - name: Copy the CA's certificate
@@ -72,10 +72,10 @@
     - name: Give Prometheus an API key
       ansible.builtin.include_tasks: key.yml
 
-    - name: Write their configuration
+    - name: Write the configuration
       ansible.builtin.include_tasks: configuration.yml
 
-    - name: Set the options of both
+    - name: Set the command-line options
       ansible.builtin.lineinfile:
         path: /etc/default/{{ item.unit }}
         regexp: "^ARGS="
@@ -115,11 +115,11 @@
           - "{{ monitoring_dir }}/novacron.rules.yml"
           - /etc/default/prometheus
 
-    - name: Check for a Grafana
+    - name: Check for Grafana
       ansible.builtin.stat:
         path: /etc/grafana/provisioning/dashboards
       register: monitoring_grafana
 
-    - name: Give it the dashboards
+    - name: Install the Grafana dashboards
       ansible.builtin.include_tasks: grafana.yml
       when: monitoring_grafana.stat.exists

@@ -1,12 +1,12 @@
 ---
-# The directory with the cell's CAs and certificates, on the keeper.
+# The directory with the cluster's CAs and certificates, on the CA host (pki_keeper).
 pki_dir: /etc/novacron/pki
-# The keeper is the first control plane machine. The machine that runs Ansible never stores secrets.
+# The CA host is the first control plane machine. The machine that runs Ansible never stores secrets.
 pki_keeper: "{{ groups['novacron_controlplane'] | first }}"
-# The command that creates them; a new version may add files.
+# The command that creates the certificates; a new version may add files.
 pki_program: /opt/novacron/{{ novacron_version }}/controlplane/environment/bin/novacron
 # A certificate on the machine that runs Ansible. If it is set, the control plane keeps a copy of the directory that is
 # encrypted for it in backup targets (docs/backup.md).
 pki_backup_certificate: "{{ novacron_backup_certificate | default('') }}"
-# More options for `novacron init`; the playbook `rotate_certificates` sets some.
+# Additional options for `novacron init`; the playbook `rotate_certificates` sets some.
 pki_options: []

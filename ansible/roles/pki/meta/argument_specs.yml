@@ -1,20 +1,20 @@
 ---
 argument_specs:
   main:
-    short_description: Creates the cell's CAs and missing certificates
+    short_description: Creates the cluster's CAs and missing certificates
     description:
-      - Runs only on the keeper, and never changes existing files.
+      - Runs only on the CA host (C(pki_keeper)), and never changes existing files.
     options: &options
       pki_dir:
-        description: The directory with the cell's CAs and certificates, on the keeper.
+        description: The directory with the cluster's CAs and certificates, on the CA host.
         type: path
         default: /etc/novacron/pki
       pki_keeper:
-        description: The machine that stores the cell's CAs and certificates.
+        description: The machine that stores the cluster's CAs and certificates.
         type: str
         default: "{{ groups['novacron_controlplane'] | first }}"
       pki_program:
-        description: The command that creates them.
+        description: The command that creates the certificates.
         type: path
         default: /opt/novacron/{{ novacron_version }}/controlplane/environment/bin/novacron
       pki_backup_certificate:
@@ -23,12 +23,12 @@ argument_specs:
           encrypted for it into backup targets.
         type: str
       pki_options:
-        description: More options for C(novacron init).
+        description: Additional options for C(novacron init).
         type: list
         elements: str
         default: []
   seal:
-    short_description: Encrypts the keeper's directory into one file
+    short_description: Encrypts the CA host's directory into one file
     options:
       <<: *options
       pki_certificate:
@@ -36,11 +36,11 @@ argument_specs:
         type: path
         required: true
       pki_sealed:
-        description: The file to write (CMS, DER) on the keeper.
+        description: The file to write (CMS, DER) on the CA host.
         type: path
         required: true
   hand_over:
-    short_description: Copies files of the cell to the machine that needs them
+    short_description: Copies files of the cluster to the machine that needs them
     description:
       - The machine that runs Ansible holds them only in memory, never on disk or in a log.
     options:

@@ -1,5 +1,5 @@
 ---
-- name: Read the files on the keeper
+- name: Read the files on the CA host
   novacron.cluster.kept_files_info:
     directory: "{{ pki_dir }}"
     names: "{{ pki_files | map(attribute='from') }}"

@@ -1,5 +1,5 @@
 ---
-- name: Copy the certificate that the copy is encrypted for
+- name: Copy the encryption certificate
   ansible.builtin.copy:
     src: "{{ pki_backup_certificate }}"
     dest: "{{ pki_dir }}/backup.crt"

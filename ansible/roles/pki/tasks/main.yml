@@ -4,13 +4,13 @@
     path: "{{ pki_program }}"
   register: pki_command
 
-- name: Check whether this machine has the cell's files
+- name: Check whether this machine has the cluster's files
   ansible.builtin.stat:
     path: "{{ pki_dir }}/cluster.json"
   register: pki_cell
 
-# Without these files the command would create a new cell, whose certificates the existing machines would refuse.
-- name: Check the other machines for files of a cell
+# Without these files the command would create a new cluster, whose certificates the existing machines would refuse.
+- name: Check the other machines for files of a cluster
   ansible.builtin.find:
     paths:
       - /etc/novacron
@@ -24,11 +24,11 @@
   register: pki_traces
   when: not pki_cell.stat.exists
 
-- name: Refuse to replace an existing cell
+- name: Refuse to replace an existing cluster
   ansible.builtin.assert:
     that: pki_others | length == 0
     fail_msg: >-
-      {{ inventory_hostname }} has lost {{ pki_dir }}, which contained the CAs of the cell that {{ pki_others |
+      {{ inventory_hostname }} has lost {{ pki_dir }}, which contained the CAs of the cluster that {{ pki_others |
       join(', ') }} belong to. Restore your copy of that directory, and run this playbook again (docs/backup.md)
     quiet: true
   vars:

@@ -36,7 +36,7 @@ argument_specs:
   python:
     short_description: Installs Python, which Ansible needs
   forward:
-    short_description: Refuses a version older than the one that runs
+    short_description: Refuses a downgrade
   packages:
     short_description: Installs Debian packages
     options:

@@ -1,6 +1,6 @@
 ---
 # Runs before anything is installed or written, and without Python, which may be missing.
-- name: Look for Proxmox VE, and for the CPU's features
+- name: Check for Proxmox VE and the required CPU features
   ansible.builtin.raw: >-
     dpkg-query --show --showformat '${db:Status-Status} ${Package}\n' proxmox-ve pve-qemu-kvm 2>/dev/null;
     grep -m 1 '^flags' /proc/cpuinfo
@@ -13,7 +13,7 @@
 
 # Debian's QEMU conflicts with that of Proxmox VE, and apt would remove Proxmox VE for it. On a CPU without x86-64-v2,
 # the control plane dies of an illegal instruction in numpy.
-- name: Refuse a machine that NovaCron would damage, or that cannot run it
+- name: Check that NovaCron can run safely on the machine
   ansible.builtin.assert:
     that: release_faults | length == 0
     fail_msg: "{{ inventory_hostname }}: {{ release_faults | join('; ') }}. Nothing has been changed on it"

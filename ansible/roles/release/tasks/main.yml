@@ -6,7 +6,7 @@
 - name: Make this version current
   when: release_installed.stat.exists or not ansible_check_mode
   block:
-    - name: Copy its unit, users and directories
+    - name: Copy the systemd unit, sysusers and tmpfiles configuration
       ansible.builtin.copy:
         src: "{{ release_home }}/systemd/novacron-{{ release_part }}.{{ item.kind }}"
         dest: "{{ item.to }}"
@@ -24,7 +24,7 @@
       loop_control:
         label: "{{ item.kind }}"
 
-    - name: Create its users
+    - name: Create the service users
       ansible.builtin.command:
         argv:
           - systemd-sysusers
@@ -32,7 +32,7 @@
       register: release_users
       changed_when: release_users.stderr is search('Creating|Adding')
 
-    - name: Create its directories
+    - name: Create the service directories
       ansible.builtin.command:
         argv:
           - systemd-tmpfiles

@@ -1,12 +1,12 @@
 ---
 # Starts a service, or restarts it if its files have changed, also after a run that was interrupted before the restart.
-- name: Check whether its files have changed since its start
+- name: Check whether the service's files have changed since it started
   novacron.cluster.unit_info:
     name: "{{ release_unit }}"
     files: "{{ release_files }}"
   register: release_service
 
-- name: Restart it
+- name: Restart the service
   ansible.builtin.systemd_service:
     name: "{{ release_unit }}"
     state: restarted
@@ -15,7 +15,7 @@
   when: release_service.newer | length > 0
   throttle: "{{ release_at_once }}"
 
-- name: Start it, now and at boot
+- name: Start and enable the service
   ansible.builtin.systemd_service:
     name: "{{ release_unit }}"
     state: started

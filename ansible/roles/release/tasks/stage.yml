@@ -5,7 +5,7 @@
   register: release_installed
 
 # After an upgrade of Debian in place, its packages are still those of the last Python.
-- name: Check whether it finds its packages
+- name: Check whether the installed environment works
   ansible.builtin.command:
     argv:
       - "{{ release_home }}/environment/bin/python"
@@ -24,7 +24,7 @@
       (ansible-galaxy collection install --force ./ansible)
     quiet: true
 
-- name: Check that its archive exists
+- name: Check that the release archive exists
   ansible.builtin.assert:
     that: release_archive is file
     fail_msg: >-
@@ -56,19 +56,19 @@
     label: "{{ item }}"
 
 # An installation that was interrupted before the file `installed` was written starts again from the beginning.
-- name: Install the part
+- name: Install the component
   when:
     - not release_installed.stat.exists or release_usable.rc != 0
     - not ansible_check_mode
   block:
-    - name: Unpack its archive
+    - name: Unpack the archive
       ansible.builtin.unarchive:
         src: "{{ release_archive }}"
         dest: "{{ release_home }}"
         owner: root
         group: root
 
-    - name: Create its virtual environment
+    - name: Create the virtual environment
       ansible.builtin.command:
         argv:
           - /usr/bin/python3
@@ -78,7 +78,7 @@
           - "{{ release_home }}/environment"
       changed_when: true
 
-    - name: Install its packages, with hash checks and without a network
+    - name: Install the Python packages offline, with hash checks
       ansible.builtin.command:
         argv:
           - "{{ release_home }}/environment/bin/python"
@@ -100,7 +100,7 @@
         path: "{{ release_home }}/wheels"
         state: absent
 
-    - name: Mark it as installed
+    - name: Mark the version as installed
       ansible.builtin.copy:
         content: "{{ release_version }}\n"
         dest: "{{ release_home }}/installed"

@@ -1,9 +1,9 @@
 ---
 argument_specs:
   main:
-    short_description: A machine that keeps the backups of VMs
+    short_description: A vault (backup server) for VM backups
     description:
-      - Installs Debian's borg and the vault, and lets it join the cell. C(docs/backup.md) says how to use it.
+      - Installs Debian's borg and the vault, and joins it to the cluster. See C(docs/backup.md).
     options:
       vault_name:
         description: The vault's name.
@@ -19,16 +19,16 @@ argument_specs:
         choices: [debug, info, warning, error]
         default: info
       vault_directories:
-        description: The directories that targets can be in; missing ones are created.
+        description: The directories allowed for backup targets; missing ones are created.
         type: list
         elements: path
         default: [/srv/backups]
       vault_min_age_days:
-        description: Days for which nobody can delete a backup.
+        description: The minimum age in days before a backup can be deleted.
         type: float
         default: 7
       vault_settings:
-        description: More settings of C(vault.toml), by section.
+        description: Additional settings for C(vault.toml), by section.
         type: dict
         default: {}
       vault_rejoin:
@@ -36,8 +36,8 @@ argument_specs:
         type: bool
         default: false
       vault_pki_dir:
-        description: Directory with the cell's CAs and the first administrator's token, on the first replica.
+        description: Directory with the cluster's CAs and the initial admin token, on the first replica.
         type: path
         default: /etc/novacron/pki
   join:
-    short_description: Lets the vault join the cell, or with C(vault_rejoin) join again with a new certificate
+    short_description: Joins the vault to the cluster, or with C(vault_rejoin) rejoins it with a new certificate

@@ -1,7 +1,7 @@
 ---
 galaxy_info:
   author: NovaCron
-  description: A machine that keeps the backups of NovaCron's VMs
+  description: A vault (backup server) for NovaCron VMs
   license: LicenseRef-See-README
   min_ansible_version: "2.16"
   platforms:

@@ -4,12 +4,12 @@
     path: "{{ vault_tls_dir }}/vault.pem"
   register: vault_identity
 
-- name: Join the cell
+- name: Join the cluster
   when:
     - not vault_identity.stat.exists or vault_rejoin | bool
     - not ansible_check_mode
   block:
-    # Runs on the machine with the first administrator's token, so that this token is never copied.
+    # Runs on the machine with the initial admin token, so that this token is never copied.
     - name: Create a join token for this vault only
       ansible.builtin.shell:
         cmd: >-
@@ -24,7 +24,7 @@
       no_log: true
 
     # The vault creates its key itself, and it never leaves the machine. A running vault uses the new certificate at once.
-    - name: Join with it
+    - name: Join with the token
       ansible.builtin.command:
         argv: >-
           {{ ['runuser', '-u', 'novacron-vault', '--', '/opt/novacron/current/vault/bin/novacron-vault', 'join',

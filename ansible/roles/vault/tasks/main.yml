@@ -52,7 +52,7 @@
         mode: "0644"
       when: vault_unit_directory is not changed or not ansible_check_mode
 
-    - name: Write its configuration
+    - name: Write the vault's configuration
       ansible.builtin.template:
         src: vault.toml.j2
         dest: /etc/novacron/vault.toml
@@ -61,7 +61,7 @@
         mode: "0640"
         validate: /opt/novacron/current/vault/bin/novacron-vault config check %s
 
-    - name: Join the vault to the cell
+    - name: Join the vault to the cluster
       ansible.builtin.include_tasks: join.yml
 
     - name: Start the vault, or restart it after changes
