@@ -42,8 +42,8 @@ def alert_route() -> None:
     type=click.Choice(("standard", "chat", "teams")),
     default="standard",
     show_default=True,
-    help="Message format: signed JSON (standard), text for Slack, Mattermost, Rocket.Chat or "
-    "Google Chat (chat), or a card for Microsoft Teams (teams).",
+    help="Message format: signed JSON (standard), text for Slack, Mattermost, "
+    "Rocket.Chat or Google Chat (chat), or a card for Microsoft Teams (teams).",
 )
 @click.option(
     "--secret-file",
@@ -95,15 +95,15 @@ def create_route(
     is_signed = created.webhook is not None and message_form == "standard"
     if is_signed and str(created.webhook).endswith(HIDDEN_PATH):
         invocation.terminal.tell(
-            "warning: this looks like a chat URL, and chats cannot display signed JSON: create "
-            "the route with --form chat or --form teams"
+            "warning: this looks like a chat URL, and chats cannot display signed JSON: "
+            "create the route with --form chat or --form teams"
         )
     if not is_signed or secret_file is not None or output.form is Format.JSON:
         return
     if created.secret is None:
         invocation.terminal.tell(
-            "the response with the secret was lost, and the secret cannot be shown again: delete "
-            f"{name} and create it again"
+            "the response with the secret was lost, and the secret cannot be shown again: "
+            f"delete {name} and create it again"
         )
     else:
         output.line(created.secret)

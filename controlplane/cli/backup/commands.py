@@ -163,8 +163,8 @@ def _fields(seen: BackupView, now: datetime) -> list[tuple[str, str]]:
     failure = seen.check_failure
     if failure is not None:
         checked += (
-            f"; {out.stamp(failure.at)}: {failure.detail} (this does not mean that the data is "
-            "damaged)"
+            f"; {out.stamp(failure.at)}: "
+            f"{failure.detail} (this does not mean that the data is damaged)"
         )
     return [
         ("Id", seen.id),

@@ -69,8 +69,8 @@ def create_target(
     show_created(output, answer, BackupTargetView, _place)
     if created.passphrase is None:
         invocation.terminal.tell(
-            "the response with the passphrase was lost, and the passphrase cannot be shown "
-            f"again: delete {name} and create it again"
+            "the response with the passphrase was lost, and the passphrase cannot be shown again: "
+            f"delete {name} and create it again"
         )
         return
     if output.form is Format.TABLE:
@@ -78,8 +78,8 @@ def create_target(
     else:
         invocation.terminal.tell(created.passphrase)
     invocation.terminal.tell(
-        "store this passphrase outside the cluster: if the vault is lost, the backups in this "
-        "target cannot be decrypted without it"
+        "store this passphrase outside the cluster: "
+        "if the vault is lost, the backups in this target cannot be decrypted without it"
     )
 
 
@@ -138,8 +138,8 @@ def adopt_target(
 def forget_targets(invocation: Invocation, names: tuple[str, ...], yes: bool) -> None:
     """Remove targets but keep their backups. You need the passphrase to adopt them again."""
     question = (
-        f"Remove {', '.join(names)}? The backups are kept, but the vault deletes its copy of the "
-        "passphrase."
+        f"Remove {', '.join(names)}? The backups are kept, "
+        "but the vault deletes its copy of the passphrase."
     )
     confirm(invocation, question, yes=yes)
 

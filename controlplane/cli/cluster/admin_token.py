@@ -28,6 +28,6 @@ def print_admin_token(
     token = make_admin_token(access, lifetime, SystemClock(), invocation.rng)
     invocation.terminal.print(token)
     invocation.terminal.tell(
-        f"this token has full access to cluster {access.cell} and is not shown again. Log in with "
-        "it: novacron login --endpoint URL --ca FILE --token-file -"
+        f"this token has full access to cluster {access.cell} and is not shown again. "
+        "Log in with it: novacron login --endpoint URL --ca FILE --token-file -"
     )

@@ -101,8 +101,8 @@ def step_down(invocation: Invocation, form: str | None) -> None:
         return
     seen = answer.decode(ClusterView).leader or LeaderView()
     output.line(
-        f"{seen.replica} is stepping down from term {seen.term}; show the new leader: novacron "
-        "cluster leader"
+        f"{seen.replica} is stepping down from term {seen.term}; "
+        "show the new leader: novacron cluster leader"
     )
 
 
@@ -249,9 +249,9 @@ def _recovery(restore: RestoreView) -> str:
     if not restore.waits_for:
         return "almost complete"
     return (
-        "no VM is started, placed or moved until these nodes have reported their "
-        f"VMs:\n{', '.join(restore.waits_for)}\n(for a node that is permanently off: novacron "
-        "node confirm-off NODE)"
+        "no VM is started, placed or moved until these nodes have reported their VMs:\n"
+        f"{', '.join(restore.waits_for)}\n"
+        "(for a node that is permanently off: novacron node confirm-off NODE)"
     )
 
 

@@ -100,8 +100,8 @@ def _findings(client: Client, now: datetime) -> Iterator[CellFinding]:
         yield CellFinding(
             Verdict.WARNING,
             "clock",
-            f"this machine's clock differs by {abs(seen.at - now).total_seconds():.0f} s from the "
-            "replica's",
+            f"this machine's clock differs by {abs(seen.at - now).total_seconds():.0f} s "
+            "from the replica's",
             "run timedatectl set-ntp true on both machines",
             code="own_clock_off",
         )

@@ -89,14 +89,14 @@ def _number_or_text(text: str) -> float | str:
     "limits",
     type=LimitOption(),
     multiple=True,
-    help="Change a setting, such as node_loss.off_after_s=60, scheduler.policy=pack or "
-    "rebalance.days=saturday,sunday; NAME= restores its default.",
+    help="Change a setting, such as node_loss.off_after_s=60, "
+    "scheduler.policy=pack or rebalance.days=saturday,sunday; NAME= restores its default.",
 )
 @click.option(
     "--cpu-model",
     metavar="MODEL",
-    help="Guest CPU model, applied at each VM's next start; auto selects the best model that all "
-    "nodes support.",
+    help="Guest CPU model, applied at each VM's next start; "
+    "auto selects the best model that all nodes support.",
 )
 @click.option(
     "--cpu-group",
@@ -120,8 +120,8 @@ def _number_or_text(text: str) -> float | str:
 @click.option(
     "--public-url",
     metavar="URL",
-    help="The URL at which users reach the cluster, such as https://cloud.example.com. Used for "
-    "links, consoles, single sign-on and alerts.",
+    help="The URL at which users reach the cluster, such as https://cloud.example.com. "
+    "Used for links, consoles, single sign-on and alerts.",
 )
 @click.option("--no-public-url", is_flag=True, help="Use each replica's own URL again.")
 @click.option(

@@ -79,8 +79,8 @@ def top_command(noun: str) -> click.Command:
         "--since",
         metavar="TIME",
         help=(
-            f"Show the {noun}'s usage history since 1h, 7d or a date; up to 30 days, or more with "
-            "Prometheus."
+            f"Show the {noun}'s usage history since 1h, 7d or a date; "
+            "up to 30 days, or more with Prometheus."
         ),
     )
     @output_option

@@ -202,6 +202,6 @@ add_resource_commands(
     PriceListView,
     _table,
     _fields,
-    delete_help="Delete price lists whose first month is not over. The previous list applies "
-    "again.",
+    delete_help="Delete price lists whose first month is not over. "
+    "The previous list applies again.",
 )

@@ -39,8 +39,8 @@ def api_key() -> None:
     "scopes",
     metavar="PERMISSION",
     multiple=True,
-    help="Restrict the key to this permission, such as vms:read; repeatable.  [default: the "
-    "account's]",
+    help="Restrict the key to this permission, such as vms:read; repeatable.  "
+    "[default: the account's]",
 )
 @click.option(
     "--address",

@@ -73,8 +73,8 @@ class LoginMethod(Struct, frozen=True, kw_only=True):
         methods = (self.token_file, person, self.terminal_code, self.service_account)
         if sum(method is not None for method in methods) != 1:
             raise click.UsageError(
-                "specify one of --token-file, --user, --provider, --terminal-code or "
-                "--service-account"
+                "specify one of --token-file, --user, --provider, "
+                "--terminal-code or --service-account"
             )
         if person is None and (self.password_file or self.code):
             raise click.UsageError("--password-file and --code require --user")

@@ -29,8 +29,8 @@ from controlplane.cli.core.terminal import Terminal
 @click.option(
     "--at-provider/--only-here",
     default=None,
-    help="Also print your identity provider's logout URL.  [default: ask; --only-here without a "
-    "terminal]",
+    help="Also print your identity provider's logout URL.  "
+    "[default: ask; --only-here without a terminal]",
 )
 @pass_invocation
 def logout(invocation: Invocation, at_provider: bool | None) -> None:

@@ -126,8 +126,8 @@ def _password_note(*, has_password: bool, keeps_password: bool) -> str:
     if keeps_password:
         return "your password still works"
     return (
-        "your password still works: you are the last cluster administrator who can log in "
-        "without a provider"
+        "your password still works: "
+        "you are the last cluster administrator who can log in without a provider"
     )
 
 

@@ -105,8 +105,8 @@ def set_provider(
     """
     if fixed := [OPTION_OF_POINTER[f"/{each}"] for each in FIXED if options[each] is not None]:
         raise click.UsageError(
-            f"{' and '.join(fixed)} cannot be changed, because other users could then take over "
-            "the accounts: create another provider"
+            f"{' and '.join(fixed)} cannot be changed, "
+            "because other users could then take over the accounts: create another provider"
         )
     output, changes = invocation.output(form), settings_of(options)
     if not changes:
@@ -304,12 +304,12 @@ add_resource_commands(
     _table,
     _fields,
     delete_help=(
-        "Delete identity providers. Their sessions, group roles and trusts are revoked "
-        "immediately, and the API keys of users with no other login stop working. The users are "
-        "kept."
+        "Delete identity providers. "
+        "Their sessions, group roles and trusts are revoked immediately, "
+        "and the API keys of users with no other login stop working. The users are kept."
     ),
     question_suffix=(
-        ", with all related sessions, group roles and trusts, and suspend the API keys of users "
-        "who have no other login"
+        ", with all related sessions, group roles and trusts, "
+        "and suspend the API keys of users who have no other login"
     ),
 )

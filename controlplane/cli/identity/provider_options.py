@@ -87,8 +87,8 @@ def read_line(source: str, what: str) -> str:
     text = _read_filled(source)
     if not text.isprintable():
         raise TextUnreadable(
-            f"{name_of(source)}: has several lines or an invisible character: it must contain "
-            f"only {what}"
+            f"{name_of(source)}: has several lines or an invisible character: "
+            f"it must contain only {what}"
         )
     return text
 

@@ -105,9 +105,9 @@ def _revoke(collection: str, metavar: str, word: str) -> click.Command:
         invocation.terminal.print(f"{name} has no {'direct ' if left else ''}role in {place}")
         for rule in left:
             invocation.terminal.tell(
-                f"{name} is still {rule.role} there, through group "
-                f"{out.printable(group_of(rule))} of {rule.provider_name}: remove the user from "
-                f"that group, or revoke all access with novacron user disable {name}"
+                f"{name} is still {rule.role} there, through group {out.printable(group_of(rule))} "
+                f"of {rule.provider_name}: remove the user from that group, "
+                f"or revoke all access with novacron user disable {name}"
             )
 
     return command
@@ -139,8 +139,8 @@ def _enable(collection: str, metavar: str, word: str) -> click.Command:
             terminal.print(f"{name} enabled")
             if own := keys.get(account.id):
                 terminal.tell(
-                    f"these API keys of {name} work again: {', '.join(own)}; delete any that may "
-                    "be compromised with novacron api-key rm ID"
+                    f"these API keys of {name} work again: {', '.join(own)}; "
+                    "delete any that may be compromised with novacron api-key rm ID"
                 )
 
         for_each(names, enable)

@@ -74,8 +74,8 @@ def create_service_account(
     "scopes",
     metavar="PERMISSION",
     multiple=True,
-    help="Restrict these logins to this permission, such as vms:read; repeatable.  [default: the "
-    "account's]",
+    help="Restrict these logins to this permission, such as vms:read; repeatable.  "
+    "[default: the account's]",
 )
 @pass_invocation
 def add_trust(

@@ -41,8 +41,8 @@ def user() -> None:
 @click.option(
     "--login",
     metavar="PROVIDER:SUBJECT",
-    help="The user's identity at an SSO provider, as shown when their login is refused; skips "
-    "the password prompt.",
+    help="The user's identity at an SSO provider, as shown when their login is refused; "
+    "skips the password prompt.",
 )
 @output_option
 @pass_invocation
@@ -96,9 +96,9 @@ def set_login(invocation: Invocation, name: str, login: str) -> None:
     invocation.terminal.print(f"{name} now logs in as {login}")
     if own := keys.get(changed.id):
         invocation.terminal.tell(
-            f"{name} keeps these API keys: {', '.join(own)}. Delete any that belong to someone "
-            "else (novacron api-key rm ID). If the user has no password, the keys work after the "
-            "next SSO login"
+            f"{name} keeps these API keys: {', '.join(own)}. "
+            "Delete any that belong to someone else (novacron api-key rm ID). "
+            "If the user has no password, the keys work after the next SSO login"
         )
 
 

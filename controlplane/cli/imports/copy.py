@@ -65,8 +65,8 @@ _OF_ONE_VM = (HTTPStatus.NOT_FOUND, HTTPStatus.UNPROCESSABLE_ENTITY)
     "nics",
     type=AddedNicOption(),
     multiple=True,
-    help="Add a NIC on this network, optionally with its original MAC; repeatable. A bare disk "
-    "has no NICs.",
+    help="Add a NIC on this network, optionally with its original MAC; repeatable. "
+    "A bare disk has no NICs.",
 )
 @click.option(
     "--address",
@@ -81,8 +81,8 @@ _OF_ONE_VM = (HTTPStatus.NOT_FOUND, HTTPStatus.UNPROCESSABLE_ENTITY)
 @click.option(
     "--hardware",
     type=HardwareOption(),
-    help="Disk controller, NIC model and windows, such as sata,e1000e.  [default: as at the "
-    "source]",
+    help="Disk controller, NIC model and windows, such as sata,e1000e.  "
+    "[default: as at the source]",
 )
 @dry_run_option
 @output_option

@@ -39,8 +39,8 @@ _WORDS = {
 @click.option(
     "--confirm-off",
     is_flag=True,
-    help="Confirm that the source VM is off, for files or a failed host; also works during a "
-    "start.",
+    help="Confirm that the source VM is off, for files or a failed host; "
+    "also works during a start.",
 )
 @click.option(
     "--shutdown-timeout",

@@ -62,8 +62,8 @@ network_option = click.option(
     type=NetworkPair(),
     multiple=True,
     callback=once_each,
-    help="Map a source network to a network here, such as vmbr0=lan. New imports inherit the "
-    "mapping; vmbr0= removes it.",
+    help="Map a source network to a network here, such as vmbr0=lan. "
+    "New imports inherit the mapping; vmbr0= removes it.",
 )
 pool_option = click.option(
     "--pool", metavar="POOL", help="Storage pool for the disks; saved as the source's default."

@@ -197,8 +197,8 @@ def forget_sources(invocation: Invocation, names: tuple[str, ...], yes: bool) ->
         gone = invocation.client.delete(path_of(SOURCES, name)).decode(ImportSourceView)
         invocation.terminal.print(f"{name} deleted")
         invocation.terminal.tell(
-            "remove this line from the host's authorized_keys, unless another source uses that "
-            "login:"
+            "remove this line from the host's authorized_keys, "
+            "unless another source uses that login:"
         )
         invocation.terminal.tell(printable(gone.authorized_line))
 

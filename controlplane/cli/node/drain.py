@@ -88,7 +88,7 @@ def _warn_of_unmanaged(invocation: Invocation, name: str) -> None:
         return
     if names := ", ".join(_unmanaged_guests(node)):
         invocation.terminal.tell(
-            f"do not power off {node.name} yet: it runs unmanaged domains, which a drain does not "
-            f"move: {names}. Shut them down (virsh shutdown), or adopt them (novacron node adopt "
-            f"{node.name} --manage) and drain again"
+            f"do not power off {node.name} yet: it runs unmanaged domains, "
+            f"which a drain does not move: {names}. Shut them down (virsh shutdown), "
+            f"or adopt them (novacron node adopt {node.name} --manage) and drain again"
         )

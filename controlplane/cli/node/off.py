@@ -49,12 +49,12 @@ def _confirm_off(invocation: Invocation, node: str, form: str | None, *, yes: bo
 COMMANDS = (
     _command(
         "confirm-off",
-        "Confirm that an unreachable node is powered off. Its VMs then start elsewhere. Check "
-        "the machine or its management controller first: a node that has only lost its network "
-        "still runs its VMs, and each would run twice, on the same disks.",
-        "Use this for nodes without a power device (manual fencing). VMs with local disks wait "
-        "for the node to return, unless they have a standby copy: the command first lists how "
-        "much data each of those would lose.",
+        "Confirm that an unreachable node is powered off. Its VMs then start elsewhere. "
+        "Check the machine or its management controller first: a node that has only lost its "
+        "network still runs its VMs, and each would run twice, on the same disks.",
+        "Use this for nodes without a power device (manual fencing). "
+        "VMs with local disks wait for the node to return, unless they have a standby copy: "
+        "the command first lists how much data each of those would lose.",
     ),
     _command(
         "declare-gone",

@@ -52,8 +52,8 @@ class DeviceOption(click.ParamType[Document]):
                 self.fail(f"{part!r} in {value!r} is not of the form key=value", param, ctx)
             if key == "password":
                 self.fail(
-                    "other users can read command arguments: omit the password to be prompted "
-                    "for it, or use --password-file",
+                    "other users can read command arguments: "
+                    "omit the password to be prompted for it, or use --password-file",
                     param,
                     ctx,
                 )
@@ -99,8 +99,7 @@ def power() -> None:
 @click.option(
     "--password-file",
     metavar="FILE",
-    help="File with one password per device and line, or one for all; - reads stdin.  [default: "
-    "ask]",
+    help="File with one line per device, or one password for all; - reads stdin.  [default: ask]",
 )
 @click.option("--no-return", is_flag=True, help="Leave the node off after its VMs have moved.")
 @output_option
@@ -234,8 +233,8 @@ def fencing_detail(power: PowerView | None) -> str:
     unheard = [_name(device) for device in power.devices if device.says_on is None]
     lines = [
         *(
-            f"no: {each} reports that the node is off, but its agent is connected: the device's "
-            "address or plug is wrong, or the node does not need it"
+            f"no: {each} reports that the node is off, but its agent is connected: "
+            "the device's address or plug is wrong, or the node does not need it"
             for each in wrong
         ),
         *(f"not by {fault.replica}: {fault.why}" for fault in power.faults),

@@ -56,8 +56,8 @@ def _standby_options(function: Function) -> Function:
             type=KeyValue(),
             multiple=True,
             callback=once_each,
-            help="Replicate current and future VMs with this label; if repeated, VMs must have "
-            "all labels.",
+            help="Replicate current and future VMs with this label; "
+            "if repeated, VMs must have all labels.",
         ),
         click.option(
             "--every",
@@ -76,8 +76,8 @@ def _standby_options(function: Function) -> Function:
         click.option(
             "--on-node-loss",
             type=click.Choice(("restart", "wait")),
-            help="When a VM's node is confirmed off: restart the VM from its newest copy, losing "
-            "later writes, or wait for `standby start`.  [new standbys: wait]",
+            help="When a VM's node is confirmed off: restart the VM from its newest copy, "
+            "losing later writes, or wait for `standby start`.  [new standbys: wait]",
         ),
     )
     for option in reversed(options):
@@ -304,8 +304,8 @@ add_resource_commands(
     StandbyView,
     _table,
     _fields,
-    delete_help="Delete standbys and their copies. VMs that another standby covers keep their "
-    "copies.",
+    delete_help="Delete standbys and their copies. "
+    "VMs that another standby covers keep their copies.",
     question_suffix=" and its copies",
 )
 standby.add_command(show_standby)

@@ -193,8 +193,8 @@ def list_dead_letters(invocation: Invocation, name: str, form: str | None) -> No
 @click.option(
     "--keep",
     type=click.Choice(("present", "earlier", "none")),
-    help="Old secret that keeps signing alongside the new one; use none after a leak. Required "
-    "while two secrets are active.  [default: present]",
+    help="Old secret that keeps signing alongside the new one; use none after a leak. "
+    "Required while two secrets are active.  [default: present]",
 )
 @output_option
 @pass_invocation
