@@ -70,3 +70,10 @@ def test_a_template_offers_what_the_library_has(sights: ServedWorld, open_page: 
     form.get_by_label("Add: Networks").select_option("office")
     form.get_by_label("Add: SSH keys").select_option("ada")
     expect(form.locator(".chip")).to_have_text(["office", "ada"])
+
+
+def test_former_tab_redirects_with_its_search(sights: ServedWorld, open_page: Open) -> None:
+    page = open_page(sights, "/library?tab=volume&q=orders")
+
+    expect(page).to_have_url(f"{sights.url}/storage?q=orders")
+    expect(page.locator("[data-column=name]")).to_have_text(["orders"])

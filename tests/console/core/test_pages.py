@@ -13,7 +13,7 @@ import pytest
 from playwright.sync_api import Page, Route, expect
 
 from shared.records.identity import Role
-from tests.console.accessibility import barriers
+from tests.console.accessibility import TABS, barriers
 from tests.console.browser import settle
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
@@ -26,6 +26,9 @@ PAGES = (
     "/vms/web-2",
     "/nodes",
     "/nodes/n1",
+    "/storage",
+    "/networks",
+    "/placement-rules",
     "/balance",
     "/forecast",
     "/recommendations",
@@ -39,6 +42,8 @@ PAGES = (
     "/cluster",
     "/access",
 )
+SCROLLS_SIDEWAYS = """() => [...document.querySelectorAll("main, .table, .grid-body")]
+  .some((part) => part.scrollWidth > part.clientWidth)"""
 
 every_page = pytest.mark.parametrize("path", PAGES)
 
@@ -105,6 +110,10 @@ def test_a_narrow_page_has_no_barriers(sights: ServedWorld, open_page: Open, pat
 
     assert barriers(page) == {}
     assert _is_within(page)
+    for tab in page.locator(TABS).all():
+        tab.click()
+        settle(page)
+        assert _is_within(page), page.url
 
 
 @pytest.mark.long
@@ -121,7 +130,7 @@ def test_a_narrow_page_with_providers_fits(sights: ServedWorld, open_page: Open,
 def _is_within(page: Page) -> bool:
     """Return whether nobody has to scroll sideways."""
     content, window = page.evaluate(WIDTHS)
-    return bool(content <= window)
+    return bool(content <= window) and not page.evaluate(SCROLLS_SIDEWAYS)
 
 
 def _refuse(route: Route) -> None:

@@ -44,7 +44,7 @@ def test_letters_typed_before_the_search_has_loaded_are_kept(
     page.keyboard.press("Control+k")
     page.keyboard.type("queue")
     held.pop().continue_()
-    search = page.get_by_role("combobox", name="Search or do")
+    search = page.get_by_role("combobox", name="Search")
     expect(search).to_have_value("queue")
     page.keyboard.type("-5")
     expect(search).to_have_value("queue-5")
@@ -53,7 +53,14 @@ def test_letters_typed_before_the_search_has_loaded_are_kept(
 def test_search_finds_every_tab_and_the_manual(sights: ServedWorld, open_page: Open) -> None:
     page = open_page(sights, "/")
     wanted = {"user": "Users", "tenant": "Tenants", "storage": "Volumes", "manual": "Manual"}
-    for section in ("Access", "Activity", "Cluster", "Costs", "Library"):
+    for section in (
+        "Access",
+        "Activity",
+        "Cluster",
+        "Costs",
+        "Images and templates",
+        "Notifications",
+    ):
         page.get_by_role("link", name=section, exact=True).click()
         tabs = page.get_by_role("navigation", name=section).get_by_role("link")
         expect(tabs.first).to_be_visible()
@@ -61,7 +68,7 @@ def test_search_finds_every_tab_and_the_manual(sights: ServedWorld, open_page: O
 
     page.keyboard.press("Control+k")
     for word, label in wanted.items():
-        page.get_by_role("combobox", name="Search or do").fill(word)
+        page.get_by_role("combobox", name="Search").fill(word)
         expect(page.get_by_role("dialog").get_by_text(label, exact=True).first).to_be_visible()
 
 
@@ -90,3 +97,27 @@ def test_page_names_the_role_that_it_needs(cell: ServedWorld, open_page: Open) -
     for path in ("/nodes", "/nodes/n1", "/balance", "/imports", "/cluster"):
         page.goto(cell.url + path)
         expect(page.get_by_text("at least the role viewer of the whole cluster")).to_be_visible()
+
+
+def test_usual_terms_find_their_page_first(sights: ServedWorld, open_page: Open) -> None:
+    page = open_page(sights, "/storage")
+    page.get_by_role("button", name="Ctrl K").click()
+    search = page.get_by_role("combobox", name="Search")
+    results = page.get_by_role("listbox").locator("span")
+    for term, label in {
+        "HA": "High availability and fencing",
+        "DRS": "Load balancing",
+        "vMotion": "Live migration",
+        "SSO": "Identity providers",
+        "datastore": "Storage",
+        "SDN": "Networks",
+        "2FA": "Your account",
+        "email": "Alert routes",
+        "GPU & PCI": "Search the manual",
+    }.items():
+        search.fill(term)
+        expect(results.first).to_have_text(label)
+
+    with page.context.expect_page() as opened:
+        search.press("Enter")
+    expect(opened.value).to_have_url(f"{sights.url}/docs/search?q=GPU%20%26%20PCI")

@@ -37,7 +37,7 @@ from tests.worlds.api.world import World
 from tests.worlds.console.vm_words import entries
 from tests.worlds.core.world import ready_image
 
-NETWORKS = "/library?tab=network"
+NETWORKS = "/networks"
 WAY = "VMs reach others through"
 
 
@@ -147,7 +147,7 @@ def test_links_lead_to_one_of_two_networks_with_the_same_name(
     expect(rows).to_have_count(2)
 
     page.keyboard.press("Control+k")
-    page.get_by_role("combobox", name="Search or do").fill("app")
+    page.get_by_role("combobox", name="Search").fill("app")
     page.get_by_role("option", name="network of globex").click()
     expect(rows).to_contain_text([SUBNETS["globex"]])
     expect(rows).to_have_count(1)

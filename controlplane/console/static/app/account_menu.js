@@ -26,16 +26,16 @@ export function openAccountMenu(event) {
     [
       { label: "Your account", icon: "user", run: () => go("/access?tab=me") },
       { label: "Log in from a terminal", run: logInTerminal },
-      themeItem("", "Colours of the system"),
+      themeItem("", "System theme"),
       themeItem("light", "Light"),
       themeItem("dark", "Dark"),
       {
-        label: "Roomy rows",
+        label: "Larger rows",
         checked: density === "roomy",
         run: () => choose("density", density ? undefined : "roomy"),
       },
       {
-        label: "Single keys act",
+        label: "Single-key shortcuts",
         checked: chosen("singleKeys", true),
         run: () => choose("singleKeys", !chosen("singleKeys", true)),
       },

@@ -16,7 +16,7 @@ addEventListener(
     const note = document.createElement("p");
     note.className = "boot-note";
     note.setAttribute("role", "alert");
-    note.textContent = "The console could not be loaded whole. It is loaded again in a moment.";
+    note.textContent = "The console failed to load. Reloading in a moment.";
     document.body.replaceChildren(note);
     setTimeout(() => location.reload(), RELOAD_MS);
   },

@@ -9,7 +9,7 @@ export function KeyList({ close }) {
   const lines = new Map(activeKeys.value.map((each) => [each.does, each]));
   return h(
     Dialog,
-    { title: "Keys", onClose: close },
+    { title: "Keyboard shortcuts", onClose: close },
     h(
       "dl",
       { class: "keys" },
@@ -26,6 +26,6 @@ export function KeyList({ close }) {
         ),
       ),
     ),
-    h("p", { class: "quiet" }, "In the account menu, single keys can be switched off."),
+    h("p", { class: "quiet" }, "You can disable single-key shortcuts in the account menu."),
   );
 }

@@ -16,6 +16,13 @@ export const PAGES = [
   { path: /^\/vms\/(?<vm>[^/]+)$/, load: () => import("./pages/vm.js"), section: "/vms" },
   { path: /^\/nodes$/, load: () => import("./pages/nodes.js"), section: "/nodes" },
   { path: /^\/nodes\/(?<node>[^/]+)$/, load: () => import("./pages/node.js"), section: "/nodes" },
+  { path: /^\/storage$/, load: () => import("./pages/storage.js"), section: "/storage" },
+  { path: /^\/networks$/, load: () => import("./pages/networks.js"), section: "/networks" },
+  {
+    path: /^\/placement-rules$/,
+    load: () => import("./pages/placement_rules.js"),
+    section: "/placement-rules",
+  },
   { path: /^\/balance$/, load: () => import("./pages/balance.js"), section: "/balance" },
   { path: /^\/forecast$/, load: () => import("./pages/forecast.js"), section: "/forecast" },
   {
@@ -35,31 +42,68 @@ export const PAGES = [
 ];
 
 /**
- * The sections in the side bar; `needs` is the permission without which there is nothing to see.
- * @type {{href: string, label: string, key: string, needs: string}[]}
+ * The side bar by group: address, label, icon, key after "g", required permission, manual page.
+ * @type {Record<string,
+ *   [string, string, import("./parts/icon.js").IconName, string, string, string][]>}
  */
-export const SECTIONS = [
-  { href: "/", label: "Overview", key: "g o", needs: "vms:read" },
-  { href: "/vms", label: "VMs", key: "g v", needs: "vms:read" },
-  { href: "/nodes", label: "Nodes", key: "g n", needs: "nodes:read" },
-  { href: "/balance", label: "Balance", key: "g r", needs: "nodes:read" },
-  { href: "/forecast", label: "Forecast", key: "g f", needs: "nodes:read" },
-  { href: "/recommendations", label: "Recommendations", key: "g e", needs: "vms:read" },
-  { href: "/costs", label: "Costs", key: "g m", needs: "costs:read" },
-  { href: "/backups", label: "Backups", key: "g b", needs: "vms:read" },
-  { href: "/standbys", label: "Standbys", key: "g s", needs: "standbys:read" },
-  { href: "/imports", label: "Imports", key: "g i", needs: "imports:read" },
-  { href: "/activity", label: "Activity", key: "g a", needs: "operations:read" },
-  { href: "/webhooks", label: "Webhooks", key: "g w", needs: "webhooks:read" },
-  { href: "/library", label: "Library", key: "g l", needs: "images:read" },
-  { href: "/cluster", label: "Cluster", key: "g c", needs: "cluster:read" },
-  { href: "/access", label: "Access", key: "g u", needs: "me:read" },
-];
+const GROUPS = {
+  "": [
+    ["/", "Overview", "tiles", "o", "vms:read", "console"],
+    ["/vms", "VMs", "screen", "v", "vms:read", "use-vms"],
+    ["/nodes", "Nodes", "server", "n", "nodes:read", "maintenance"],
+    ["/storage", "Storage", "disk", "d", "volumes:read", "storage"],
+    ["/networks", "Networks", "network", "t", "networks:read", "networks"],
+    ["/library", "Images and templates", "layers", "l", "images:read", "use-vms"],
+  ],
+  Protect: [
+    ["/backups", "Backups", "archive", "b", "vms:read", "backup"],
+    ["/standbys", "Replication", "copy", "s", "standbys:read", "standbys"],
+  ],
+  Plan: [
+    ["/balance", "Load balancing", "move", "r", "nodes:read", "balance"],
+    ["/placement-rules", "Placement rules", "pin", "p", "placement-rules:read", "placement"],
+    ["/forecast", "Forecast", "trend", "f", "nodes:read", "forecast"],
+    ["/recommendations", "Recommendations", "bulb", "e", "vms:read", "right-sizes"],
+    ["/costs", "Costs", "money", "m", "costs:read", "costs"],
+  ],
+  Manage: [
+    ["/activity", "Activity", "pulse", "a", "operations:read", "audit"],
+    ["/imports", "Imports", "enter", "i", "imports:read", "move-in"],
+    ["/webhooks", "Notifications", "bell", "w", "webhooks:read", "webhooks"],
+    ["/access", "Access", "user", "u", "me:read", "teams"],
+    ["/cluster", "Cluster", "sliders", "c", "cluster:read", "maintenance"],
+  ],
+};
+
+export const SECTIONS = Object.entries(GROUPS).flatMap(([group, sections]) =>
+  sections.map(([href, label, icon, key, needs, manual]) => {
+    return { group, href, label, icon, key: `g ${key}`, needs, manual };
+  }),
+);
+
+/** Tabs that have another manual page than their section. @type {Record<string, string>} */
+export const MANUAL_BY_TAB = {
+  adopt: "adoption",
+  backups: "backup",
+  disks: "storage",
+  events: "event-kinds",
+  joining: "install",
+  network: "networks",
+  placement: "placement",
+  power: "node-loss",
+  providers: "sign-on",
+  routes: "alerts",
+  selftest: "selftest",
+  standby: "standbys",
+  storage: "storage",
+  upkeep: "upgrade",
+};
 
 /** The least role that has a permission, where a tenant's viewer lacks it. */
 const ROLES = /** @type {Record<string, string>} */ ({
   "nodes:read": "viewer of the whole cluster",
   "cluster:read": "viewer of the whole cluster",
+  "placement-rules:read": "viewer of the whole cluster",
   "imports:read": "viewer of the whole cluster",
   "webhooks:read": "tenant-admin, or viewer of the whole cluster",
 });

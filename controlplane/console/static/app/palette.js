@@ -19,7 +19,7 @@ import { Dialog } from "./parts/overlay.js";
  * @typedef {object} Entry
  * @property {string} text what is searched and shown
  * @property {string} about
- * @property {string} [words] that also find it
+ * @property {string} [terms] other names for it, separated by commas
  * @property {() => unknown} run
  * @property {string[]} [addresses]
  * @property {string} [not]
@@ -41,42 +41,71 @@ const NAMED = /** @type {const} */ ([
   "backup-plan",
   "backup-target",
   "vault",
+  "alert-route",
+  "placement-rule",
 ]);
 /** @type {import("./core/store.js").Kind[]} */
 const SEARCHED = ["vm", "node", ...NAMED, ...LIBRARY];
 
+/** What Proxmox VE, VMware and others call our pages. @type {Record<string, string>} */
+const TERMS = {
+  "/": "dashboard,summary,health,status,quota",
+  "/vms": "virtual machines,guests,instances,snapshots,clone,console,vnc",
+  "/nodes": "hosts,servers,hypervisors,esxi",
+  "/storage": "datastores,nfs",
+  "/networks": "sdn,vlans,bridges,vswitch,port groups,nsx,ovn,overlay,nat,ipam,dhcp",
+  "/library": "content library",
+  "/backups": "restore,vzdump,disaster recovery,dr",
+  "/standbys": "standbys,standby copies,rpo",
+  "/balance": "drs,crs,balance,rebalance",
+  "/placement-rules": "host affinity,scheduler",
+  "/forecast": "capacity planning",
+  "/recommendations": "right-sizing,rightsizing,idle,oversized",
+  "/costs": "chargeback,showback,billing,budgets",
+  "/imports": "v2v,proxmox,vmware,ova,ovf",
+  "/cluster": "datacenter,vcenter",
+};
+
 /**
- * The tabs and parts of pages: address, label, the permission that it needs, and other words for it.
+ * The tabs and topics of pages: address, label, required permission, and other terms for it.
  * @type {[string, string, string, string?][]}
  */
 const TABS = [
-  ["/access?tab=me", "Your account", "me:read", "password second factor sessions"],
+  ["/access?tab=me", "Your account", "me:read", "password,two-factor,2fa,mfa,totp,sessions"],
   ["/access?tab=keys", "API keys", "me:read", "tokens"],
-  ["/access?tab=users", "Users", "users:read", "roles people"],
+  ["/access?tab=users", "Users", "users:read", "roles,permissions,rbac"],
   ["/access?tab=service-accounts", "Service accounts", "service-accounts:read", "trusts"],
-  ["/access?tab=providers", "Identity providers", "identity-providers:read", "sso ldap oidc"],
-  ["/access?tab=tenants", "Tenants", "tenants:read", "quotas members budgets"],
-  ["/activity", "Operations", "operations:read", "tasks"],
-  ["/activity?tab=events", "Events", "events:read", "log"],
-  ["/activity?tab=audit", "Audit", "audit:read", "log"],
-  ["/cluster", "Control plane", "cluster:read", "replicas etcd leader"],
-  ["/cluster?tab=joining", "Nodes to let in", "cluster:read", "add join tokens approve"],
-  ["/cluster?tab=settings", "Settings", "cluster:read", "configuration"],
-  ["/cluster?tab=upkeep", "Backup and upgrade", "cluster:read"],
-  ["/cluster?tab=selftest", "Self-test", "cluster:read", "selftest check hardware"],
+  [
+    "/access?tab=providers",
+    "Identity providers",
+    "identity-providers:read",
+    "sso,single sign-on,ldap,oidc,active directory,ad,realms",
+  ],
+  ["/access?tab=tenants", "Tenants", "tenants:read", "quotas,members,budgets,resource pools"],
+  ["/activity", "Operations", "operations:read", "tasks,jobs"],
+  ["/activity?tab=events", "Events", "events:read", "logs"],
+  ["/activity?tab=audit", "Audit", "audit:read", "logs"],
+  ["/cluster", "Control plane", "cluster:read", "replicas,etcd,leader,quorum"],
+  ["/cluster?tab=joining", "Nodes to let in", "cluster:read", "join tokens,approve,enrol"],
+  ["/cluster?tab=settings", "Settings", "cluster:read", "configuration,options,cpu model,evc"],
+  ["/cluster?tab=upkeep", "Backup and upgrade", "cluster:read", "updates"],
+  ["/cluster?tab=selftest", "Self-test", "cluster:read", "selftest,check hardware"],
   ["/costs", "Report", "costs:read"],
   ["/costs?tab=prices", "Price lists", "costs:read", "prices"],
   ["/library?tab=template", "Templates", "templates:read"],
-  ["/library?tab=image", "Images", "images:read", "iso storage"],
-  ["/library?tab=volume", "Volumes", "volumes:read", "disks storage"],
-  ["/library?tab=network", "Networks", "networks:read", "bridges vlans"],
-  ["/library?tab=flavor", "Flavors", "flavors:read", "sizes"],
+  ["/library?tab=image", "Images", "images:read", "isos,qcow2,upload"],
+  ["/library?tab=flavor", "Flavors", "flavors:read", "sizes,instance types"],
   ["/library?tab=ssh-key", "SSH keys", "ssh-keys:read"],
-  ["/", "Alerts", "cluster:read", "problems findings"],
-  ["/", "Storage pools", "nodes:read", "capacity"],
-  ["/backups", "Backup plans", "backup-plans:read"],
-  ["/backups", "Backup targets and vaults", "vaults:read", "storage"],
-  ["/webhooks", "Sinks", "event-sinks:read", "syslog nats"],
+  ["/storage", "Volumes", "volumes:read", "disks"],
+  ["/", "Alerts", "cluster:read", "alarms,problems,findings"],
+  ["/", "Storage pools", "nodes:read", "capacity,datastores"],
+  ["/vms", "Live migration", "vms:read", "vmotion,migrate"],
+  ["/nodes", "High availability and fencing", "nodes:read", "ha,failover,ipmi,stonith"],
+  ["/nodes", "Maintenance mode", "nodes:read", "drain,cordon,evacuate"],
+  ["/backups", "Backup plans", "backup-plans:read", "jobs,schedules,retention"],
+  ["/backups", "Backup targets and vaults", "vaults:read", "pbs,backup server,repository"],
+  ["/webhooks", "Webhooks and sinks", "webhooks:read", "syslog,nats,siem"],
+  ["/webhooks?tab=routes", "Alert routes", "alert-routes:read", "email,smtp,slack,teams"],
 ];
 
 /** @param {{close: () => void, early: () => string}} props `early`: what was typed before the focus was here */
@@ -88,7 +117,10 @@ export function Palette({ close, early }) {
   const first = useVmsOfOtherTenants(null);
   const named = useVmsOfOtherTenants(text.trim());
   const others = [...new Map([...first, ...named].map((vm) => [vm.id, vm])).values()];
-  const found = useMemo(() => search(text, others), [text, others.length, ...versions]);
+  const matches = useMemo(() => search(text, others), [text, others.length, ...versions]);
+  // Enter after a VM's name must not open the manual just because the list is still loading.
+  const offersManual = text.trim() && tables.vm.state.value !== "loading";
+  const found = offersManual ? [...matches, manualSearch(text.trim())] : matches;
   const here = Math.min(chosen, found.length - 1);
   /** @param {Entry | undefined} entry */
   const run = (entry) => {
@@ -106,15 +138,15 @@ export function Palette({ close, early }) {
   };
   return h(
     Dialog,
-    { title: "Search or do", onClose: close },
+    { title: "Search", onClose: close },
     h("input", {
       type: "search",
       role: "combobox",
-      "aria-label": "Search or do",
+      "aria-label": "Search",
       "aria-expanded": "true",
       "aria-controls": "palette-found",
       "aria-activedescendant": found.length ? `palette-${here}` : undefined,
-      placeholder: "web-1, drain n1, create, images…",
+      placeholder: "web-1, drain n1, create, HA, datastore…",
       autocomplete: "off",
       spellcheck: false,
       autofocus: true,
@@ -127,7 +159,7 @@ export function Palette({ close, early }) {
     }),
     h(
       "ul",
-      { class: "palette", id: "palette-found", role: "listbox", "aria-label": "Found" },
+      { class: "palette", id: "palette-found", role: "listbox", "aria-label": "Results" },
       found.map((entry, index) =>
         h(
           "li",
@@ -144,8 +176,13 @@ export function Palette({ close, early }) {
         ),
       ),
     ),
-    text && !found.length && h("p", { class: "quiet" }, `Nothing matches ${text}`),
   );
+}
+
+/** @param {string} text @returns {Entry} */
+function manualSearch(text) {
+  const run = () => open(`/docs/search?q=${encodeURIComponent(text)}`, "_blank", "noopener");
+  return { text: "Search the manual", about: "opens a new tab", icon: "book", run };
 }
 
 /**
@@ -155,15 +192,19 @@ export function Palette({ close, early }) {
  */
 function search(text, others) {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean);
+  const phrase = words.join(" ");
   /** @type {{entry: Entry, rank: number}[]} */
   const found = [];
   for (const entry of entries(words, others)) {
     const name = entry.text.toLowerCase();
-    const all = `${name} ${entry.about.toLowerCase()} ${entry.words ?? ""}`;
-    if (!words.every((word) => all.includes(word))) continue;
-    const isExact = [name, ...(entry.addresses ?? [])].includes(text.trim().toLowerCase());
+    const all = `${name} ${entry.about.toLowerCase()}`;
+    const terms = entry.terms?.split(",") ?? [];
+    const termText = ` ${terms.join(" ")}`;
+    if (!words.every((word) => all.includes(word) || termText.includes(` ${word}`))) continue;
+    const isExact = [name, ...(entry.addresses ?? [])].includes(phrase);
+    const isTerm = terms.includes(phrase) || terms.includes(`${phrase}s`);
     const starts = words.filter((word) => ` ${name}`.includes(` ${word}`)).length;
-    found.push({ entry, rank: isExact ? -1000 : name.length - 50 * starts });
+    found.push({ entry, rank: isExact ? -1000 : isTerm ? -500 : name.length - 50 * starts });
   }
   found.sort((one, other) => one.rank - other.rank);
   return found.slice(0, SHOWN_MAX).map(({ entry }) => entry);
@@ -176,8 +217,8 @@ function search(text, others) {
  */
 function* entries(words, others) {
   yield { text: "Create VM", about: "", icon: "plus", run: createVm, not: forbidden("vms:write") };
-  for (const each of SECTIONS) {
-    if (may(each.needs)) yield { text: each.label, about: "page", run: () => go(each.href) };
+  for (const { href, label: text, icon, needs } of SECTIONS) {
+    if (may(needs)) yield { text, about: "page", icon, terms: TERMS[href], run: () => go(href) };
   }
   if (!words.length) return;
   yield* places();
@@ -203,12 +244,13 @@ function* entries(words, others) {
 
 /** Return the tabs of pages, and the manual. @returns {Generator<Entry>} */
 function* places() {
-  for (const [href, text, needs, words] of TABS) {
+  for (const [href, text, needs, terms] of TABS) {
     const section = SECTIONS.find((each) => each.href === href.split("?")[0]);
-    if (may(needs)) yield { text, about: `in ${section?.label}`, words, run: () => go(href) };
+    const about = `in ${section?.label}`;
+    if (may(needs)) yield { text, about, icon: section?.icon, terms, run: () => go(href) };
   }
   const run = () => open("/docs", "_blank", "noopener");
-  yield { text: "Manual", about: "opens a new tab", words: "help docs documentation", run };
+  yield { text: "Manual", about: "opens a new tab", icon: "book", terms: "help,docs,documentation", run };
 }
 
 /**

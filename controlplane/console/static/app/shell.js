@@ -12,17 +12,17 @@ import { go, place } from "./core/router.js";
 import { findMe, isSuspended, may, me } from "./core/session.js";
 import { forgetAll, tableOf, tables } from "./core/store.js";
 import { connection, follow, heardAt, isEnded } from "./core/stream.js";
-import { pageAt, roleWith, SECTIONS } from "./pages.js";
+import { MANUAL_BY_TAB, pageAt, roleWith, SECTIONS } from "./pages.js";
 import { Button } from "./parts/button.js";
 import { Icon } from "./parts/icon.js";
 import { Notices } from "./parts/notices.js";
 import { closeAll, Overlays, openDialog } from "./parts/overlay.js";
-import { Band, Empty, Loading, PageHead, ProblemBand } from "./parts/page.js";
-
-/** @typedef {import("./pages.js").PageModule} PageModule */
+import { Band, Empty, Lazy, Loading, ManualPage, PageHead, ProblemBand } from "./parts/page.js";
 
 const STALE_MS = 20_000;
 const LOST_MS = 2000;
+/** Every id contains the id of its cluster, which is "sample" under `novacron demo`. */
+const SAMPLE_ID = /-sample[0-9a-v]{20}$/;
 
 /** The login form, or the console. */
 export function App() {
@@ -65,9 +65,9 @@ function Shell() {
       does: `Go to ${each.label}`,
       run: () => go(each.href),
     })),
-    { keys: "Ctrl+K", does: "Search, or do something", run: openPalette },
-    { keys: "/", does: "Search, or do something", run: openPalette },
-    { keys: "?", does: "Show all keys", run: openKeys },
+    { keys: "Ctrl+K", does: "Search or run an action", run: openPalette },
+    { keys: "/", does: "Search or run an action", run: openPalette },
+    { keys: "?", does: "Show keyboard shortcuts", run: openKeys },
   ]);
   const path = place.value.path;
   const found = pageAt(path);
@@ -75,7 +75,7 @@ function Shell() {
   return h(
     Fragment,
     null,
-    h("a", { class: "skip", href: "#page", onClick: skip }, "Skip to the page"),
+    h("a", { class: "skip", href: "#page", onClick: skip }, "Skip to content"),
     h(
       "header",
       { class: "top" },
@@ -91,13 +91,14 @@ function Shell() {
         {
           type: "button",
           class: "palette-button",
-          "aria-label": "Search or do… Ctrl K",
+          "aria-label": "Search… Ctrl K",
           onClick: openPalette,
         },
         h(Icon, { name: "search" }),
-        h("span", null, "Search or do…"),
+        h("span", null, "Search…"),
         h("kbd", null, "Ctrl K"),
       ),
+      h(SampleMark, {}),
       h(Connection, {}),
       h(OpenWork, {}),
       h(TenantPicker, {}),
@@ -107,37 +108,61 @@ function Shell() {
         me.value?.name ?? "",
       ),
     ),
-    h(
-      "nav",
-      { class: `side ${isOpen ? "open" : ""}`, "aria-label": "Sections" },
-      SECTIONS.filter((each) => may(each.needs)).map((each) =>
-        h(
-          "a",
-          {
-            href: each.href,
-            "aria-current": found?.page.section === each.href ? "page" : undefined,
-          },
-          each.label,
-          h(Count, { href: each.href }),
-        ),
-      ),
-    ),
+    h(SideBar, { current: found?.page.section, isOpen }),
     h(
       "main",
       { id: "page", tabIndex: -1 },
       h(Lost, {}),
       h(Notices, {}),
       found
-        ? h(Permitted, found)
+        ? h(ManualPage.Provider, { value: manualOf(found.page.section) }, h(Permitted, found))
         : h(
             Band,
             { look: "info" },
-            "There is no such page. ",
-            h("a", { href: "/vms" }, "See the VMs"),
+            "Page not found. ",
+            h("a", { href: "/vms" }, "Go to VMs"),
           ),
     ),
     h(Overlays, {}),
   );
+}
+
+/** @param {{current?: string, isOpen: boolean}} props */
+function SideBar({ current, isOpen }) {
+  const sections = SECTIONS.filter((each) => may(each.needs));
+  return h(
+    "nav",
+    { class: `side ${isOpen ? "open" : ""}`, "aria-label": "Sections" },
+    sections.map(({ group, href, icon, label }, index) => [
+      group && group !== sections[index - 1]?.group && h("p", null, group),
+      h(
+        "a",
+        { href, "aria-current": href === current ? "page" : undefined },
+        h(Icon, { name: icon }),
+        label,
+        h(Count, { href }),
+      ),
+    ]),
+  );
+}
+
+function SampleMark() {
+  // The first administrator's key has no account, and the default tenant no generated id.
+  const owners = [me.value, ...tables.tenant.all()];
+  if (!owners.some((owner) => SAMPLE_ID.test(owner?.id ?? ""))) return null;
+  const title = "Simulated nodes and generated history, discarded when the demo stops";
+  return h(
+    "a",
+    { class: "badge moving sample", href: "/docs/demo", target: "_blank", title },
+    h(Icon, { name: "info" }),
+    "Sample cluster",
+  );
+}
+
+/** @param {string} [section] */
+function manualOf(section) {
+  const ofTab = MANUAL_BY_TAB[place.value.query.get("tab") ?? ""];
+  return ofTab ?? SECTIONS.find((each) => each.href === section)?.manual ?? "";
 }
 
 /**
@@ -157,24 +182,6 @@ function Permitted({ page, values }) {
 function skip(event) {
   event.preventDefault();
   document.getElementById("page")?.focus();
-}
-
-/**
- * A page whose module is loaded when it is first shown.
- * @param {{load: () => Promise<PageModule>, values?: Record<string, string>}} props
- */
-function Lazy({ load, values = {} }) {
-  const [page, setPage] = useState(/** @type {PageModule | null} */ (null));
-  const [problem, setProblem] = useState(/** @type {Error | null} */ (null));
-  useEffect(() => {
-    loaded(load).then(setPage, () =>
-      setProblem(
-        new Error("This page could not be loaded. The replica may have another release by now."),
-      ),
-    );
-  }, []);
-  if (problem) return h(ProblemBand, { problem, retry: () => location.reload() });
-  return page ? h(page.default, values) : h(Loading, {});
 }
 
 /** How many VMs and nodes there are, once that is known. @param {{href: string}} props */
@@ -211,7 +218,7 @@ function OpenWork() {
     "a",
     { class: "open-work", href: "/activity?state=open" },
     h(Icon, { name: "wait" }),
-    `${open} under way`,
+    `${open} in progress`,
   );
 }
 
@@ -224,7 +231,7 @@ function Lost() {
       h(
         Band,
         { key: "lost", look: "warn" },
-        `No connection to this replica since ${time(since)}. What you see is from then; VMs run on.`,
+        `No connection to this replica since ${time(since)}. The page may be out of date. VMs are not affected.`,
       ),
     waiting.value && h(Band, { key: "waiting", look: "info" }, waiting.value),
   ];

@@ -9,60 +9,60 @@
 /** @type {Record<string, Advice>} */
 export const FAULTS = {
   unschedulable: {
-    text: "The VM starts by itself once a node can take it.",
+    text: "The VM starts automatically when a suitable node is available.",
     tab: "placement",
-    link: "See every node with its reasons",
+    link: "See why each node was rejected",
   },
   held_up: {
-    text: "Its node has room for it, and starts it once the reason is gone.",
+    text: "Its node has enough capacity, and starts the VM once the cause is resolved.",
     tab: "placement",
     link: "See the nodes",
   },
   node_silent: {
-    text: "Look at the machine. If it is off, confirm that on the node's page: then its VMs can start elsewhere.",
+    text: "Check the server. If it is powered off, confirm that on the node's page so that its VMs can restart elsewhere.",
   },
   node_off: {
-    text: "The VM starts elsewhere if its disks can be reached there; otherwise switch the node on.",
+    text: "The VM restarts on another node if that node can access its disks. Otherwise, power its node on.",
     tab: "placement",
     link: "See the nodes",
   },
   start_failed: {
-    text: "The guest's last output may say why.",
+    text: "The serial console log may show the cause.",
     tab: "console&kind=serial",
-    link: "Read it",
+    link: "Open the log",
   },
-  hypervisor: { text: "libvirt or QEMU refused. Correct what it says, then start the VM again." },
+  hypervisor: { text: "Fix the error that libvirt or QEMU reported, then start the VM again." },
   artefact_missing: { text: "Copy the kernel or initrd to the node, then start the VM again." },
-  image_missing: { text: "Correct what is missing. The VM then starts by itself." },
+  image_missing: { text: "Make the image available. The VM then starts automatically." },
   disk_missing: {
-    text: "Mount the pool's file system on the node, restore the volume, or start from a standby copy. No empty disk is made in its place.",
+    text: "Mount the pool's file system on the node, restore the volume, or start from a standby copy. A missing disk is never replaced with an empty one.",
   },
   disk_elsewhere: {
-    text: "Run the command above on the VM's node. A start now would put the guest back on older data.",
+    text: "Run the command above on the VM's node. Starting now would run the guest on outdated data.",
   },
   disk_locked: {
-    text: "Nothing to do: the start is tried again every few seconds. If it lasts, find the process that has the disk open.",
+    text: "The start is retried every few seconds. If the lock persists, find the process that has the disk open.",
   },
-  disks_refused: { text: "The disks are as before. The agent's log on the node may say more." },
-  pool_silent: { text: "Bring the pool's file server back. The VM goes on by itself." },
+  disks_refused: { text: "The disks are unchanged. See the agent's log on the node for details." },
+  pool_silent: { text: "Bring the pool's file server back online. The VM then continues automatically." },
   switch_unavailable: {
-    text: "Run novacron-agent doctor on the node. The VM starts by itself once Open vSwitch is back there, or on another node if it can.",
+    text: "Run novacron-agent doctor on the node. The VM starts automatically once Open vSwitch is running there, or on another node if possible.",
   },
-  pool_at_work: { text: "Nothing to do: the agent tries again." },
+  pool_at_work: { text: "No action needed: the agent retries." },
   generation_mismatch: {
-    text: "A domain of another attempt runs on the node. Look there with: virsh list --all",
+    text: "A domain from a different start of this VM is running on the node. Check there with: virsh list --all",
   },
-  domain_not_found: { text: "Start the VM: that defines its domain again." },
+  domain_not_found: { text: "Start the VM to define its domain again." },
   deadline_exceeded: {
-    text: "See what kept it, then ask again.",
+    text: "Check what caused the delay, then retry.",
     tab: "placement",
     link: "See the nodes",
   },
   unproven: {
-    text: "After a restore, the cluster waits until it is known where this VM is. Switch on the nodes that have not reported.",
+    text: "After a restore, the cluster waits until it has located this VM. Power on the nodes that have not reported.",
   },
   not_found: {
-    text: "After a restore, no node has anything of this VM. Start it with empty disks, or delete it.",
+    text: "After a restore, this VM was not found on any node. Start it with empty disks, or delete it.",
   },
   moved_away: { text: "After a restore, no node runs this VM. Start it again." },
 };
@@ -70,99 +70,99 @@ export const FAULTS = {
 /** @type {Record<string, {name: string, helps: string}>} */
 export const REASONS = {
   insufficient_memory: {
-    name: "too little free memory",
+    name: "not enough free memory",
     helps: "Give the VM less memory, or move other VMs away.",
   },
   insufficient_cpu: {
-    name: "too few free CPUs",
+    name: "not enough free CPUs",
     helps: "Give the VM fewer vCPUs, or move other VMs away.",
   },
   insufficient_disk: {
-    name: "too little room for its disks",
-    helps: "Make room in the storage pool.",
+    name: "not enough disk space",
+    helps: "Free up space in the storage pool.",
   },
   insufficient_devices: {
-    name: "too few free devices",
-    helps: "Ask for fewer devices, or move VMs away that have them.",
+    name: "not enough free devices",
+    helps: "Request fewer devices, or move the VMs that use them.",
   },
   insufficient_hugepages: {
-    name: "too few free huge pages",
-    helps: "Give the VM less memory, or more huge pages to a node.",
+    name: "not enough free huge pages",
+    helps: "Give the VM less memory, or reserve more huge pages on a node.",
   },
   too_many_vcpus: { name: "fewer CPUs than the VM has vCPUs", helps: "Give the VM fewer vCPUs." },
-  cordoned: { name: "closed to new VMs", helps: "Uncordon the node once it may take VMs again." },
+  cordoned: { name: "cordoned", helps: "Uncordon the node when it is ready for VMs again." },
   tainted: {
     name: "a taint that the VM does not tolerate",
-    helps: "Let the VM tolerate the taint, or remove it from the node.",
+    helps: "Add a toleration to the VM, or remove the taint from the node.",
   },
-  node_silent: { name: "not heard", helps: "Look at the machine and its agent." },
+  node_silent: { name: "unreachable", helps: "Check the server and its agent." },
   cannot_run_guests: {
     name: "unable to run VMs",
-    helps: "Look at libvirt there: journalctl -u libvirtd",
+    helps: "Check libvirt on the node: journalctl -u libvirtd",
   },
   node_state_unknown: { name: "in an unknown state", helps: "Upgrade the replicas." },
   no_inventory: {
-    name: "no report yet of what it has",
+    name: "resources not reported yet",
     helps: "Wait for the agent's first report.",
   },
   node_labels: {
-    name: "other labels than the VM needs",
-    helps: "Change the node's labels, or the VM's rules on them.",
+    name: "labels do not match",
+    helps: "Change the node's labels, or the VM's label requirements.",
   },
   placement_rule: {
-    name: "a placement rule of the administrators",
-    helps: "Change what the rule reads, or the rule.",
+    name: "excluded by a placement rule",
+    helps: "Change the VM or the node to satisfy the rule, or replace the rule.",
   },
   missing_network: {
     name: "a network is missing",
     helps:
-      "Make the network's bridge on the node. An overlay network needs OVN that works there: agent_ovn in Ansible's inventory installs it.",
+      "Create the network's bridge on the node. Overlay networks require OVN there: set agent_ovn in the Ansible inventory.",
   },
   subnet_in_use: {
-    name: "the network's addresses are in use",
+    name: "the network's subnet is in use",
     helps: "Give one of the networks another subnet.",
   },
   missing_artefact: { name: "a kernel or initrd is missing", helps: "Copy it to the node." },
-  missing_pool: { name: "a storage pool is missing", helps: "Make the pool on the node." },
+  missing_pool: { name: "a storage pool is missing", helps: "Create the pool on the node." },
   pool_not_shared: {
-    name: "the VM's disk cannot be reached",
-    helps: "Put the disk into a shared pool.",
+    name: "no access to the VM's disk",
+    helps: "Move the disk to a shared pool.",
   },
   affinity: {
-    name: "the VMs that it must run beside are elsewhere",
-    helps: "Change the rule, or place the others first.",
+    name: "the VM's affinity group runs elsewhere",
+    helps: "Change the rule, or place the group's other VMs first.",
   },
   anti_affinity: {
-    name: "VMs that it must stay apart from are there",
+    name: "anti-affinity conflict",
     helps: "Change the rule, or add a node.",
   },
   max_skew: {
-    name: "more VMs of its group than the emptiest place",
-    helps: "Allow a greater skew, or make room where there are fewer.",
+    name: "the group's maximum skew would be exceeded",
+    helps: "Allow a greater skew, or free up capacity where the group has fewer VMs.",
   },
   cpu_model: {
-    name: "the CPU model is missing",
-    helps: "Choose a CPU model that all nodes have.",
+    name: "CPU model not supported",
+    helps: "Choose a CPU model that all nodes support.",
   },
   other_cpu: {
-    name: "another CPU",
-    helps: "Restart the VM with a CPU model that all nodes have.",
+    name: "a different CPU",
+    helps: "Restart the VM with a CPU model that all nodes support.",
   },
   other_virtualization: {
-    name: "other virtualization",
+    name: "a different virtualization type",
     helps: "Restart the VM to start it there.",
   },
   older_qemu: { name: "an older QEMU", helps: "Upgrade the node." },
   bound_elsewhere: {
-    name: "the VM belongs to another node",
-    helps: "Migrate the VM to take it to another node.",
+    name: "the VM is bound to another node",
+    helps: "Migrate the VM to change its node.",
   },
-  runs_here: { name: "it runs there already", helps: "" },
-  cannot_migrate: { name: "no migrations", helps: "Upgrade its agent." },
+  runs_here: { name: "already running this VM", helps: "" },
+  cannot_migrate: { name: "migration not supported", helps: "Upgrade its agent." },
   other_tenants: { name: "reserved for other tenants", helps: "Share the node with this tenant." },
   left_behind: {
-    name: "old files of the VM are still there",
-    helps: "The node deletes them once it is heard. Salvaged volumes stay until you delete them.",
+    name: "leftover files of this VM",
+    helps: "The node deletes them when it is back online. Salvaged volumes stay until you delete them.",
   },
 };
 

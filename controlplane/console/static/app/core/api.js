@@ -227,14 +227,14 @@ export async function send(method, path, body, options = {}) {
   const init = { method, headers: sent, body: text, signal: options.signal };
   const started = performance.now();
   const timer = setTimeout(() => {
-    waiting.value = "waiting for the cluster to answer";
+    waiting.value = "waiting for the cluster to respond";
   }, SHOW_WAIT_MS);
   try {
     for (let attempt = 0; ; attempt++) {
       try {
         const response = await answered(address(path, options.query), init, () => {
           clearTimeout(timer);
-          waiting.value = "your account sends too many requests: your change waits for its turn";
+          waiting.value = "your account has reached its rate limit: your change will be retried";
         });
         noteMoment(response.headers.get("X-Novacron-Revision") ?? "");
         return await response.json();
@@ -242,7 +242,7 @@ export async function send(method, path, body, options = {}) {
         const isOver = performance.now() - started > WRITE_LIMIT_MS;
         if (!isBrief(error) || isOver) throw error;
         if (waiting.value && error.code !== "no_answer") {
-          waiting.value = "the cluster is choosing a leader: your change is sent again";
+          waiting.value = "the cluster is electing a leader: your change will be retried";
         }
         await pause(RETRY_MS[Math.min(attempt, RETRY_MS.length - 1)] ?? 0, options.signal);
       }
@@ -294,8 +294,8 @@ export async function answeredOnce(url, init) {
   } catch (error) {
     if (isAborted(error)) throw error;
     throw new ApiProblem({
-      title: "no answer",
-      detail: "this replica does not answer",
+      title: "no response",
+      detail: "this replica is not responding",
       retryable: true,
     });
   }
@@ -311,7 +311,7 @@ async function problemOf(response) {
     body = await response.json();
   } catch {
     // A proxy's page, say.
-    body = { title: `the answer was ${response.status} ${response.statusText}` };
+    body = { title: `the server responded with ${response.status} ${response.statusText}` };
   }
   const retryAfter = response.headers.get("Retry-After");
   const problem = new ApiProblem({ ...body, status: response.status }, retryAfter);

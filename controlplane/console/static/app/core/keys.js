@@ -46,7 +46,9 @@ export function startKeys() {
     const sequence = Date.now() - beforeAt < SEQUENCE_MS ? `${before} ${key}` : key;
     before = key;
     beforeAt = Date.now();
-    const found = activeKeys.peek().findLast((each) => each.keys === sequence || each.keys === key);
+    const bound = (/** @type {string} */ keys) =>
+      activeKeys.peek().findLast((each) => each.keys === keys);
+    const found = bound(sequence) ?? bound(key);
     if (!found) return;
     event.preventDefault();
     before = "";

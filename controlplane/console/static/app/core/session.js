@@ -31,7 +31,7 @@ export function may(permission) {
  */
 export function forbidden(permission) {
   if (tenant.value === "*" && permission.endsWith(":write")) {
-    return "choose one tenant first: a change needs one, not all";
+    return "select a single tenant to make changes";
   }
   return may(permission) ? "" : `your role does not have the permission ${permission}`;
 }
@@ -59,7 +59,7 @@ export async function findMe() {
       return;
     }
     if (error.status !== 401) throw error;
-    if (before) loginNote.value = "Your login has ended. Log in again to go on where you were.";
+    if (before) loginNote.value = "Your session has expired. Log in again to continue.";
     if (before && document.querySelector("dialog[open]")) isSuspended.value = true;
     else me.value = null;
   }

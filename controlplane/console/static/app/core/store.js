@@ -15,7 +15,8 @@ import { may } from "./session.js";
 /**
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
- *   | "backup-plan" | "standby" | "import-source" | "import" | "identity-provider"} PlainKind
+ *   | "backup-plan" | "standby" | "import-source" | "import" | "identity-provider"
+ *   | "placement-rule" | "alert-route"} PlainKind
  */
 /** @typedef {"vm" | "node" | "operation" | "alert" | PlainKind} Kind */
 /**
@@ -275,6 +276,8 @@ export const tables = {
   "import-source": plain("import-source", true),
   import: plain("import", true),
   "identity-provider": plain("identity-provider", true),
+  "placement-rule": plain("placement-rule", true),
+  "alert-route": plain("alert-route", true),
 };
 
 /**

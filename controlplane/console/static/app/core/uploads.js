@@ -61,7 +61,7 @@ export async function upload(name, file) {
     const there = await find(name);
     if (!there) await send("POST", "/images", { name }, { key: newKey() });
     else if (there.state !== "waiting") {
-      throw new ApiProblem({ detail: `there is an image ${name} already: choose another name` });
+      throw new ApiProblem({ detail: `image ${name} already exists: choose another name` });
     }
     await sendAll(name, file, note);
     note({ state: "done", sent: file.size });
@@ -88,11 +88,11 @@ async function find(name) {
 async function sendAll(name, file, note) {
   for (let attempt = 0, last = -1; ; attempt++) {
     const image = await find(name);
-    if (!image) throw new ApiProblem({ detail: "the image was deleted meanwhile" });
+    if (!image) throw new ApiProblem({ detail: "the image was deleted during the upload" });
     if (image.state !== "waiting") return;
     const offset = image.received_bytes;
     if (offset > file.size) {
-      throw new ApiProblem({ detail: "this is another file than the one that was begun" });
+      throw new ApiProblem({ detail: "this file does not match the interrupted upload" });
     }
     if (offset > last) attempt = 0;
     last = offset;
@@ -121,7 +121,7 @@ function sendPart(name, file, offset, note) {
       request.setRequestHeader(header, value);
     request.upload.onprogress = ({ loaded }) => note({ sent: offset + loaded });
     request.onerror = () =>
-      resolve(new ApiProblem({ detail: "the connection broke", retryable: true }));
+      resolve(new ApiProblem({ detail: "the connection was lost", retryable: true }));
     request.onload = () => {
       if (request.status < 300) return resolve(null);
       let problem = {};

@@ -1,148 +1,30 @@
-/** The library: what VMs are made from, one tab a kind. */
+/** Images and templates: what VMs are created from, with a tab for each kind. */
 
-import { h, useMemo } from "../../vendor/ui.js";
-import { segment, send } from "../core/api.js";
-import { counted } from "../core/format.js";
-import { useKeys } from "../core/keys.js";
-import { place, setQuery } from "../core/router.js";
-import { filter } from "../core/search.js";
-import { forbidden, may } from "../core/session.js";
-import { table } from "../core/store.js";
-import { Button } from "../parts/button.js";
-import { grid, ListTools, sorted } from "../parts/grid.js";
-import { ask, openMenu } from "../parts/overlay.js";
-import { Empty, Loading, PageHead, ProblemBand, Tabs } from "../parts/page.js";
+import { h, useEffect } from "../../vendor/ui.js";
+import { go, place } from "../core/router.js";
+import { may } from "../core/session.js";
+import { OWN_PAGES } from "../parts/events.js";
+import { Tabs } from "../parts/page.js";
 import { IMAGE } from "./library/images.js";
-import { NETWORK } from "./library/networks.js";
-import { FLAVOR, SSH_KEY, TEMPLATE, VOLUME } from "./library/others.js";
+import { KindPage } from "./library/kind_page.js";
+import { FLAVOR, SSH_KEY, TEMPLATE } from "./library/others.js";
 
-/** @typedef {{id: string, name: string, protected?: boolean}} Row */
-/** Each kind has its own rows. @typedef {import("./library/kind.js").Kind<any>} Kind */
-
-/** @type {Kind[]} */
-const KINDS = [TEMPLATE, IMAGE, VOLUME, NETWORK, FLAVOR, SSH_KEY];
+const TITLE = "Images and templates";
+const KINDS = [TEMPLATE, IMAGE, FLAVOR, SSH_KEY];
 
 export default function Library() {
-  const kinds = KINDS.filter((each) => may(`${each.id}s:read`));
-  const kind = kinds.find((each) => each.id === place.value.query.get("tab")) ?? kinds[0];
-  if (!kind) return h(Empty, null, "Your role sees nothing of the library.");
-  const tabs = kinds.map((each) => ({
-    id: each.id,
-    label: each.title,
-    href: `/library?tab=${each.id}`,
-  }));
-  return h(
-    "div",
-    { class: "list-page" },
-    h(PageHead, {
-      title: "Library",
-      command: `novacron ${kind.id} ls`,
-      actions: h(MakeButton, { kind }),
-    }),
-    h(Tabs, { tabs, open: kind.id, label: "Library" }),
-    h(Objects, { key: kind.id, kind }),
-  );
-}
-
-/** @param {Kind} kind @param {Row} [row] */
-function notWritable(kind, row) {
-  return kind.not?.(row) ?? forbidden(`${kind.id}s:write`);
-}
-
-/** @param {{kind: Kind, first?: boolean}} props */
-function MakeButton({ kind, first }) {
-  const not = notWritable(kind);
-  const label = first ? `Add the first ${kind.noun}` : `Add ${kind.noun}`;
-  return h(Button, { look: "primary", icon: "plus", not, onClick: kind.make }, label);
-}
-
-/** @param {{kind: Kind}} props */
-function Objects({ kind }) {
-  const objects = table(kind.id);
-  const { query } = place.value;
-  const search = query.get("q") ?? "";
-  const sort = query.get("sort") ?? "name";
-  const all = objects.all();
-  const columns = [...kind.columns, actionColumn(kind)];
-  const shown = useMemo(() => {
-    const test = filter(search, { name: (row) => row.name }, (row) => JSON.stringify(row));
-    return sorted(all.filter(test), kind.columns, sort);
-  }, [all, search, sort]);
-  useKeys([{ keys: "n", does: `Add ${kind.noun}`, run: kind.make }], [kind]);
-  return [
-    kind.above && h(kind.above, { key: "above" }),
-    all.length > 0 &&
-      h(ListTools, {
-        key: "tools",
-        value: search,
-        label: `Search ${kind.title.toLowerCase()}`,
-        onChange: (q) => setQuery({ q }),
-      }),
-    h(ProblemBand, {
-      key: "problem",
-      problem: objects.problem.value,
-      retry: () => objects.reload(),
-    }),
-    objects.state.value === "loading" && !all.length && h(Loading, { key: "loading" }),
-    objects.state.value === "ready" &&
-      !all.length &&
-      h(Empty, { key: "empty", action: h(MakeButton, { kind, first: true }) }, kind.about),
-    all.length > 0 &&
-      h("p", { key: "counts", class: "list-counts" }, counted(shown.length, kind.noun)),
-    shown.length > 0 &&
-      grid({
-        key: "grid",
-        label: kind.title,
-        rows: shown,
-        live: (id) => objects.rows.get(id)?.value,
-        columns,
-        sort,
-        onSort: (next) => setQuery({ sort: next === "name" ? "" : next }),
-      }),
-  ];
-}
-
-/**
- * @param {Kind} kind
- * @returns {import("../parts/grid.js").Column<Row>}
- */
-function actionColumn(kind) {
-  return {
-    id: "actions",
-    title: "",
-    width: "34px",
-    cell: (row) =>
-      h(Button, {
-        look: "quiet",
-        icon: "more",
-        opens: true,
-        label: `Actions for ${row.name}`,
-        onClick: (event) => openMenu(event, itemsFor(kind, row), row.name),
-      }),
-  };
-}
-
-/**
- * @param {Kind} kind
- * @param {Row} row
- * @returns {import("../parts/overlay.js").Item[]}
- */
-function itemsFor(kind, row) {
-  const not = notWritable(kind, row) || (row.protected ? "it is protected" : "");
-  return [
-    ...(kind.more?.(row) ?? []),
-    {
-      label: "Delete…",
-      icon: "cross",
-      danger: true,
-      not,
-      run: () =>
-        ask({
-          title: `Delete the ${kind.noun} ${row.name}?`,
-          text: kind.lost?.(row) ?? "VMs that were made from it go on as they are.",
-          verb: "Delete",
-          run: () => send("DELETE", `/${kind.id}s/${segment(row.id)}`),
-        }),
-    },
-  ];
+  const tab = place.value.query.get("tab") ?? "";
+  // Bookmarks and chat messages address volumes and networks as tabs of this page.
+  const moved = OWN_PAGES.get(tab);
+  useEffect(() => {
+    if (!moved) return;
+    const query = new URLSearchParams(place.peek().query);
+    query.delete("tab");
+    go(query.size ? `${moved}?${query}` : moved, { replace: true });
+  }, [moved]);
+  if (moved) return null;
+  const kinds = KINDS.filter(({ id }) => may(`${id}s:read`));
+  const kind = kinds.find(({ id }) => id === tab) ?? kinds[0];
+  const tabs = kinds.map(({ id, title }) => ({ id, label: title, href: `/library?tab=${id}` }));
+  return h(KindPage, { title: TITLE, kind, tabs: h(Tabs, { tabs, open: kind.id, label: TITLE }) });
 }

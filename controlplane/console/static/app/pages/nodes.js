@@ -1,4 +1,4 @@
-/** The list of nodes: which are heard, how full they are, and who can switch them off. */
+/** The list of nodes: their state, allocated capacity and fencing. */
 
 import { h, useMemo } from "../../vendor/ui.js";
 import { joinNode, nodeActions } from "../actions/node.js";
@@ -24,13 +24,13 @@ import { powerWord, roomOf, roomText, stateWord, whyText } from "./node/words.js
 /** @type {Record<string, (node: NodeRow) => unknown>} */
 const FIELDS = {
   name: (node) => node.name,
-  state: (node) => [stateWord(node), node.cordoned && "cordoned"],
+  state: (node) => [stateWord(node), node.cordoned && "cordoned", !node.off_at && node.state],
   label: (node) => labelTexts(node.labels),
   pool: (node) => node.pools.map((pool) => pool.name),
   release: (node) => node.agent_version,
   power: (node) => powerWord(node).text,
 };
-const HINT = "Search, such as: n1 state:silent label:zone=a pool:fast";
+const HINT = "Search, e.g. n1 state:unreachable label:zone=a pool:fast";
 
 /** @type {Column[]} */
 const COLUMNS = [
@@ -50,21 +50,22 @@ const COLUMNS = [
   },
   {
     id: "cpu",
-    title: "CPU",
-    width: "88px",
+    title: "CPU allocated",
+    width: "116px",
     order: (node) => node.allocated.vcpus / (node.vcpus || 1),
     cell: (node) => roomOf(node, "vcpus"),
   },
   {
     id: "memory",
-    title: "Memory",
-    width: "88px",
+    title: "RAM allocated",
+    width: "116px",
     order: (node) => node.allocated.memory_mib / (node.memory_mib || 1),
     cell: (node) => roomOf(node, "memory_mib"),
   },
   {
     id: "pools",
     title: "Fullest pool",
+    from: 750,
     width: "88px",
     order: (node) => fullest(node)?.part ?? 0,
     cell: (node) => h(Pool, { node }),
@@ -85,6 +86,7 @@ const COLUMNS = [
   {
     id: "power",
     title: "Fencing",
+    from: 650,
     width: "86px",
     order: (node) => powerWord(node).text,
     cell: (node) => h(Power, { node }),
@@ -92,12 +94,14 @@ const COLUMNS = [
   {
     id: "labels",
     title: "Labels",
+    from: 900,
     width: "minmax(60px, 1fr)",
     cell: (node) => h(Labels, { labels: node.labels }),
   },
   {
     id: "release",
-    title: "Release",
+    title: "Version",
+    from: 900,
     width: "62px",
     order: (node) => node.agent_version,
     cell: (node) => node.agent_version || "–",
@@ -130,7 +134,7 @@ export default function Nodes() {
       ?.run?.();
   useKeys(
     [
-      { keys: "n", does: "Let a node in", run: joinNode },
+      { keys: "n", does: "Add node", run: joinNode },
       { keys: "d", does: "Drain the node", run: () => act("drain") },
       { keys: "u", does: "Cordon or uncordon the node", run: () => act("cordon", "uncordon") },
     ],
@@ -139,7 +143,7 @@ export default function Nodes() {
   const join = h(
     Button,
     { look: "primary", icon: "plus", not: forbidden("nodes:write"), onClick: () => joinNode() },
-    all.length ? "Let a node in" : "Let the first node in",
+    all.length ? "Add node" : "Add the first node",
   );
   return h(
     "div",
@@ -161,13 +165,13 @@ export default function Nodes() {
       h(
         Empty,
         { action: join },
-        "Nodes are the machines that run VMs. Each is listed here, with its state and what room it has.",
+        "There are no nodes yet. Nodes are the servers that run VMs.",
       ),
     all.length > 0 &&
       !shown.length &&
       h(
         Empty,
-        { action: h(Button, { onClick: () => setQuery({ q: "" }) }, "Clear the search") },
+        { action: h(Button, { onClick: () => setQuery({ q: "" }) }, "Clear search") },
         `No node matches ${search}`,
       ),
     shown.length > 0 &&
@@ -281,17 +285,17 @@ function Panel({ node, close }) {
     ),
     h("p", null, h(NodeState, { node }), why && ` ${why}`),
     trouble &&
-      h("p", null, h("a", { class: "button primary", href: nodePath(node) }, "See what to do")),
+      h("p", null, h("a", { class: "button primary", href: nodePath(node) }, "Troubleshoot")),
     h(Facts, {
       facts: [
         ["VMs", h("a", { href: vmsPath(node) }, counted(node.allocated.vms, "VM"))],
-        ["CPU", node.vcpus !== null && roomText(node, "vcpus")],
-        ["Memory", node.memory_mib !== null && roomText(node, "memory_mib")],
+        ["CPU allocated", node.vcpus !== null && roomText(node, "vcpus")],
+        ["RAM allocated", node.memory_mib !== null && roomText(node, "memory_mib")],
         ["Pools", poolTexts(node).map((text) => h("div", null, text))],
-        ["Machine", node.machine && `${node.machine.cpus} CPUs · ${mib(node.machine.memory_mib)}`],
+        ["Hardware", node.machine && `${node.machine.cpus} CPUs · ${mib(node.machine.memory_mib)}`],
         [
           "Guests",
-          node.virtualization === "kvm" ? "under KVM" : node.virtualization && "emulated, slow",
+          node.virtualization === "kvm" ? "KVM" : node.virtualization && "emulated (slow)",
         ],
         ["Fencing", powerWord(node).text],
         ["Address", node.address],

@@ -1,4 +1,4 @@
-/** The first page: what needs attention, how the VMs are, what room is left, what happened last. */
+/** The first page: what needs attention, how the VMs are, what capacity is left, what happened last. */
 
 import { h, useState } from "../../vendor/ui.js";
 import { joinNode } from "../actions/node.js";
@@ -8,19 +8,22 @@ import { slowNow } from "../core/clock.js";
 import { counted, gib, mib, minute } from "../core/format.js";
 import { loaded } from "../core/modules.js";
 import { useRead } from "../core/read.js";
-import { forbidden, may } from "../core/session.js";
+import { forbidden, may, me, seesCell } from "../core/session.js";
 import { table, tables } from "../core/store.js";
 import { events } from "../core/stream.js";
+import { SECTIONS } from "../pages.js";
 import { Button } from "../parts/button.js";
 import { LatestEvents, pathOf } from "../parts/events.js";
 import { Icon } from "../parts/icon.js";
+import { attempt } from "../parts/notices.js";
 import {
   Ago,
   Band,
   Card,
   Empty,
+  Lazy,
   Loading,
-  Meter,
+  MeterLine,
   PageHead,
   ProblemBand,
   withPages,
@@ -40,7 +43,7 @@ const STEPS = /\.(placed|starting|migrating|\w+_requested)$/;
 export default function Overview() {
   if (may("vms:read")) return h(Whole, {});
   const text =
-    "You have no role here yet. Ask an administrator for one, then load this page again.";
+    "You have no role here yet. Ask an administrator for one, then reload this page.";
   return [h(PageHead, { key: "head", title: "Overview" }), h(Empty, { key: "text" }, text)];
 }
 
@@ -84,14 +87,23 @@ function Whole() {
         h(Vms, { vms: data.vms }),
         data.room && h(Room, { room: data.room }),
         data.nodes && h(Loss, { summary: data }),
+        showsQuota() && h(Lazy, { load: () => import("./overview/quota.js") }),
       ),
     data &&
       h(
         Card,
-        { title: "Latest" },
+        { title: "Recent events" },
         h(LatestEvents, { last: 12, skip: (event) => STEPS.test(event.kind) }),
       ),
   );
+}
+
+/** Members always see their tenant's usage; cluster roles only where it is limited. */
+function showsQuota() {
+  const tenant = table("tenant").find(me.value?.tenant ?? "");
+  if (!tenant) return false;
+  const limits = [tenant.budget, ...Object.values(tenant.quota)];
+  return !seesCell.value || limits.some((limit) => limit !== null);
 }
 
 /** @param {SummaryView} summary */
@@ -114,10 +126,10 @@ function First({ summary }) {
             not: forbidden("nodes:write"),
             onClick: () => joinNode(),
           },
-          "Let the first node in",
+          "Add the first node",
         ),
       },
-      "No machine runs VMs yet. Let one in, then create the first VM.",
+      "The cluster has no nodes yet. Add a node, then create the first VM.",
     );
   }
   return h(
@@ -181,7 +193,7 @@ function Line({ alert }) {
         "div",
         { class: "quiet" },
         until && `Silenced until ${minute(until)}. `,
-        runbook && ["What to do: ", withPages(`docs/${runbook}`)],
+        runbook && ["Runbook: ", withPages(`docs/${runbook}`)],
       ),
     ),
     until
@@ -244,11 +256,11 @@ function Calm({ summary: { vms, nodes } }) {
   const { running = 0, stopped = 0, paused = 0 } = vms.by_phase;
   const unsettled = Math.max(vms.waiting, vms.total - running - stopped - paused);
   if (unsettled) {
-    const text = `No fault was found, but ${counted(unsettled, "VM is", "VMs are")} not as wanted yet.`;
+    const text = `No problems found, but ${counted(unsettled, "VM is", "VMs are")} not in the desired state yet.`;
     return h(Band, { look: "info" }, text);
   }
-  const heard = nodes ? `${counted(nodes.ready, "node")} heard, ` : "";
-  return h(Band, { look: "good" }, `All is well: ${heard}${counted(vms.total, "VM")} as wanted.`);
+  const online = nodes ? `${counted(nodes.ready, "node")} online, ` : "";
+  return h(Band, { look: "good" }, `Healthy: ${online}${counted(vms.total, "VM")} in the desired state.`);
 }
 
 /**
@@ -256,8 +268,8 @@ function Calm({ summary: { vms, nodes } }) {
  * @type {Record<string, {label: string, tab?: string}>}
  */
 const NEXT = {
-  node_silent: { label: "See what to do" },
-  node_off: { label: "See what to do" },
+  node_silent: { label: "Troubleshoot" },
+  node_off: { label: "Troubleshoot" },
   node_without_power: { label: "Set power devices", tab: "power" },
   power_unreachable: { label: "See power devices", tab: "power" },
   power_of_another: { label: "See power devices", tab: "power" },
@@ -265,12 +277,12 @@ const NEXT = {
   vm_unplaced: { label: "See why", tab: "placement" },
   vm_held_up: { label: "See why", tab: "placement" },
   vm_data_unreachable: { label: "See why", tab: "placement" },
-  vm_crashed: { label: "See its console", tab: "console&kind=serial" },
-  vm_start_hangs: { label: "See its console", tab: "console&kind=serial" },
-  vm_not_connected: { label: "See its NICs", tab: "network" },
-  import_old_guest_runs: { label: "See what to do" },
-  import_stranded: { label: "See what to do" },
-  import_held: { label: "See what to do" },
+  vm_crashed: { label: "Open console", tab: "console&kind=serial" },
+  vm_start_hangs: { label: "Open console", tab: "console&kind=serial" },
+  vm_not_connected: { label: "See NICs", tab: "network" },
+  import_old_guest_runs: { label: "Troubleshoot" },
+  import_stranded: { label: "Troubleshoot" },
+  import_held: { label: "Troubleshoot" },
 };
 /** Where several objects with the same problem are, and what has no page of its own. */
 const LISTS = /** @type {Record<string, string>} */ ({
@@ -287,11 +299,61 @@ const LISTS = /** @type {Record<string, string>} */ ({
   "event-sink": "/webhooks",
 });
 
-/** The same, by code. A guest that runs without its networks is not among those that wait. */
-const PAGES = /** @type {Record<string, string>} */ ({
-  vm_not_connected: "/vms",
-  vm_backup_overdue: "/backups",
-});
+/**
+ * The page on which a finding is resolved, by the start of its code: button, address.
+ * @type {[RegExp, string, string][]}
+ */
+const PAGES = [
+  [/^vm_not_connected/, "Open VMs", "/vms"],
+  [/^(vm_backup|backup|vault)_/, "Open backups", "/backups"],
+  [/^standby_/, "Open replication", "/standbys"],
+  [/^rebalance_(recommended|failed|cannot)/, "Review plan", "/balance"],
+  [/^(rebalance_time|cpu_model_|proxy_)/, "Open settings", "/cluster?tab=settings"],
+  [/^placement_rule_/, "Review rules", "/placement-rules"],
+  [/^node_waits_/, "Review request", "/cluster?tab=joining"],
+  [/^(node_without_power|power_)/, "Set up fencing", "/nodes?sort=power"],
+  [/^volume_/, "Open storage", "/storage"],
+  [/^budget_/, "Review costs", "/costs?of=all"],
+  [/^operation_/, "Open activity", "/activity?state=failed"],
+  [/^api_key_/, "Open API keys", "/access?tab=keys"],
+];
+
+/**
+ * Remedies that run from here, by code: button, permission, function of overview/remedies.js.
+ * A permission that starts with ":" is that of the finding's kind, and needs a single object.
+ * @type {Record<string, [string, string, keyof typeof import("./overview/remedies.js")]>}
+ */
+const ACTIONS = {
+  upgrade_not_finalized: ["Finalize upgrade", "cluster:write", "finalizeUpgrade"],
+  etcd_full: ["Free space", "cluster:write", "repairStore"],
+  etcd_short_of_room: ["Free space", "cluster:write", "repairStore"],
+  no_spare_node: ["Add node", "nodes:write", "addNode"],
+  vm_backup_overdue: ["Back up now", "vms:write", "backUpOverdue"],
+  backup_one_target: ["Edit plan", ":write", "editPlan"],
+  budget_used: ["Set budget", ":write", "editBudget"],
+  budget_at_risk: ["Set budget", ":write", "editBudget"],
+  alerts_undelivered: ["Send test", ":write", "sendTest"],
+  receiver_down: ["Send test", ":write", "sendTest"],
+  receiver_gone: ["Send test", ":write", "sendTest"],
+  dead_letters: ["Resend", ":write", "resendDeadLetters"],
+};
+
+/** Return the button that runs a remedy, if the user may. @param {FindingView} finding */
+function actionFor(finding) {
+  const { code, subject_kind: kind, subject_id: id } = finding;
+  if (!ACTIONS[code]) return null;
+  const [label, needs, name] = ACTIONS[code];
+  if (needs.startsWith(":") ? !id || forbidden(`${kind}s${needs}`) : forbidden(needs)) return null;
+  const run = async () => (await loaded(() => import("./overview/remedies.js")))[name](finding);
+  return h(Button, { onClick: () => attempt(label, run) }, label);
+}
+
+/** Return the page for a finding, if the user may open it. @param {string} code */
+function pageFor(code) {
+  const [, label, href] = PAGES.find(([pattern]) => pattern.test(code)) ?? [];
+  const section = SECTIONS.find((each) => each.href === href?.split("?")[0]);
+  return section && may(section.needs) ? { label, href } : null;
+}
 
 /** @param {{finding: FindingView}} props */
 function Finding({ finding }) {
@@ -308,15 +370,17 @@ function Finding({ finding }) {
   const isBad = verdict === "failed";
   // The subject of one object ends with its name: "node n3".
   const own = id && pathOf(kind, id, subject.split(" ").at(-1) ?? "");
-  const path = own || (PAGES[code] ?? LISTS[kind] ?? "");
+  const page = pageFor(code);
+  const path = own || (page?.href ?? LISTS[kind] ?? "");
   const next = own ? NEXT[code] : undefined;
+  const link = next ? { ...next, href: next.tab ? `${own}?tab=${next.tab}` : own } : page;
   return h(
     "li",
     null,
     h(
       "span",
       { class: isBad ? "bad" : "warn" },
-      h(Icon, { name: isBad ? "cross" : "alert", label: isBad ? "Fault" : "Warning" }),
+      h(Icon, { name: isBad ? "cross" : "alert", label: isBad ? "Error" : "Warning" }),
     ),
     h(
       "div",
@@ -327,8 +391,7 @@ function Finding({ finding }) {
       // The button leads to the same.
       !next && remedy && h("div", { class: "quiet" }, withPages(remedy)),
     ),
-    next &&
-      h("a", { class: "button", href: next.tab ? `${own}?tab=${next.tab}` : own }, next.label),
+    actionFor(finding) ?? (link && h("a", { class: "button", href: link.href }, link.label)),
   );
 }
 
@@ -337,7 +400,7 @@ const PHASES = [
   ["running", "running"],
   ["starting", "starting"],
   ["stopping", "stopping"],
-  ["pending", "not placed yet"],
+  ["pending", "pending"],
   ["paused", "paused"],
   ["crashed", "crashed"],
   ["stopped", "stopped"],
@@ -367,7 +430,7 @@ function Vms({ vms }) {
       vms.waiting > 0 &&
         h(Figure, {
           count: vms.waiting,
-          text: "not as wanted",
+          text: "not in the desired state",
           href: "/vms?q=waits:yes",
         }),
     ),
@@ -379,47 +442,36 @@ function Figure({ count, text, href }) {
   return h("li", null, h("a", { href }, h("strong", null, count.toLocaleString("en")), ` ${text}`));
 }
 
-/** How much is promised to VMs. @param {{room: RoomView}} props */
+/** How much is allocated to VMs. @param {{room: RoomView}} props */
 function Room({ room }) {
   const { vcpus, memory_mib: memory, pools } = room;
   return h(
     Card,
     {
-      title: "Room",
-      actions: may("nodes:read") && h("a", { href: "/forecast" }, "When is it full?"),
+      title: "Capacity",
+      actions: may("nodes:read") && h("a", { href: "/forecast" }, "View forecast"),
     },
-    h(RoomLine, {
+    h(MeterLine, {
       name: "CPU",
       value: vcpus.allocated,
       max: vcpus.capacity,
-      text: `${vcpus.allocated} of ${vcpus.capacity} vCPU promised`,
+      text: `${vcpus.allocated} of ${vcpus.capacity} vCPU allocated`,
     }),
-    h(RoomLine, {
+    h(MeterLine, {
       name: "Memory",
       value: memory.allocated,
       max: memory.capacity,
-      text: `${mib(memory.allocated)} of ${mib(memory.capacity)} promised`,
+      text: `${mib(memory.allocated)} of ${mib(memory.capacity)} allocated`,
     }),
     pools.map((pool) =>
-      h(RoomLine, {
+      h(MeterLine, {
         key: pool.name,
         name: pool.name,
         value: pool.capacity_gib - pool.free_gib,
         max: pool.capacity_gib,
-        text: `${gib(pool.free_gib)} of ${gib(pool.capacity_gib)} of disk free`,
+        text: `${gib(pool.free_gib)} of ${gib(pool.capacity_gib)} free`,
       }),
     ),
-  );
-}
-
-/** @param {{name: string, value: number, max: number, text: string}} props */
-function RoomLine({ name, value, max, text }) {
-  return h(
-    "div",
-    { class: "room" },
-    h("span", { title: name }, name),
-    h(Meter, { value, max, label: name, text }),
-    h("small", { class: "quiet" }, text),
   );
 }
 
@@ -431,7 +483,7 @@ function Loss({ summary }) {
   const { largest_vm: largest } = summary;
   return h(
     Card,
-    { title: "Can we lose a node?" },
+    { title: "Failover capacity" },
     h("p", null, lossText(summary)),
     largest
       ? h(
@@ -445,7 +497,7 @@ function Loss({ summary }) {
             : largest.node_name,
           ").",
         )
-      : h("p", null, "No other VM fits on any node now."),
+      : h("p", null, "No node has capacity for another VM."),
   );
 }
 
@@ -454,24 +506,24 @@ function lossText({ can_lose_any_node: canLose, cannot_lose: cannot, nodes }) {
   if (canLose) {
     return [
       h(Icon, { name: "check" }),
-      h("strong", { class: "good" }, " Yes, any one."),
-      " Its VMs could start on the others.",
+      h("strong", { class: "good" }, " Any one node can fail."),
+      " Its VMs could restart on the other nodes.",
     ];
   }
-  if (canLose === null) return "Unknown: this replica has not worked it out.";
+  if (canLose === null) return "Unknown: this replica has not calculated it.";
   if (nodes && nodes.total < 2) {
-    return [h("strong", null, "No: there is only one."), " Its VMs would wait until it is back."];
+    return [h("strong", null, "None: there is only one node."), " If it fails, its VMs stay down until it is back."];
   }
   if (!cannot.length) {
-    return [h("strong", { class: "warn" }, "No."), " Fewer than two nodes are ready."];
+    return [h("strong", { class: "warn" }, "None."), " Fewer than two nodes are ready."];
   }
   return [
-    h("strong", { class: "warn" }, "Not every one."),
-    " The others could not start all VMs of ",
+    h("strong", { class: "warn" }, "Insufficient."),
+    " Some VMs could not restart after a failure of ",
     cannot.map((name, index) => [
       index > 0 && ", ",
       h("a", { href: `/nodes/${encodeURIComponent(name)}` }, name),
     ]),
-    ": they lack the room, or the disks are only there.",
+    ": the other nodes lack capacity, or the disks are local.",
   ];
 }

@@ -19,6 +19,7 @@ import { grid, ListTools, sorted } from "../parts/grid.js";
 import { openMenu } from "../parts/overlay.js";
 import { Ago, Empty, Facts, Loading, PageHead, ProblemBand } from "../parts/page.js";
 import { MEMORY, NAME, PHASE, VCPUS } from "../parts/vm_columns.js";
+import { CPU_USE, LAST_BACKUP, UPTIME, useColumnData } from "./vms/live_columns.js";
 
 /** @import { VmRow } from "../api" */
 /** @typedef {import("../parts/grid.js").Column<VmRow>} Column */
@@ -28,14 +29,14 @@ import { MEMORY, NAME, PHASE, VCPUS } from "../parts/vm_columns.js";
 const FIELDS = {
   name: (vm) => vm.name,
   node: (vm) => vm.node_name,
-  phase: (vm) => (vm.migration ? ["Moving", vm.phase] : vm.phase),
+  phase: (vm) => (vm.migration ? ["Migrating", "Moving", vm.phase] : vm.phase),
   label: (vm) => labelTexts(vm.labels),
   address: (vm) => vm.addresses,
   flavor: (vm) => vm.flavor,
   tenant: (vm) => vm.tenant,
   waits: (vm) => (vm.waits ? ["yes", vm.waits.code] : "no"),
 };
-const HINT = "Search, such as: web node:n1 phase:running -label:tier=test";
+const HINT = "Search, e.g. web node:n1 phase:running -label:tier=test";
 
 /** @type {Record<string, [string, (vm: VmRow) => string]>} */
 const GROUPS = {
@@ -52,31 +53,34 @@ const COLUMNS = [
   {
     id: "node",
     title: "Node",
-    width: "minmax(150px, 2.4fr)",
+    width: "minmax(50px, 2fr)",
     order: (vm) => vm.node_name ?? "",
     cell: (vm) => h(Whereabouts, { vm }),
   },
   {
     id: "addresses",
     title: "Address",
-    width: "minmax(110px, 1fr)",
+    width: "minmax(100px, 1fr)",
     order: (vm) => vm.addresses[0] ?? "",
     cell: (vm) => h(Addresses, { addresses: vm.addresses }),
   },
   VCPUS,
   MEMORY,
+  CPU_USE,
+  UPTIME,
+  LAST_BACKUP,
   {
     id: "labels",
     title: "Labels",
     from: 900,
-    width: "minmax(90px, 1.4fr)",
+    width: "minmax(0, 2fr)",
     cell: (vm) => h(Labels, { labels: vm.labels }),
   },
   {
     id: "description",
     title: "Description",
     from: 900,
-    width: "minmax(110px, 1.4fr)",
+    width: "minmax(0, 2fr)",
     order: (vm) => vm.description ?? "",
     cell: (vm) => vm.description,
   },
@@ -117,6 +121,7 @@ export default function Vms() {
   const all = vms.all();
   const hidden = new Set(chosen("vmColumnsHidden", HIDDEN));
   const columns = COLUMNS.filter((each) => ALWAYS.has(each.id) || !hidden.has(each.id));
+  const columnData = useColumnData(columns);
 
   const shown = useMemo(() => {
     const test = filter(search, FIELDS, (vm) =>
@@ -124,7 +129,7 @@ export default function Vms() {
     );
     const found = sorted(all.filter(test), COLUMNS, sort);
     return group ? found.sort((one, other) => group[1](one).localeCompare(group[1](other))) : found;
-  }, [all, search, sort, group]);
+  }, [all, search, sort, group, ...columnData]);
 
   // What the search hides is neither selected nor open: nobody would see what happens to it.
   const picked = shown.filter((vm) => selected.has(vm.id));
@@ -144,7 +149,7 @@ export default function Vms() {
       { keys: "m", does: "Migrate", run: () => act("migrate") },
       {
         keys: "p",
-        does: "See why it runs, or waits, where it does",
+        does: "Explain placement",
         run: () => current && go(`${vmPath(current)}?tab=placement`),
       },
     ],
@@ -177,7 +182,7 @@ export default function Vms() {
       !shown.length &&
       h(
         Empty,
-        { action: h(Button, { onClick: () => setQuery({ q: "" }) }, "Clear the search") },
+        { action: h(Button, { onClick: () => setQuery({ q: "" }) }, "Clear search") },
         `No VM matches ${search}`,
       ),
     shown.length > 0 &&
@@ -251,7 +256,7 @@ function GroupPicker({ value }) {
       value,
       onChange: withValue((group) => setQuery({ group })),
     },
-    h("option", { value: "" }, "no groups"),
+    h("option", { value: "" }, "no grouping"),
     Object.entries(GROUPS).map(([id, [label]]) => h("option", { value: id }, `by ${label}`)),
   );
 }
@@ -286,7 +291,7 @@ function NoVms() {
         "Create the first VM",
       ),
     },
-    "VMs are listed here, with where they run and what they wait for.",
+    "There are no VMs yet.",
   );
 }
 
@@ -313,6 +318,7 @@ function Panel({ vm, close }) {
         ["Node", vm.node_name],
         ["Addresses", vm.addresses.join(", ")],
         ["Size", `${vm.vcpus} vCPU · ${mib(vm.memory_mib)}`],
+        ["Uptime", vm.started_at && UPTIME.cell(vm)],
         ["Flavor", vm.flavor],
         ["Description", vm.description],
         ["Created", h(Ago, { at: vm.created_at })],
@@ -337,7 +343,7 @@ function SelectionBar({ picked, hidden, clear }) {
     "div",
     { class: "selection", role: "toolbar", "aria-label": "Selected VMs" },
     h("strong", null, `${picked.length} selected`),
-    hidden > 0 && h("span", { class: "quiet" }, `without ${hidden} that the search hides`),
+    hidden > 0 && h("span", { class: "quiet" }, `excluding ${hidden} hidden by the search`),
     VERBS.map((verb) =>
       h(
         Button,
@@ -350,6 +356,6 @@ function SelectionBar({ picked, hidden, clear }) {
         verb.label,
       ),
     ),
-    h(Button, { look: "quiet", onClick: clear }, "Select nothing"),
+    h(Button, { look: "quiet", onClick: clear }, "Clear selection"),
   );
 }

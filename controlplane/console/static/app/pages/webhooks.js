@@ -1,4 +1,4 @@
-/** Webhooks and sinks: where history is sent, and whether it arrives. */
+/** Notifications: where alerts and events are sent, and whether they arrive. */
 
 import { h } from "../../vendor/ui.js";
 import { counted } from "../core/format.js";
@@ -6,8 +6,9 @@ import { place } from "../core/router.js";
 import { forbidden, may, seesCell } from "../core/session.js";
 import { Button } from "../parts/button.js";
 import { pathOf } from "../parts/events.js";
-import { Card, Empty, PageHead, withPages } from "../parts/page.js";
+import { Card, Empty, PageHead, Tabs, withPages } from "../parts/page.js";
 import { Actions, create } from "./webhooks/actions.js";
+import { AlertRoutes, addRoute } from "./webhooks/alert_routes.js";
 import { Delivery, subscriptions, useDeliveries } from "./webhooks/delivery.js";
 import { Sinks } from "./webhooks/sinks.js";
 import { Webhook } from "./webhooks/webhook.js";
@@ -16,33 +17,44 @@ import { filtersOf, ownerOf } from "./webhooks/words.js";
 /** @import { WebhookView } from "../api" */
 
 const ABOUT =
-  "A webhook sends events to a program or a chat as they happen. A receiver that was away gets all that it has missed. docs/webhooks.md has examples.";
+  "A webhook sends events to an HTTP endpoint or a chat as they happen. After an outage, the receiver gets the events that it missed. See docs/webhooks.md for examples.";
 
-export default function Webhooks() {
-  const open = place.value.query.get("webhook");
-  if (open) return h(Webhook, { reference: open });
-  const not = forbidden("webhooks:write");
+const TABS = [
+  { id: "webhooks", label: "Webhooks and sinks", href: "/webhooks" },
+  { id: "routes", label: "Alert routes", href: "/webhooks?tab=routes" },
+];
+
+export default function Notifications() {
+  const { query } = place.value;
+  const reference = query.get("webhook");
+  if (reference) return h(Webhook, { reference });
+  const hasTabs = may("alert-routes:read");
+  const isRoutes = hasTabs && query.get("tab") === "routes";
+  const [open, noun, needs, onClick] = isRoutes
+    ? ["routes", "alert route", "alert-routes:write", addRoute]
+    : ["webhooks", "webhook", "webhooks:write", create];
+  const not = forbidden(needs);
   return h(
     "div",
     null,
     h(PageHead, {
-      title: "Webhooks",
-      actions: h(Button, { look: "primary", icon: "plus", not, onClick: create }, "Add webhook"),
-      command: "novacron webhook ls",
+      title: "Notifications",
+      actions: h(Button, { look: "primary", icon: "plus", not, onClick }, `Add ${noun}`),
+      command: `novacron ${noun} ls`,
     }),
-    h(List, {}),
-    may("event-sinks:read") && h(Sinks, {}),
+    hasTabs && h(Tabs, { tabs: TABS, open, label: "Notifications" }),
+    isRoutes ? h(AlertRoutes, {}) : [h(List, {}), may("event-sinks:read") && h(Sinks, {})],
   );
 }
 
 function List() {
   return h(
     Card,
-    null,
+    { title: "Webhooks" },
     subscriptions({
       answer: useDeliveries("/webhooks"),
       label: "Webhooks",
-      head: ["Webhook", "Gets", "State", ""],
+      head: ["Webhook", "Receives", "State", ""],
       empty: h(Empty, null, withPages(ABOUT)),
       row: cellsOf,
       faults: (webhook) => webhook.dead_letters,
@@ -56,7 +68,7 @@ function cellsOf(webhook) {
   const href = pathOf("webhook", id, name);
   return [
     [h("a", { href }, h("strong", null, name)), h("div", { class: "quiet" }, webhook.url)],
-    [filtersOf(webhook), seesCell.value && h("div", { class: "quiet" }, `of ${ownerOf(webhook)}`)],
+    [filtersOf(webhook), seesCell.value && h("div", { class: "quiet" }, `from ${ownerOf(webhook)}`)],
     h(
       Delivery,
       { delivery: webhook.delivery },

@@ -28,10 +28,10 @@ export function Badge({ look, icon, title, children }) {
 
 /** What a VM does: its phase, or that it moves. @param {{vm: VmRow}} props */
 export function Phase({ vm }) {
-  if (vm.migration) return h(Badge, { look: "moving", icon: "move" }, "Moving");
+  if (vm.migration) return h(Badge, { look: "moving", icon: "move" }, "Migrating");
   if (vm.node_off_since) return h(Badge, { look: "bad", icon: "alert" }, "Node is off");
   if (vm.node_silent_since && vm.phase === "Running") {
-    const title = "nothing is heard of it from its node; the VM runs on as far as we know";
+    const title = "its node is unreachable; the VM was running when last seen";
     return h(Badge, { look: "warn", icon: "alert", title }, "Running?");
   }
   const [look, icon] = PHASES[vm.phase] ?? ["idle", "dot"];
@@ -42,7 +42,7 @@ export function Phase({ vm }) {
 export function NodeState({ node }) {
   if (node.off_at) return h(Badge, { look: "bad", icon: "stop" }, "Off");
   if (node.state !== "ready") {
-    return h(Badge, { look: "bad", icon: "alert" }, node.left_at ? "Agent stopped" : "Silent");
+    return h(Badge, { look: "bad", icon: "alert" }, node.left_at ? "Agent stopped" : "Unreachable");
   }
   if (node.faults.length) {
     const title = node.faults.map((fault) => fault.why).join("; ");
@@ -60,7 +60,7 @@ const OPERATIONS = {
   failed: ["bad", "cross", "Failed"],
   cancelled: ["idle", "stop", "Cancelled"],
   pending: ["warn", "wait", "Waiting"],
-  running: ["moving", "wait", "Under way"],
+  running: ["moving", "wait", "In progress"],
   cancelling: ["warn", "wait", "Cancelling"],
 };
 

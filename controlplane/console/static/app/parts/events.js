@@ -1,4 +1,4 @@
-/** Tells events as short sentences, such as "web-3 moved n1 → n2", and lists the latest. */
+/** Tells events as short sentences, such as "web-3 migrated n1 → n2", and lists the latest. */
 
 import { h } from "../../vendor/ui.js";
 import { segment } from "../core/api.js";
@@ -17,80 +17,80 @@ const ITSELF = /^(leader|system|agent:|replica:|join:)|^r\d+$/;
 
 /** What a requested change does, by its verb. @type {Record<string, string>} */
 const REQUESTS = {
-  start: "is to start",
-  stop: "is to stop at once",
-  shutdown: "is to shut down",
-  reboot: "is to restart",
-  reset: "is to be reset",
-  pause: "is to pause",
-  resume: "is to go on",
-  delete: "is to be deleted",
-  migrate: "is to move",
-  clone: "is to be cloned",
-  import: "is to be imported",
-  copy: "is to be copied",
-  back: "is to go back to its old guest",
-  remove_disk: "is to lose a disk",
-  grow_disk: "gets a larger disk",
-  move_disk: "gets a disk in another pool",
-  attach_volume: "gets a volume",
-  detach_volume: "gives up a volume",
-  insert_cd: "gets a CD",
-  eject_cd: "gives up a CD",
-  snapshot: "gets a snapshot",
-  delete_snapshot: "loses a snapshot",
-  restore: "is to be restored from a backup",
-  revert: "goes back to a snapshot",
-  drain: "is to be drained",
-  fence: "is to be switched off",
-  power_test: "is switched off and on, to prove its power devices",
+  start: "will start",
+  stop: "will be force-stopped",
+  shutdown: "will shut down",
+  reboot: "will reboot",
+  reset: "will be reset",
+  pause: "will pause",
+  resume: "will resume",
+  delete: "will be deleted",
+  migrate: "will be migrated",
+  clone: "will be cloned",
+  import: "will be imported",
+  copy: "will be copied",
+  back: "will be rolled back to the source VM",
+  remove_disk: "will have a disk removed",
+  grow_disk: "will have a disk enlarged",
+  move_disk: "will have a disk moved to another pool",
+  attach_volume: "will have a volume attached",
+  detach_volume: "will have a volume detached",
+  insert_cd: "will have a CD inserted",
+  eject_cd: "will have a CD ejected",
+  snapshot: "will have a snapshot taken",
+  delete_snapshot: "will have a snapshot deleted",
+  restore: "will be restored from a backup",
+  revert: "will be reverted to a snapshot",
+  drain: "will be drained",
+  fence: "will be fenced",
+  power_test: "will be power-cycled to test its power devices",
 };
 
 /** @type {Record<string, (data: Data) => string>} */
 const VMS = {
   placed: (data) => `was placed on ${nodeName(data.node_name, data.node)}`,
-  starting: () => "starts",
-  running: (data) => `runs${on(data.node)}`,
+  starting: () => "is starting",
+  running: (data) => `is running${on(data.node)}`,
   paused: () => "is paused",
   stopped: (data) => `stopped${because(data.detail)}`,
   shut_off: () => "shut down",
-  restarting: () => "reboots, and starts with its next size",
+  restarting: () => "is restarting to apply its pending size",
   cloned: (data) => `was cloned from ${data.original_name}`,
   backed_up: () => "was backed up",
   backup_failed: (data) => `was not backed up${because(data.detail)}`,
-  backups_deleted: (data) => `has ${data.backups.length} fewer backups`,
+  backups_deleted: (data) => `had ${counted(data.backups.length, "backup")} deleted`,
   crashed: (data) => `crashed${because(data.detail)}`,
-  failed: (data) => `did not start${because(data.detail)}`,
-  start_failed: (data) => `did not start${because(data.detail)}`,
-  migrating: (data) => `moves ${way(data)}`,
-  migrated: (data) => `moved ${way(data)}`,
-  disk_moved: (data) => `has its disk ${data.disk} in pool ${data.pool}`,
-  migration_undone: (data) => `did not move${because(data.detail)}`,
-  leftover: (data) => `left files${on(data.node)}, which the node deletes`,
-  lost_with_node: (data) => `ended with ${nodeName(data.node_name, data.node)}, which is off`,
+  failed: (data) => `failed to start${because(data.detail)}`,
+  start_failed: (data) => `failed to start${because(data.detail)}`,
+  migrating: (data) => `is migrating ${way(data)}`,
+  migrated: (data) => `migrated ${way(data)}`,
+  disk_moved: (data) => `had its disk ${data.disk} moved to pool ${data.pool}`,
+  migration_undone: (data) => `was not migrated${because(data.detail)}`,
+  leftover: (data) => `left files${on(data.node)}, which the node will delete`,
+  lost_with_node: (data) => `went down with ${nodeName(data.node_name, data.node)}, which is off`,
   node_lost: (data) =>
-    `goes from ${nodeName(data.node_name, data.node)}, which is off, to ${nodeName(data.new_node_name, data.new_node)}`,
-  standby_placed: (data) => `gets its copies on ${nodeName(data.node_name, data.node)}`,
+    `is failing over from ${nodeName(data.node_name, data.node)}, which is off, to ${nodeName(data.new_node_name, data.new_node)}`,
+  standby_placed: (data) => `will be replicated to ${nodeName(data.node_name, data.node)}`,
   started_from_standby: (data) =>
-    `starts from its copy on ${nodeName(data.new_node_name, data.new_node)}${because(data.detail)}`,
+    `is starting from its standby copy on ${nodeName(data.new_node_name, data.new_node)}${because(data.detail)}`,
   changed: (data) => `was changed: ${[data.changed].flat().join(", ")}`,
-  resized: (data) => `has its new size: ${size(data)}`,
+  resized: (data) => `was resized to ${size(data)}`,
   resize_postponed: (data) =>
-    `keeps its size, since ${data.reason === "no_room" ? "its node lacks the room for" : "it did not start with"} ${size(data)}`,
-  nic_added: (data) => `got a NIC in ${data.network} (${data.mac})`,
-  nic_removed: (data) => `lost its NIC in ${data.network} (${data.mac})`,
+    `was not resized: ${data.reason === "no_room" ? "its node lacks capacity for" : "it failed to start with"} ${size(data)}`,
+  nic_added: (data) => `had a NIC added on ${data.network} (${data.mac})`,
+  nic_removed: (data) => `had a NIC removed from ${data.network} (${data.mac})`,
   adopted: (data) => `was adopted${on(data.node)}`,
   released: (data) =>
-    data.new_node ? `goes to ${nodeName("", data.new_node)}` : "was released to its node",
-  as_recorded: () => "is as recorded again",
+    data.new_node ? `was reassigned to ${nodeName("", data.new_node)}` : "was released to its node",
+  as_recorded: () => "matches its stored configuration again",
   changed_outside: (data) => `was changed outside NovaCron${because(data.detail)}`,
   displaced: (data) => `is on hold${because(data.why)}`,
-  located: () => "is on a known node again",
-  unproven: (data) => `waits after the restore${because(data.why)}`,
+  located: () => "was located",
+  unproven: (data) => `is on hold after the restore${because(data.why)}`,
   not_found: (data) => `was not found${on(data.node)} after the restore`,
   files_kept: (data) =>
-    `keeps files${on(data.node)} that others need: ${[data.files].flat().join(", ")}`,
-  absent: (data) => `has no domain${on(data.node)} any more`,
+    `keeps files${on(data.node)} that are still in use: ${[data.files].flat().join(", ")}`,
+  absent: (data) => `no longer has a domain${on(data.node)}`,
   files_merged_outside: () => "has disk files that another tool has merged",
   merge_failed: (data) => `could not merge its disk files${because(data.detail)}`,
   reboot_failed: (data) => `did not reboot${because(data.detail)}`,
@@ -102,11 +102,11 @@ const VMS = {
 
 /** @type {Record<string, (data: Data) => string>} */
 const NODES = {
-  ready: () => "is heard",
-  silent: () => "is silent: its VMs run on as far as we know",
+  ready: () => "is online",
+  silent: () => "is unreachable: its VMs may still be running",
   off: (data) =>
-    data.proof === "device" ? "was switched off by its power devices" : "was confirmed off",
-  cannot_run_guests: (data) => `gets no new VMs${because(data.reason)}`,
+    data.proof === "device" ? "was fenced by its power devices" : "was confirmed off",
+  cannot_run_guests: (data) => `cannot accept new VMs${because(data.reason)}`,
   runs_guests_again: () => "can run VMs again",
   joined: () => "joined the cluster",
   booted: () => "booted",
@@ -117,42 +117,42 @@ const NODES = {
   tainted: (data) =>
     data.effect === "avoid"
       ? `is avoided by VMs that do not tolerate ${data.taint}`
-      : `takes only new VMs that tolerate ${data.taint}`,
-  untainted: (data) => `has no taint ${data.taint} any more`,
-  drained: () => "is drained: nothing of any VM is left there",
-  came_back: () => "came back",
-  was_not_off: () => "was recorded as off, but ran all the time",
-  not_switched_off: (data) => `is not switched off${because(data.why)}`,
-  switching_off: () => "is being switched off by its power devices",
-  switched_on: () => "was switched on again",
+      : `accepts only new VMs that tolerate ${data.taint}`,
+  untainted: (data) => `no longer has the taint ${data.taint}`,
+  drained: () => "is drained: no VMs are left on it",
+  came_back: () => "is back online",
+  was_not_off: () => "was recorded as off, but was still running",
+  not_switched_off: (data) => `was not fenced${because(data.why)}`,
+  switching_off: () => "is being fenced by its power devices",
+  switched_on: () => "was powered on again",
   stays_off: (data) => `stays off${because(data.why)}`,
-  power_failed: (data) => `could not be switched off${because(data.why)}`,
+  power_failed: (data) => `could not be fenced${because(data.why)}`,
   power_changed: (data) =>
-    data.devices ? "got new power devices" : "has no power devices any more",
-  power_proven: () => "has power devices that are proven to switch it",
-  power_reachable: () => "can be switched off again: its power devices answer",
-  power_says_off: (data) => `runs, but its power device at ${data.address} says that it is off`,
-  power_unreachable: (data) => `cannot be switched off by ${data.replica}${because(data.why)}`,
-  waits_for_approval: () => "wants to join, and waits for approval",
-  revoked: (data) => `is shut out: its certificates were revoked${because(data.reason)}`,
+    data.devices ? "has new power devices" : "had its power devices removed",
+  power_proven: () => "passed its power device test",
+  power_reachable: () => "can be fenced again: its power devices are responding",
+  power_says_off: (data) => `is online, but its power device at ${data.address} reports it as off`,
+  power_unreachable: (data) => `cannot be fenced by ${data.replica}${because(data.why)}`,
+  waits_for_approval: () => "is waiting for approval to join",
+  revoked: (data) => `had its certificates revoked${because(data.reason)}`,
   lost: () => "is being removed as lost",
-  unrecorded_vms: (data) => `has VMs without a record: ${[data.vms].flat().join(", ")}`,
+  unrecorded_vms: (data) => `has VMs unknown to the cluster: ${[data.vms].flat().join(", ")}`,
   declared_gone: () => "was declared gone",
   ovn_changed: (data) =>
     data.behind
-      ? "does not take in changes of overlay networks"
-      : "is no longer behind with overlay networks",
+      ? "is not applying overlay network changes"
+      : "has caught up with overlay network changes",
 };
 
 /** By the state of the leader's databases. @type {Record<string, (replica: string) => string>} */
 const OVN_STATES = {
-  "": () => "has no overlay networks any more",
+  "": () => "no longer has overlay networks",
   serving: (replica) => `serves its overlay networks from ${replica}`,
-  starting: (replica) => `starts the databases of overlay networks on ${replica}`,
+  starting: (replica) => `is starting the OVN databases on ${replica}`,
   not_installed: (replica) => `cannot change overlay networks: ${replica} has no OVN`,
-  failed: (replica) => `cannot change overlay networks: their databases on ${replica} do not start`,
+  failed: (replica) => `cannot change overlay networks: the OVN databases on ${replica} failed to start`,
   too_new: (replica) => `cannot change overlay networks: OVN on ${replica} is newer than a node's`,
-  recovering: () => "cannot change overlay networks until its restore has ended",
+  recovering: () => "cannot change overlay networks until its restore has finished",
 };
 
 /** @type {Record<string, Record<string, (data: Data) => string>>} */
@@ -161,47 +161,47 @@ const BY_KIND = { vm: VMS, node: NODES };
 /** @type {Record<string, (data: Data) => string>} */
 const OTHERS = {
   "cluster.made": () => "was set up",
-  "cluster.leader_stepped_down": (data) => `changes its leader: ${data.replica} stepped down`,
+  "cluster.leader_stepped_down": (data) => `is electing a new leader: ${data.replica} stepped down`,
   "cluster.settings_changed": () => "has new settings",
   "cluster.upgrade_finalized": () => "has finished its upgrade",
-  "cluster.store_repaired": () => "has more room in etcd",
+  "cluster.store_repaired": () => "freed up space in etcd",
   "cluster.backed_up": () => "was backed up",
   "cluster.restored": () => "was restored from a backup",
   "cluster.recovered": () => "has recovered from the restore",
-  "cluster.rebalance_requested": () => "is to be rebalanced",
-  "cluster.rebalance_planned": (data) => `plans ${counted(data.moves, "move")} to rebalance`,
+  "cluster.rebalance_requested": () => "will be rebalanced",
+  "cluster.rebalance_planned": (data) => `plans ${counted(data.moves, "migration")} to rebalance`,
   "cluster.rebalanced": (data) =>
-    `was rebalanced: ${data.done} moved, ${data.dropped} dropped, ${data.failed} failed`,
+    `was rebalanced: ${data.done} migrated, ${data.dropped} skipped, ${data.failed} failed`,
   "cluster.ovn_changed": (data) =>
     OVN_STATES[data.state]?.(data.replica) ?? "cannot change overlay networks",
   "alert.fired": (data) => `fired: ${data.summary}`,
-  "alert.resolved": (data) => `is over: ${data.summary}`,
-  "api_key.ending": (data) => `is in use, and has its end on ${fullTime(data.at)}`,
+  "alert.resolved": (data) => `resolved: ${data.summary}`,
+  "api_key.ending": (data) => `is in use and expires on ${fullTime(data.at)}`,
   "api_key.stopping": (data) =>
-    data.at ? `needs a sign-on of its owner by ${fullTime(data.at)}` : "stopped with its provider",
-  "silence.ended": () => "is over",
-  "volume.salvaged": () => "is back with its node, and can be attached",
-  "import.copied": (data) => `was copied${data.many_moments ? " while its guest ran" : ""}`,
+    data.at ? `will be suspended unless its owner logs in with SSO by ${fullTime(data.at)}` : "was suspended along with its identity provider",
+  "silence.ended": () => "has ended",
+  "volume.salvaged": () => "was salvaged from its node, and can be attached",
+  "import.copied": (data) => `was copied${data.many_moments ? " while the source VM was running" : ""}`,
   "import.failed": (data) => `failed${because(data.detail)}`,
-  "import.old_stopped": () => "has stopped its old guest",
-  "import.confirmed_off": () => "has a person's word that its old guest is off",
-  "import.started": () => "has come over: only the guest here may run",
-  "import.old_runs": () => "has two guests: somebody has started the old one again",
-  "import.went_back": () => "went back to its old guest",
-  "import.created": () => "has begun",
+  "import.old_stopped": () => "stopped the source VM",
+  "import.confirmed_off": () => "had its source VM manually confirmed off",
+  "import.started": () => "was cut over: the source VM must stay off",
+  "import.old_runs": () => "has a conflict: the source VM was started again",
+  "import.went_back": () => "was rolled back to the source VM",
+  "import.created": () => "was created",
   "import.deleted": () => "has ended",
   "import_source.deleted": () => "was removed",
-  "identity_provider.role_granted": (data) => `gives its group ${data.group} a role`,
-  "identity_provider.role_revoked": (data) => `took a role from its group ${data.group}`,
-  "user.login_added": (data) => `can now log in at ${data.provider}`,
-  "service_account.trusted": () => "trusts tokens of an identity provider",
-  "service_account.untrusted": () => "has lost a trust",
+  "identity_provider.role_granted": (data) => `now grants a role to group ${data.group}`,
+  "identity_provider.role_revoked": (data) => `had a role revoked from group ${data.group}`,
+  "user.login_added": (data) => `can now log in with ${data.provider}`,
+  "service_account.trusted": () => "now trusts tokens from an identity provider",
+  "service_account.untrusted": () => "had a trust removed",
   "webhook.replayed": (data) =>
-    `gets ${data.since ? `its events since ${fullTime(data.since)}` : counted(data.events, "event")} again`,
+    `will receive ${data.since ? `its events since ${fullTime(data.since)}` : counted(data.events, "event")} again`,
   "webhook.secret_rotated": () => "has a new secret",
-  "event_sink.replayed": (data) => `gets history since ${fullTime(data.since)} again`,
+  "event_sink.replayed": (data) => `will receive history since ${fullTime(data.since)} again`,
   "image.ready": () => "is ready",
-  "image.failed": (data) => `was not read${because(data.reason)}`,
+  "image.failed": (data) => `could not be imported${because(data.reason)}`,
   "alert_route.failing": (data) => `cannot deliver its messages${because(data.why)}`,
   "alert_route.gave_up": (data) => `has dropped messages${because(data.why)}`,
   "alert_route.recovered": () => "delivers its messages again",
@@ -210,12 +210,12 @@ const OTHERS = {
   "backup.damaged": (data) => `is damaged${because(data.detail)}`,
   "backup.verified": () => "was verified",
   "backup_target.adopted": () => "was adopted with its backups",
-  "session.copied": () => "was ended: its token was used from two places",
+  "session.copied": () => "was revoked: its token was used from two places",
   "user.password_changed": () => "has a new password",
-  "user.second_factor_begun": () => "has enabled a second factor",
-  "user.second_factor_ended": () => "has no second factor any more",
+  "user.second_factor_begun": () => "enabled two-factor authentication",
+  "user.second_factor_ended": () => "no longer uses two-factor authentication",
   "vault.joined": () => "joined the cluster",
-  "volume.files_kept": () => "keeps files that others need",
+  "volume.files_kept": () => "keeps files that are still in use",
   "volume.released": () => "was released with its VM",
 };
 
@@ -225,12 +225,12 @@ const WORDS = {
   changed: () => "was changed",
   deleted: () => "was deleted",
   tested: () => "was tested",
-  shared: () => "has a new list of tenants that may use it",
+  shared: () => "had its sharing changed",
   restored: () => "was restored from a backup",
   usable: () => "can be used again",
   unusable: (data) => `cannot be used${because(data.detail)}`,
-  role_granted: () => "got a role",
-  role_revoked: () => "lost a role",
+  role_granted: () => "was granted a role",
+  role_revoked: () => "had a role revoked",
 };
 
 /** @param {Data} data */
@@ -289,6 +289,12 @@ export function personOf(by) {
   return ITSELF.test(by) ? "" : by;
 }
 
+/** The library's kinds that have a page instead of a tab. */
+export const OWN_PAGES = new Map([
+  ["volume", "/storage"],
+  ["network", "/networks"],
+]);
+
 /**
  * Return the library's list with one object: by its name, or by its id if others have that name.
  * @param {string} kind
@@ -298,7 +304,9 @@ export function personOf(by) {
 export function libraryPath(kind, id, name) {
   const rows = tableOf(kind)?.all() ?? [];
   const isAmbiguous = id && rows.some((each) => each.name === name && each.id !== id);
-  return `/library?tab=${kind}&q=${segment(isAmbiguous ? id : name)}`;
+  const search = `q=${segment(isAmbiguous ? id : name)}`;
+  const page = OWN_PAGES.get(kind);
+  return page ? `${page}?${search}` : `/library?tab=${kind}&${search}`;
 }
 
 /** @type {Record<string, (name: string, id: string) => string>} */
@@ -309,6 +317,8 @@ const PATHS = {
   standby: () => "/standbys",
   webhook: (name, id) => (may("webhooks:read") ? `/webhooks?webhook=${segment(id || name)}` : ""),
   "event-sink": () => (may("event-sinks:read") ? "/webhooks" : ""),
+  "alert-route": () => (may("alert-routes:read") ? "/webhooks?tab=routes" : ""),
+  "placement-rule": () => "/placement-rules",
   "price-list": () => "/costs?tab=prices",
   "identity-provider": (name) => `/access?tab=providers&provider=${segment(name)}`,
   user: () => "/access?tab=users",
@@ -382,7 +392,7 @@ export function LatestEvents({ object, last = 50, skip = () => false }) {
   const isAllowed = may("events:read");
   const query = { object, last: Math.min(last * 2, 500) };
   const { data, problem, reload } = useRead(isAllowed ? "/events" : null, [], { query });
-  if (!isAllowed) return h("p", { class: "quiet" }, "Your role may not read events.");
+  if (!isAllowed) return h("p", { class: "quiet" }, "Your role cannot view events.");
   if (problem && !data) return h(ProblemBand, { problem, retry: reload });
   if (!data) return h(Loading, { rows: 4 });
   const news = events.value.filter((each) => !object || each.object === object);
@@ -391,7 +401,7 @@ export function LatestEvents({ object, last = 50, skip = () => false }) {
     .filter((each) => !skip(each))
     .sort((one, other) => other.seq - one.seq)
     .slice(0, last);
-  if (!shown.length) return h("p", { class: "quiet" }, "Nothing has happened yet.");
+  if (!shown.length) return h("p", { class: "quiet" }, "No events yet.");
   return h(
     "ul",
     { class: "events" },

@@ -58,9 +58,9 @@ function FormDialog({ form, close }) {
       const errors = missing.map((field) => ({
         pointer: pointersOf(field)[0] ?? "",
         code: "missing",
-        message: "is needed",
+        message: "is required",
       }));
-      setProblem(new ApiProblem({ title: "something is missing", errors }));
+      setProblem(new ApiProblem({ title: "required fields are empty", errors }));
       return;
     }
     try {

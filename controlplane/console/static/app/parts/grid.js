@@ -114,7 +114,7 @@ function Grid(props) {
                 if (row) toggle(row);
               },
             },
-            { keys: "Escape", does: "Select nothing", run: () => onSelect?.(new Set()) },
+            { keys: "Escape", does: "Clear selection", run: () => onSelect?.(new Set()) },
           ]
         : []),
     ],

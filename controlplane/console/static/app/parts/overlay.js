@@ -108,8 +108,8 @@ export function Dialog({ title, onClose, actions, wide, isQuestion, children }) 
       onClose();
       return;
     }
-    const text = `“${title}” has changes that were not saved.`;
-    ask({ title: "Discard what you typed?", text, verb: "Discard", run: async () => onClose() });
+    const text = `“${title}” has unsaved changes.`;
+    ask({ title: "Discard your changes?", text, verb: "Discard", run: async () => onClose() });
   };
   return h(
     "dialog",
@@ -147,7 +147,7 @@ export function Dialog({ title, onClose, actions, wide, isQuestion, children }) 
  */
 export function ask({ title, text, names = [], typed = "", isFinal = true, verb, run }) {
   const wanted = typed || (isFinal && names.length > 1 ? `${names.length}` : "");
-  const label = typed ? `Type ${typed} to go on` : `Type their number, ${wanted}, to go on`;
+  const label = typed ? `Type ${typed} to confirm` : `Type the count, ${wanted}, to confirm`;
   openDialog((close) => h(Question, { title, text, names, wanted, label, verb, run, close }));
 }
 

@@ -1,16 +1,21 @@
 /** The frame of a page: its head, tabs and cards, and what it shows while it is empty or failing. */
 
-import { h, useEffect, useState } from "../../vendor/ui.js";
+import { createContext, h, useContext, useEffect, useState } from "../../vendor/ui.js";
 import { slowNow } from "../core/clock.js";
 import { ago, fullTime, sentence } from "../core/format.js";
+import { loaded } from "../core/modules.js";
 import { Button, Copy } from "./button.js";
 import { Icon } from "./icon.js";
 
 /** @import { Children } from "../../vendor/ui.js" */
 /** @typedef {import("../core/api.js").ApiProblem} ApiProblem */
+/** @typedef {import("../pages.js").PageModule} PageModule */
+
+/** The name of the manual page for the current page. */
+export const ManualPage = createContext("");
 
 /**
- * The head of a page, with the command that does or shows the same.
+ * The head of a page, with its manual page and the command that does or shows the same.
  * @param {{title: Children, name?: string, back?: {href: string, label: string},
  *   actions?: Children, command?: string, children?: Children}} props `name` is the title of the
  *   window if it is not text
@@ -19,13 +24,20 @@ export function PageHead({ title, name, back, actions, command, children }) {
   useEffect(() => {
     document.title = `${name ?? title} · NovaCron`;
   }, [name, title]);
+  const manual = useContext(ManualPage);
+  const help = h(
+    "a",
+    { class: "button quiet help", href: `/docs/${manual}`, target: "_blank" },
+    h(Icon, { name: "book" }),
+    "Help",
+  );
   return h(
     "header",
     { class: "page-head" },
     back && h("a", { class: "back", href: back.href }, h(Icon, { name: "left" }), back.label),
     h("h1", { tabIndex: -1 }, title),
     children,
-    h("div", { class: "page-actions" }, actions, command && h(Command, { text: command })),
+    h("div", { class: "page-actions" }, help, actions, command && h(Command, { text: command })),
   );
 }
 
@@ -131,7 +143,7 @@ export function ProblemBand({ problem, retry, title }) {
     Band,
     {
       look: "bad",
-      actions: retry && (known.retryable ?? true) && h(Button, { onClick: retry }, "Try again"),
+      actions: retry && (known.retryable ?? true) && h(Button, { onClick: retry }, "Retry"),
     },
     title && h("strong", null, `${title}: `),
     h(Words, { text: problem.message }),
@@ -199,6 +211,35 @@ export function Meter({ value, max, label, text }) {
     ),
     h("span", { class: "meter-text" }, `${Math.round(part * 100)} %`),
   );
+}
+
+/** @param {{name: string, value: number, max: number, text: string}} props */
+export function MeterLine({ name, value, max, text }) {
+  return h(
+    "div",
+    { class: "room" },
+    h("span", { title: name }, name),
+    h(Meter, { value, max, label: name, text }),
+    h("small", { class: "quiet" }, text),
+  );
+}
+
+/**
+ * A component whose module is loaded when it is first shown.
+ * @param {{load: () => Promise<PageModule>, values?: Record<string, string>}} props
+ */
+export function Lazy({ load, values = {} }) {
+  const [page, setPage] = useState(/** @type {PageModule | null} */ (null));
+  const [problem, setProblem] = useState(/** @type {Error | null} */ (null));
+  useEffect(() => {
+    loaded(load).then(setPage, () =>
+      setProblem(
+        new Error("This page could not be loaded. The server may have been upgraded."),
+      ),
+    );
+  }, []);
+  if (problem) return h(ProblemBand, { problem, retry: () => location.reload() });
+  return page ? h(page.default, values) : h(Loading, {});
 }
 
 /** The pages of the manual that a text names; this replica serves them. */

@@ -19,9 +19,9 @@ export function showSecret(title, secret, more) {
       {
         title,
         onClose: close,
-        actions: h(Button, { look: "primary", onClick: close }, "I have it"),
+        actions: h(Button, { look: "primary", onClick: close }, "Done"),
       },
-      h(Band, { look: "warn" }, "This is shown only now. Keep it where others cannot read it."),
+      h(Band, { look: "warn" }, "This is shown only once. Store it securely."),
       h("p", { class: "secret" }, h("code", null, secret), h(Copy, { text: secret })),
       more,
     ),

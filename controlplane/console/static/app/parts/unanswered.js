@@ -6,7 +6,7 @@ import { Band, ProblemBand } from "./page.js";
 /** @param {{problem: import("../core/api.js").ApiProblem | null, retry: () => unknown}} props */
 export function Unanswered({ problem, retry }) {
   if (problem?.status === 404 && problem.message.includes("no such path")) {
-    const text = "The replica that answered does not offer this yet. It comes with the upgrade.";
+    const text = "This feature is not available until this replica is upgraded.";
     return h(Band, { look: "info" }, text);
   }
   return h(ProblemBand, { problem, retry });

@@ -57,7 +57,7 @@ function UsageCharts({ path, vcpus, memoryMib, pressure = false, since }) {
   const isAllowed = may("metrics:read");
   const turn = since ? Math.floor(slowNow.value / MINUTE_MS) : slowNow.value;
   const { data, problem, reload } = useRead(isAllowed ? path : null, [turn], { query: { since } });
-  if (!isAllowed) return h("p", { class: "quiet" }, "Your role may not read figures.");
+  if (!isAllowed) return h("p", { class: "quiet" }, "Your role cannot view metrics.");
   if (problem && !data) return h(ProblemBand, { problem, retry: reload });
   if (!data) return h("div", { class: "charts waiting" });
   if (!data.at.length) {
@@ -65,8 +65,8 @@ function UsageCharts({ path, vcpus, memoryMib, pressure = false, since }) {
       "p",
       { class: "quiet" },
       since
-        ? "No figures from this time."
-        : "No figures yet. A node that is heard sends them every ten seconds.",
+        ? "No metrics for this period."
+        : "No metrics yet. Online nodes report them every ten seconds.",
     );
   }
   const { at, order } = withGaps(data);
@@ -94,7 +94,7 @@ function UsageCharts({ path, vcpus, memoryMib, pressure = false, since }) {
       ],
     }),
     h(Chart, {
-      title: `Memory of ${bytes(memoryMib * 1024 ** 2)}`,
+      title: `Memory (${bytes(memoryMib * 1024 ** 2)})`,
       at,
       unit: "bytes",
       // A node can give VMs less than its machine has.
@@ -121,7 +121,7 @@ function UsageCharts({ path, vcpus, memoryMib, pressure = false, since }) {
     }),
     pressure &&
       h(Chart, {
-        title: "Waits for",
+        title: "Pressure (PSI)",
         at,
         unit: "percent",
         lines: [

@@ -12,7 +12,7 @@ import { Phase } from "./badge.js";
 export const NAME = {
   id: "name",
   title: "Name",
-  width: "minmax(130px, 2fr)",
+  width: "minmax(100px, 2fr)",
   order: (vm) => vm.name,
   cell: (vm) => h("a", { href: vmPath(vm) }, vm.name),
 };

@@ -19,7 +19,7 @@ import { protection } from "./protection.js";
 /** @type {Record<string, [Look, IconName, string]>} */
 const STATES = {
   ready: ["good", "check", "Ready"],
-  waiting: ["warn", "upload", "Waits for its content"],
+  waiting: ["warn", "upload", "Waiting for upload"],
   importing: ["moving", "wait", "Importing"],
   failed: ["bad", "cross", "Failed"],
 };
@@ -30,7 +30,7 @@ export const IMAGE = {
   title: "Images",
   noun: "image",
   about:
-    "An image is a disk that VMs begin with, or a CD that they install from. Drop a file above.",
+    "An image is a base disk or an installation ISO for VMs. Drop a file above to upload one.",
   above: DropPlace,
   columns: [
     NAME,
@@ -52,7 +52,7 @@ export const IMAGE = {
     },
     {
       id: "disk",
-      title: "As a disk",
+      title: "Virtual size",
       width: "90px",
       right: true,
       order: (row) => row.virtual_bytes,
@@ -68,7 +68,7 @@ export const IMAGE = {
     },
     CREATED,
   ],
-  lost: () => "VMs that were made from it keep running; nodes keep what their disks need.",
+  lost: () => "VMs created from this image keep running: nodes retain the data that their disks need.",
   more: (row) => [protection("image", row)],
   make: importImage,
 };
@@ -97,14 +97,14 @@ function importImage() {
   openForm({
     title: "Add image",
     verb: "Import",
-    text: "The replicas fetch it. To use a file of yours, close this and drop it on the page.",
+    text: "The cluster downloads the image. To upload a local file, close this dialog and drop the file on the page.",
     fields: [
       { name: "name", label: "Name", required: true },
-      { name: "url", label: "Address", hint: "https://…", pointer: "/source", required: true },
+      { name: "url", label: "URL", hint: "https://…", pointer: "/source", required: true },
       {
         name: "sha256",
         label: "SHA-256",
-        hint: "optional: what it must be",
+        hint: "optional: the expected checksum",
         pointer: "/source/sha256",
       },
     ],
@@ -167,8 +167,8 @@ function askName(file) {
     title: `Upload ${file.name}`,
     verb: "Upload",
     values: { name: imageName(file.name) },
-    text: `${bytes(file.size)}. It goes on while you use other pages; keep this tab open.`,
-    fields: [{ name: "name", label: "Name of the image", required: true }],
+    text: `${bytes(file.size)}. The upload continues while you use other pages; keep this tab open.`,
+    fields: [{ name: "name", label: "Image name", required: true }],
     send: async ({ name }) => {
       void upload(name, file);
     },

@@ -15,10 +15,10 @@ import { CREATED, NAME } from "./kind.js";
 const WIDE_PX = 560;
 const WRITES_ALL = "networks:write";
 const WRITES_OVERLAYS = "tenant-networks:write";
-const OVERLAY = { value: "overlay", label: "a private network of the tenant (overlay)" };
+const OVERLAY = { value: "overlay", label: "Overlay: private to the tenant" };
 const WAYS = [
-  { value: "bridge", label: "a bridge that the nodes have" },
-  { value: "nat", label: "their node, which translates addresses (NAT)" },
+  { value: "bridge", label: "Bridge: an existing bridge on the nodes" },
+  { value: "nat", label: "NAT: behind each node's address" },
   OVERLAY,
 ];
 
@@ -28,7 +28,7 @@ export const NETWORK = {
   title: "Networks",
   noun: "network",
   about:
-    "A network is a bridge that nodes have, addresses behind each node, or a tenant's private network over all nodes. VMs get their NICs in one.",
+    "VMs connect to a bridge or VLAN, a NAT network, or a tenant's private overlay network that spans the nodes.",
   columns: [
     NAME,
     {
@@ -38,19 +38,19 @@ export const NETWORK = {
       order: tenantOf,
       cell: tenantOf,
     },
-    { id: "sort", title: "Reaches", width: "minmax(130px, 2fr)", cell: reach },
+    { id: "sort", title: "Type", width: "minmax(130px, 2fr)", cell: reach },
     {
       id: "subnet",
-      title: "Addresses",
+      title: "Subnet",
       width: "minmax(130px, 1.3fr)",
       order: (row) => row.subnet ?? "",
       cell: (row) =>
         row.subnet ??
-        h("span", { class: "quiet", title: "such as a DHCP server" }, "given by others"),
+        h("span", { class: "quiet", title: "addresses are assigned externally, for example by a DHCP server" }, "unmanaged"),
     },
     {
       id: "nodes",
-      title: "On",
+      title: "Nodes",
       width: "80px",
       from: WIDE_PX,
       order: (row) => row.nodes.length,
@@ -72,7 +72,7 @@ export const NETWORK = {
   ],
   not: (row) => forbidden(may(WRITES_ALL) || row?.overlay === false ? WRITES_ALL : WRITES_OVERLAYS),
   lost: (row) =>
-    `It can be deleted once no VM has a NIC in it.${row.overlay ? "" : " The nodes' bridges stay."}`,
+    `A network can be deleted only if no VM is connected to it.${row.overlay ? "" : " The bridges on the nodes are not removed."}`,
   make() {
     const ways = may(WRITES_ALL) ? WAYS : [OVERLAY];
     openForm({
@@ -83,7 +83,7 @@ export const NETWORK = {
         { name: "name", label: "Name", required: true, codes: ["name_taken"] },
         {
           name: "way",
-          label: "VMs reach others through",
+          label: "Type",
           type: "choice",
           pointer: ["/nat", "/overlay"],
           // No node has OVN, or the tenant has all the overlay networks that it may.
@@ -102,7 +102,7 @@ export const NETWORK = {
 function reach({ overlay, mtu, nat, bridge, vlan }) {
   if (overlay) return `overlay, MTU ${mtu}`;
   if (nat) return "NAT on each node";
-  const where = bridge ? `bridge ${bridge}` : "the nodes' own bridge";
+  const where = bridge ? `bridge ${bridge}` : "bridge configured on each node";
   return vlan ? `${where}, VLAN ${vlan}` : where;
 }
 
@@ -118,39 +118,39 @@ const FIELDS = [
   {
     name: "bridge",
     label: "Bridge",
-    hint: "empty: the one that each node's configuration names",
+    hint: "default: the bridge in each node's configuration",
     when: isBridge,
   },
   { name: "vlan", label: "VLAN", type: "number", hint: "optional", when: isBridge },
   {
     name: "subnet",
     label: "Subnet",
-    hint: "such as 10.0.4.0/24: NovaCron then gives out its addresses. Empty: others do.",
+    hint: "NovaCron assigns addresses from it, e.g. 10.0.4.0/24. Leave empty to use your own DHCP server.",
     when: (values) => !isOverlay(values),
   },
   {
     name: "subnet",
     label: "Subnet",
-    hint: "such as 10.0.4.0/24. Empty: a free one. A VM gets outside by a second NIC.",
+    hint: "e.g. 10.0.4.0/24; default: a free subnet. VMs need a second NIC for external access.",
     when: isOverlay,
   },
   { name: "gateway", label: "Gateway", when: (values) => isBridge(values) && hasRange(values) },
-  { name: "first", label: "First address to give out", when: hasRange },
-  { name: "last", label: "Last address to give out", when: hasRange },
+  { name: "first", label: "First address to assign", when: hasRange },
+  { name: "last", label: "Last address to assign", when: hasRange },
   {
     name: "dns",
-    label: "Name servers",
-    hint: "optional, with spaces between",
+    label: "DNS servers",
+    hint: "optional, separated by spaces",
     when: (values) => isOverlay(values) || hasRange(values),
   },
   {
     name: "mtu",
     label: "MTU",
     type: "number",
-    hint: "empty: the largest that fits through the tunnels of all nodes",
+    hint: "default: the largest that the tunnels of all nodes support",
     when: isOverlay,
   },
-  { name: "guarded", label: "Let VMs use only their own addresses", type: "check" },
+  { name: "guarded", label: "Prevent address spoofing", type: "check" },
 ];
 
 /**

@@ -20,7 +20,7 @@ export const TEMPLATE = {
   title: "Templates",
   noun: "template",
   about:
-    "A template holds what VMs of a sort have in common: image, size, network. With one, a new VM needs only a name.",
+    "A template presets the image, size and networks, so that a new VM needs only a name.",
   columns: [
     NAME,
     {
@@ -57,7 +57,7 @@ function makeTemplate() {
       { name: "name", label: "Name", required: true },
       {
         name: "image",
-        label: "Image of the first disk",
+        label: "Root disk image",
         type: "choice",
         options: () => choices("image", "none"),
         pointer: ["/spec/disks"],
@@ -72,7 +72,7 @@ function makeTemplate() {
       },
       {
         name: "keys",
-        label: "SSH keys that may log in",
+        label: "SSH keys",
         type: "chips",
         options: () => choices("ssh-key"),
         pointer: ["/spec/guest"],
@@ -106,7 +106,7 @@ function makeTemplate() {
 function originOf({ salvage }) {
   if (!salvage) return "";
   const origin = `salvaged from ${salvage.vm_name ?? "a deleted VM"}`;
-  return salvage.waits ? `${origin}; its node is away` : origin;
+  return salvage.waits ? `${origin}; its node is offline` : origin;
 }
 
 /** @type {Kind<VolumeView>} */
@@ -114,7 +114,7 @@ export const VOLUME = {
   id: "volume",
   title: "Volumes",
   noun: "volume",
-  about: "A volume is a disk that stays when its VM is deleted. Attach it to one VM at a time.",
+  about: "A volume is a disk that is kept when its VM is deleted. Attach it to one VM at a time.",
   columns: [
     NAME,
     {
@@ -140,11 +140,11 @@ export const VOLUME = {
       cell: (row) =>
         row.vm_name
           ? h("a", { href: `/vms/${segment(row.vm_name)}?tab=disks` }, row.vm_name)
-          : h("span", { class: "quiet", title: originOf(row) }, originOf(row) || "nothing"),
+          : h("span", { class: "quiet", title: originOf(row) }, originOf(row) || "not attached"),
     },
     CREATED,
   ],
-  lost: () => "What is on it is lost. This cannot be undone.",
+  lost: () => "All data on the volume will be lost. This cannot be undone.",
   more: (row) => [
     row.vm
       ? {
@@ -158,7 +158,7 @@ export const VOLUME = {
       : {
           label: "Attach to a VM…",
           not:
-            forbidden("volumes:write") || (row.salvage?.waits ? "its node has not returned" : ""),
+            forbidden("volumes:write") || (row.salvage?.waits ? "its node is still offline" : ""),
           run: () => attach(row),
         },
     protection("volume", row),
@@ -207,7 +207,7 @@ export const FLAVOR = {
   id: "flavor",
   title: "Flavors",
   noun: "flavor",
-  about: "A flavor is a size that VMs can have, so that people need not think about figures.",
+  about: "A flavor is a predefined VM size: vCPUs, memory and root disk.",
   columns: [
     NAME,
     {
@@ -228,7 +228,7 @@ export const FLAVOR = {
     },
     {
       id: "root",
-      title: "First disk",
+      title: "Root disk",
       width: "90px",
       right: true,
       order: (row) => row.root_gib ?? 0,
@@ -250,12 +250,12 @@ export const FLAVOR = {
           label: "Memory in MiB",
           type: "number",
           pointer: "/memory_mib",
-          hint: "2048 are 2 GiB",
+          hint: "2048 MiB = 2 GiB",
           required: true,
         },
         {
           name: "root",
-          label: "First disk in GiB",
+          label: "Root disk in GiB",
           type: "number",
           pointer: "/root_gib",
           hint: "optional: each VM can choose its own",
@@ -283,7 +283,7 @@ export const SSH_KEY = {
   id: "ssh-key",
   title: "SSH keys",
   noun: "SSH key",
-  about: "Public keys that new VMs let in. Add yours, and choose it when you create a VM.",
+  about: "Public keys for logging in to new VMs. Add yours, then select it when you create a VM.",
   columns: [
     NAME,
     {
@@ -294,7 +294,7 @@ export const SSH_KEY = {
     },
     CREATED,
   ],
-  lost: () => "VMs that have it already keep it.",
+  lost: () => "The key is not removed from existing VMs.",
   make: () =>
     openForm({
       title: "Add SSH key",

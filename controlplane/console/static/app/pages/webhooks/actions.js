@@ -24,18 +24,18 @@ export function unchangeable({ tenant }) {
 export function Actions({ webhook }) {
   const { id, name } = webhook;
   const not = unchangeable(webhook);
-  const unsigned = webhook.form === "standard" ? "" : "a chat has no secret but its URL";
+  const unsigned = webhook.form === "standard" ? "" : "chat webhooks have no signing secret";
   /** @type {import("../../parts/overlay.js").Item[]} */
   const items = [
     {
-      label: "Send again since…",
+      label: "Resend since…",
       not,
       run: () => replaySince(name, (since, key) => replay(webhook, { since }, key)),
     },
-    { label: "New secret…", not: not || unsigned, run: () => rotate(webhook) },
+    { label: "Rotate secret…", not: not || unsigned, run: () => rotate(webhook) },
     { label: "Delete…", icon: "cross", danger: true, not, run: () => remove(webhook) },
   ];
-  const success = "The receiver has taken the test message. All that waits follows now.";
+  const success = "The receiver accepted the test message. Pending messages are now being sent.";
   const sendTest = () => test(name, `/webhooks/${segment(id)}`, success);
   return h(
     "span",
@@ -61,7 +61,7 @@ export function create() {
       {
         name: "url",
         label: "URL",
-        hint: "an administrator of the cluster has to allow its host",
+        hint: "the host must be allowed by a cluster administrator",
         required: true,
       },
       {
@@ -73,8 +73,8 @@ export function create() {
       ...FILTER_FIELDS,
       {
         name: "cluster",
-        label: "Events of the whole cluster",
-        hint: "of all tenants and of nodes, not only of this tenant",
+        label: "Cluster-wide events",
+        hint: "include events from nodes and all tenants",
         type: "check",
         when: () => may("cluster:write"),
       },
@@ -102,25 +102,25 @@ function tellSecret(webhook) {
   changed();
   if (form !== "standard") return;
   if (!secret) {
-    rotate(webhook, "The new secret was in an answer that was lost. Make another one.");
+    rotate(webhook, "The response with the new secret was lost. Generate another secret.");
     return;
   }
-  const use = "The receiver checks each message with it: docs/webhooks.md shows how.";
-  const earlier = until ? ` The earlier secret signs, too, until ${minute(until)}.` : "";
+  const use = "The receiver uses this secret to verify message signatures. See docs/webhooks.md.";
+  const earlier = until ? ` Messages are also signed with the previous secret until ${minute(until)}.` : "";
   showSecret(`Secret of ${name}`, secret, h("p", null, withPages(use + earlier)));
 }
 
 /** @param {WebhookView} webhook @param {string} [text] */
-function rotate(webhook, text = "Two secrets can sign, so that the receiver has time to change.") {
+function rotate(webhook, text = "Messages can be signed with two secrets while you update the receiver.") {
   const { id, name, earlier_secret_until: until } = webhook;
   const options = [
-    { value: "present", label: "the present secret, for a day" },
-    ...(until ? [{ value: "earlier", label: `the one before it, until ${minute(until)}` }] : []),
-    { value: "none", label: "none: the receiver needs the new one at once" },
+    { value: "present", label: "the current secret, for a day" },
+    ...(until ? [{ value: "earlier", label: `the previous secret, until ${minute(until)}` }] : []),
+    { value: "none", label: "none: the receiver needs the new secret immediately" },
   ];
   openForm({
     title: `New secret for ${name}`,
-    verb: "Make a new secret",
+    verb: "Generate secret",
     text,
     // Of two secrets, only a person knows which one the receiver has.
     values: { keep: until ? "" : "present" },
@@ -128,7 +128,7 @@ function rotate(webhook, text = "Two secrets can sign, so that the receiver has 
       {
         name: "keep",
         label: "Also sign with",
-        hint: until ? "two secrets sign now: keep the one that the receiver has" : undefined,
+        hint: until ? "two secrets are active: keep the one that the receiver has" : undefined,
         type: "choice",
         options: until ? [{ value: "", label: "choose…" }, ...options] : options,
         required: true,
@@ -151,7 +151,7 @@ function remove(webhook) {
   const key = newKey();
   ask({
     title: `Delete the webhook ${webhook.name}?`,
-    text: "It gets no further event, nor those that wait. Its secret and its dead letters are deleted.",
+    text: "Delivery stops, including pending events. The secret and the dead letters are deleted.",
     verb: "Delete",
     run: async () => {
       await send("DELETE", `/webhooks/${segment(webhook.id)}`, undefined, { key });

@@ -60,7 +60,7 @@ export function subscriptions({ answer, label, head, empty, row, faults }) {
   return h(
     "div",
     { class: "subscriptions" },
-    h(ProblemBand, { problem, retry: reload, title: "What you see may be old" }),
+    h(ProblemBand, { problem, retry: reload, title: "This list may be out of date" }),
     rows.length ? h(Table, { titles: head, label, wraps: true }, rows) : empty,
   );
 }
@@ -69,12 +69,12 @@ export function subscriptions({ answer, label, head, empty, row, faults }) {
 const TROUBLES = {
   unconfirmed: {
     word: "Unconfirmed",
-    next: "The next event, or a test, shows whether it takes messages.",
+    next: "The next event, or a test, shows whether the receiver accepts messages.",
   },
-  no_match: { word: "Matches nothing", next: "Delete it, and add it again with other kinds." },
-  down: { word: "Down", next: "It is asked again by itself, and then gets all that waits." },
-  gone: { word: "Gone", next: "It gets nothing until a test reaches it." },
-  stopped: { word: "Stopped", next: "New messages wait until it takes those." },
+  no_match: { word: "Matches nothing", next: "Delete it, and add it again with different event kinds." },
+  down: { word: "Down", next: "Delivery is retried automatically, and pending messages are kept." },
+  gone: { word: "Gone", next: "Delivery is suspended until a test succeeds." },
+  stopped: { word: "Stopped", next: "New messages are queued until the receiver accepts the rejected ones." },
 };
 
 /**
@@ -88,9 +88,9 @@ export function Delivery({ delivery, isLong, children }) {
   void slowNow.value;
   const notes = [
     behind && `${duration(Math.max(Date.now() - Date.parse(behind), 1000) / 1000)} behind`,
-    refused > 0 && phase !== "stopped" && `${counted(refused, "refused message")} to try again`,
-    replays > 0 && `${counted(replays, "message")} to send again`,
-    delivery.quiet_until && `asks for a pause until ${minute(delivery.quiet_until)}`,
+    refused > 0 && phase !== "stopped" && `${counted(refused, "rejected message")} to retry`,
+    replays > 0 && `${counted(replays, "message")} to resend`,
+    delivery.quiet_until && `rate-limited until ${minute(delivery.quiet_until)}`,
   ].filter(Boolean);
   return h(
     "div",
@@ -117,14 +117,20 @@ function badgeOf({ phase, behind_since: behind }) {
 }
 
 /**
- * Test a webhook or a sink, and say what came of it.
+ * Test a webhook, a sink or an alert route, and show the result.
  * @param {string} name
  * @param {string} path its own
  * @param {string} success
  */
 export async function test(name, path, success) {
   const outcome = await send("POST", `${path}/actions/test`).then(
-    () => h(Band, { look: "good" }, success),
+    (tested) => {
+      // A mail server can reject some of a route's recipients and accept the others.
+      const { undelivered } = /** @type {{undelivered?: string | null}} */ (tested);
+      return undelivered
+        ? h(Band, { look: "warn" }, `The test message was sent, but ${undelivered}`)
+        : h(Band, { look: "good" }, success);
+    },
     (problem) => h(ProblemBand, { problem }),
   );
   changed();
@@ -151,9 +157,9 @@ export function replaySince(name, replay) {
   // The field has the browser's time zone, without naming it.
   const local = new Date(hourAgo.getTime() - hourAgo.getTimezoneOffset() * 60_000);
   openForm({
-    title: `Send again to ${name}`,
-    verb: "Send again",
-    text: "It gets everything since then again, with the same ids and before anything new. History has the last 30 days.",
+    title: `Resend to ${name}`,
+    verb: "Resend",
+    text: "All messages since this time are resent with their original IDs, ahead of new ones. History covers the last 30 days.",
     values: { since: local.toISOString().slice(0, 16) },
     fields: [{ name: "since", label: "Since", type: "datetime-local", required: true }],
     // The field also takes years that are no date: the API then says what is wrong.

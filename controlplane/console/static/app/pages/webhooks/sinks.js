@@ -18,7 +18,7 @@ const GIB = 1024 ** 3;
 export function Sinks() {
   const not = forbidden("event-sinks:write");
   /** @param {Event} event */
-  const add = (event) => openMenu(event, TYPES, "Kind of sink");
+  const add = (event) => openMenu(event, TYPES, "Sink type");
   return h(
     Card,
     {
@@ -33,8 +33,8 @@ export function Sinks() {
     subscriptions({
       answer: useDeliveries("/event-sinks"),
       label: "Sinks",
-      head: ["Sink", "Gets", "State", ""],
-      empty: h(Empty, null, "A sink sends history to a log server, or to a stream of NATS."),
+      head: ["Sink", "Receives", "State", ""],
+      empty: h(Empty, null, "A sink forwards the cluster's history to a syslog server or a NATS stream."),
       row: (sink) => cellsOf(sink, not),
     }),
   );
@@ -47,9 +47,9 @@ function cellsOf(sink, not) {
   const whose = tenants.length ? tenants.join(", ") : "the whole cluster";
   const entries = what.join(" and ");
   const success = stream
-    ? "The stream is there and can be used."
-    : "The log server has read the test message.";
-  const sendTest = () => test(name, pathOf(sink), `${success} All that waits follows now.`);
+    ? "The stream exists and is usable."
+    : "The log server received the test message.";
+  const sendTest = () => test(name, pathOf(sink), `${success} Pending messages are now being sent.`);
   return [
     [
       h("strong", null, name),
@@ -58,7 +58,7 @@ function cellsOf(sink, not) {
     ],
     [
       `${kinds.length ? `${entries}: ` : ""}${filtersOf(sink, `all ${entries}`)}`,
-      h("div", { class: "quiet" }, `of ${whose}`),
+      h("div", { class: "quiet" }, `from ${whose}`),
     ],
     h(Delivery, { delivery: sink.delivery }),
     h(
@@ -95,14 +95,14 @@ function itemsFor(sink, not) {
     const key = newKey();
     ask({
       title: `Delete the sink ${sink.name}?`,
-      text: `It gets nothing more, nor what waits.${sink.stream ? " Its stream stays." : ""}`,
+      text: `Delivery stops, including pending messages.${sink.stream ? " The NATS stream is kept." : ""}`,
       verb: "Delete",
       run: () => send("DELETE", pathOf(sink), undefined, { key }).then(changed),
     });
   };
-  const once = sink.stream ? "a stream gets each event once" : "";
+  const once = sink.stream ? "a stream receives each event only once" : "";
   return [
-    { label: "Send again since…", not: not || once, run: replay },
+    { label: "Resend since…", not: not || once, run: replay },
     { label: "Delete…", icon: "cross", danger: true, not, run: remove },
   ];
 }
@@ -111,7 +111,7 @@ function itemsFor(sink, not) {
 const SYSLOG = [
   {
     name: "only",
-    label: "Gets",
+    label: "Receives",
     type: "choice",
     options: [
       { value: "", label: "events and audit records" },
@@ -123,17 +123,17 @@ const SYSLOG = [
 
 /** @type {FormField[]} */
 const NATS = [
-  { name: "user", label: "User", hint: "empty: the server asks for none" },
+  { name: "user", label: "User", hint: "only if the server requires authentication" },
   { name: "password", label: "Password", type: "password" },
-  { name: "stream", label: "Stream", hint: "made if it is missing; empty: novacron-CELL-NAME" },
+  { name: "stream", label: "Stream", hint: "created if missing; default: novacron-CLUSTER-NAME" },
   {
     name: "gib",
-    label: "GiB that a new stream keeps",
+    label: "Size limit of a new stream in GiB",
     type: "number",
-    hint: "empty: 1",
+    hint: "default: 1",
     pointer: "/max_bytes",
   },
-  { name: "max_days", label: "Days that a new stream keeps", type: "number", hint: "empty: 7" },
+  { name: "max_days", label: "Retention of a new stream in days", type: "number", hint: "default: 7" },
 ];
 
 const TYPES = [
@@ -151,7 +151,7 @@ function create(example, own) {
       {
         name: "url",
         label: "URL",
-        hint: `such as ${example}; its host has to be in [alerts] hosts`,
+        hint: `such as ${example}; the host must be listed in [alerts] hosts`,
         required: true,
       },
       ...own,
@@ -161,7 +161,7 @@ function create(example, own) {
         label: "Tenants",
         type: "chips",
         options: () => choices("tenant"),
-        hint: "none chosen: the whole cluster",
+        hint: "default: the whole cluster",
       },
     ],
     send: (values, key) => send("POST", "/event-sinks", orderOf(values), { key }),

@@ -34,7 +34,7 @@ export function Webhook({ reference }) {
     }),
     h(Unanswered, { problem, retry: reload }),
     !data && !problem && h(Loading, {}),
-    data && !webhook && h(Empty, null, "There is no such webhook here. It may have been deleted."),
+    data && !webhook && h(Empty, null, "Webhook not found. It may have been deleted."),
     webhook && [
       h(Summary, { key: "summary", webhook }),
       // A chat gets many events in one message, and so has no dead letters.
@@ -54,8 +54,8 @@ function Summary({ webhook }) {
         ["State", h(Delivery, { delivery: webhook.delivery, isLong: true })],
         ["URL", webhook.url],
         ["Receiver", FORMS[webhook.form] ?? webhook.form],
-        ["Gets", `${filtersOf(webhook)}, of ${ownerOf(webhook)}`],
-        ["Earlier secret", until && `signs, too, until ${fullTime(until)}`],
+        ["Receives", `${filtersOf(webhook)}, from ${ownerOf(webhook)}`],
+        ["Previous secret", until && `active until ${fullTime(until)}`],
         ["Added", fullTime(webhook.created_at)],
       ],
     }),
@@ -71,24 +71,24 @@ function DeadLetters({ webhook }) {
     { tenant: webhook.tenant ?? undefined, gapMs: 200 },
   );
   if (!count) {
-    const text = "None. A message that is refused ten times while others are taken is listed here.";
+    const text = "None. A message becomes a dead letter if it is rejected ten times while others are accepted.";
     return h(Card, { title: "Dead letters" }, h(Empty, null, text));
   }
-  const all = () => attempt(`Send again to ${name}`, () => replay(webhook, { dead_letters: true }));
+  const all = () => attempt(`Resend to ${name}`, () => replay(webhook, { dead_letters: true }));
   const older = (data?.items.length ?? 0) - LETTERS_SHOWN;
   return h(
     Card,
     {
       title: counted(count, "dead letter"),
       class: "subscriptions",
-      actions: h(Button, { not: unchangeable(webhook), onClick: all }, "Send all again"),
+      actions: h(Button, { not: unchangeable(webhook), onClick: all }, "Resend all"),
     },
     h(Unanswered, { problem, retry: reload }),
     !data && !problem && h(Loading, { rows: 3 }),
     data &&
       h(
         Table,
-        { titles: ["Event", "Last try", "Why", ""], label: "Dead letters", wraps: true },
+        { titles: ["Event", "Last attempt", "Error", ""], label: "Dead letters", wraps: true },
         data.items
           .slice(-LETTERS_SHOWN)
           .reverse()
@@ -98,7 +98,7 @@ function DeadLetters({ webhook }) {
       h(
         "p",
         { class: "quiet" },
-        `${counted(older, "older one")} not shown: `,
+        `${counted(older, "older message")} not shown: `,
         h("code", null, `novacron webhook dead-letters ${quoted(name)}`),
       ),
   );
@@ -109,7 +109,7 @@ function Letter({ webhook, letter }) {
   const { id, kind, status, why } = letter;
   const about = letter.object_name || letter.object;
   const again = () =>
-    attempt(`Send again to ${webhook.name}`, () => replay(webhook, { events: [id] }));
+    attempt(`Resend to ${webhook.name}`, () => replay(webhook, { events: [id] }));
   const cells = [
     [
       kind ?? "an event",
@@ -118,7 +118,7 @@ function Letter({ webhook, letter }) {
     ],
     [
       h(Ago, { at: letter.at }),
-      h("div", { class: "quiet" }, counted(letter.tries, "try", "tries")),
+      h("div", { class: "quiet" }, counted(letter.tries, "attempt")),
     ],
     [h(Words, { text: why }), status && !why.includes(`${status}`) && ` (status ${status})`],
     h(
@@ -126,8 +126,8 @@ function Letter({ webhook, letter }) {
       { class: "buttons" },
       h(
         Button,
-        { not: unchangeable(webhook), label: `Send again: ${id}`, onClick: again },
-        "Send again",
+        { not: unchangeable(webhook), label: `Resend: ${id}`, onClick: again },
+        "Resend",
       ),
     ),
   ];

@@ -5,15 +5,15 @@ import { tenantOf } from "../../parts/events.js";
 
 /** @type {Record<string, string>} */
 export const FORMS = {
-  standard: "a program: signed JSON, one event a message",
+  standard: "HTTP endpoint (signed JSON)",
   chat: "Slack, Mattermost, Rocket.Chat or Google Chat",
   teams: "Microsoft Teams",
 };
 
 /** @type {import("../../parts/form.js").FormField[]} */
 export const FILTER_FIELDS = [
-  { name: "kinds", label: "Kinds of events", hint: "such as vm.* node.silent; empty: all" },
-  { name: "objects", label: "Objects", hint: "names or ids, such as shop-1; empty: all" },
+  { name: "kinds", label: "Event kinds", hint: "such as vm.* node.silent; default: all" },
+  { name: "objects", label: "Objects", hint: "names or IDs, such as shop-1; default: all" },
 ];
 
 /**
