@@ -1,4 +1,4 @@
-"""Runs the agent as a process, with real ports and its own metrics. Its end touches no guest."""
+"""Runs the agent, which manages this node's VMs. Guests keep running when the agent stops."""
 
 from __future__ import annotations
 
@@ -77,15 +77,15 @@ def _after_stop() -> VerbFunctions[AgentConfig]:
 
 
 VERBS = (
-    Verb(name="join", about="join this node to a cell, with a join token", load=_join),
+    Verb(name="join", about="join this node to a cluster, with a join token", load=_join),
     Verb(
         name="doctor",
-        about="check what keeps the agent of this node from working",
+        about="diagnose problems with this node's agent",
         load=_doctor,
     ),
     Verb(
         name="after-stop",
-        about="let guests reboot without the agent; systemd runs it when the agent has ended",
+        about="let guests reboot without the agent; systemd runs it when the agent stops",
         load=_after_stop,
     ),
 )

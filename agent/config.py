@@ -28,8 +28,8 @@ class TlsConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """An agent that joins with a token keeps key and certificate in one file: give ``certificate``
     and ``key`` the same path, and set ``peers_ca``.
 
-    ``ca``: signs the certificates of replicas. ``peers_ca``: signs those of other nodes' agents; by
-    default ``ca``.
+    ``ca``: the CA of the replicas' certificates. ``peers_ca``: the CA of other agents'
+    certificates; by default ``ca``.
     """
 
     ca: Path
@@ -39,12 +39,12 @@ class TlsConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class HypervisorConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``shared_pools``: those of ``pools`` on storage that other nodes see as well.
+    """``shared_pools``: the ``pools`` that are on storage shared with other nodes.
 
     ``image_pool``: holds the node's copies of images, for its own disks only. ``virtualization``:
     ``auto`` runs guests under KVM if a tiny guest, started once per boot of the node, shows that it
     works, and emulates them otherwise. ``probe_kvm``: false is an older name of ``emulated``.
-    ``qemu_tls_dir``: has the certificates that encrypt migrations, as in QEMU's qemu.conf.
+    ``qemu_tls_dir``: contains the certificates that encrypt migrations, as in QEMU's qemu.conf.
     """
 
     driver: Literal["libvirt"] = "libvirt"
@@ -60,14 +60,14 @@ class HypervisorConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 
 class CapacityConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """What VMs may use of this node; by default everything."""
+    """The node's capacity for VMs; by default all CPUs and memory."""
 
     cpus: Annotated[int, Meta(ge=0)] | None = None
     memory_mib: Annotated[int, Meta(ge=0)] | None = None
 
 
 class DevicesConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """PCI devices that guests get for themselves. VMs ask for them by NAME, such as gpu.
+    """PCI devices for passthrough. VMs request them by NAME, such as gpu.
 
     ``addresses``: as ``lspci -D`` shows them.
     """
@@ -94,11 +94,11 @@ class RelayConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
 
 
 class OvnConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Only with this section does the node get VMs in overlay networks.
+    """Required for the node to run VMs on overlay networks.
 
     ``address``: the IP address of this node's tunnels, the same as ``ovn-encap-ip``.
-    ``switch_run_dir``: has the pid files of Open vSwitch. ``controller_run_dir``: has that of
-    ovn-controller. ``controller_program``: is asked for its release.
+    ``switch_run_dir``: contains the pid files of Open vSwitch. ``controller_run_dir``: contains the
+    pid file of ovn-controller. ``controller_program``: is run to read the OVN version.
     """
 
     address: str
@@ -108,10 +108,10 @@ class OvnConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class AgentConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``controlplane``: the agents' address of every replica.
+    """``controlplane``: the address at which each replica accepts agents.
 
-    ``labels``: what placement rules can ask for. ``networks``: the bridge of this node behind each
-    network's name.
+    ``labels``: node labels for placement rules. ``networks``: maps each network name to a bridge on
+    this node.
     """
 
     node_name: Name
@@ -152,7 +152,10 @@ def _tunnel_fault(address: str) -> str | None:
     try:
         ipaddress.ip_address(address)
     except ValueError:
-        return f"{address!r} is no IP address: give that of this node's tunnels, without a prefix"
+        return (
+            f"{address!r} is not an IP address: specify this node's tunnel address, without a "
+            "prefix length"
+        )
     return address_fault(address)
 
 

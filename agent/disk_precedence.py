@@ -70,7 +70,7 @@ class Precedence:
             await self._leftovers.wait()
         use = self._uses.get(vm_id)
         if use is not None:
-            log.info("%s: the background work on its disks is ended: %s", vm_id, why)
+            log.info("%s: stopping background jobs on its disks: %s", vm_id, why)
             use.end(why)
             await use.wait()
 
@@ -91,7 +91,7 @@ class Precedence:
     def busy_reason(self, vm_id: str) -> str:
         """Return why a VM's disks are busy now; empty if they are idle."""
         if self._queue.is_processing(vm_id) or vm_id in self._uses:
-            return "its node's agent works on it"
+            return "its node's agent is working on it"
         return self.other_activity(vm_id)
 
     def other_activity(self, vm_id: str) -> str:
@@ -134,9 +134,9 @@ class Precedence:
 def obstacle(desired: Desired | None, order: CaptureDisks | None = None) -> str:
     """Return why a VM's desired state forbids any capture, or ``order``; empty if it does not."""
     if desired is None or desired.intent not in (Intent.RUN, Intent.PAUSE, Intent.STOP):
-        return "the VM is not on this node, or leaves it"
+        return "the VM is not on this node, or is leaving it"
     if desired.migration is not None:
-        return "the VM migrates"
+        return "the VM is migrating"
     if desired.disks_change or desired.disks.lazy or desired.disks.move is not None:
         return "its disks are being changed"
     if order is None:
@@ -145,7 +145,7 @@ def obstacle(desired: Desired | None, order: CaptureDisks | None = None) -> str:
         return "its disks have changed"
     is_to_run = desired.intent is not Intent.STOP
     if not order.generation:
-        return "the VM starts" if is_to_run and desired.permitted else ""
+        return "the VM is starting" if is_to_run and desired.permitted else ""
     if not is_to_run or desired.generation != order.generation:
-        return "the VM stops, or has started again"
+        return "the VM is stopping, or has restarted"
     return ""

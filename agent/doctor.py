@@ -43,7 +43,7 @@ QEMU_DIR = Path("/var/lib/libvirt/qemu")
 APPARMOR_ENABLED = Path("/sys/module/apparmor/parameters/enabled")
 APPARMOR = Path("/etc/apparmor.d")
 JOIN = (
-    "make a join token (novacron node join-token) and run novacron-agent join --token-file FILE "
+    "create a join token (novacron node join-token) and run novacron-agent join --token-file FILE "
     "--endpoint https://REPLICA:8443"
 )
 
@@ -55,7 +55,7 @@ OVN_REMEDIES = {
     OvnFault.NO_SWITCH: _RESTART_SWITCH.format("ovs-vswitchd"),
     OvnFault.SWITCH_HANGS: _RESTART_SWITCH.format("ovs-vswitchd"),
     OvnFault.NO_CONTROLLER: "systemctl restart ovn-controller; see journalctl -u ovn-controller",
-    OvnFault.NO_BRIDGE: "ovn-controller makes it: systemctl restart ovn-controller",
+    OvnFault.NO_BRIDGE: "ovn-controller creates it: systemctl restart ovn-controller",
     OvnFault.NO_ADDRESS: "bring up the device with {address}, or correct [ovn] address",
 }
 
@@ -133,26 +133,29 @@ def certificate(validity: Validity, now: datetime, *, renews: bool) -> Finding:
     ends = f"{validity.ends_at:%Y-%m-%d %H:%M} UTC"
     if now < validity.begins_at:
         begins = f"{validity.begins_at:%Y-%m-%d %H:%M} UTC"
-        detail = f"it begins at {begins}, and this node's clock says {now:%Y-%m-%d %H:%M} UTC"
+        detail = (
+            f"it is not valid before {begins}, and this node's clock says {now:%Y-%m-%d %H:%M} UTC"
+        )
         return failed("certificate", detail, "set the clock (timedatectl set-ntp true)")
     if now >= validity.ends_at:
-        detail = f"it ended at {ends}, and this node's clock says {now:%Y-%m-%d %H:%M} UTC"
+        detail = f"it expired at {ends}, and this node's clock says {now:%Y-%m-%d %H:%M} UTC"
         return failed("certificate", detail, f"if the clock is right, {JOIN}")
     if now >= validity.begins_at + LOG_ERROR_AT * (validity.ends_at - validity.begins_at):
         remedy = (
-            "see the agent's log for the reason why the renewal fails"
+            "see the agent's log for why the renewal fails"
             if renews
             else (
-                "it is not renewed automatically: run novacron init for this node, or let it join"
+                "it is not renewed automatically: run novacron init for this node, or enrol it "
+                "with a join token"
             )
         )
-        return warning("certificate", f"it ends at {ends}", remedy)
-    return well("certificate", f"good until {ends}")
+        return warning("certificate", f"it expires at {ends}", remedy)
+    return well("certificate", f"valid until {ends}")
 
 
 def qemu_files(directory: Path) -> Iterator[Finding]:
     """Check that this node's QEMU has its TLS certificates: without them no guest migrates."""
-    remedy = "let the node join (novacron-agent join), or see docs/certificates.md"
+    remedy = "enrol the node (novacron-agent join), or see docs/certificates.md"
     try:
         missing = [name for name in QEMU_TLS_FILES if not (directory / name).exists()]
     except OSError as error:
@@ -167,7 +170,7 @@ def qemu_files(directory: Path) -> Iterator[Finding]:
         mode = (directory / name).stat().st_mode
         if mode & stat.S_IRWXO:
             path = directory / name
-            yield failed("QEMU's key", f"every user may read {path}", f"chmod 0640 {path}")
+            yield failed("QEMU's key", f"{path} is world-readable", f"chmod 0640 {path}")
 
 
 def kvm(found: KvmFinding | None, missing: KvmFinding | None) -> Finding:
@@ -175,11 +178,11 @@ def kvm(found: KvmFinding | None, missing: KvmFinding | None) -> Finding:
     first start the machine's own signs (``missing``: why it has no KVM).
     """
     if found is None and missing is None:
-        return well("KVM", "/dev/kvm is there; the agent tries it when it starts")
+        return well("KVM", "/dev/kvm exists; the agent tests it at startup")
     known = found or missing
     assert known is not None
     if known.virtualization == KVM:
-        return well("KVM", f"guests run under it: {known.detail}")
+        return well("KVM", f"guests use KVM: {known.detail}")
     return warning(
         "KVM", f"guests are emulated, many times slower: {known.detail}", REMEDIES[known.cause]
     )
@@ -191,13 +194,13 @@ def devices(
     """Check that guests can have the PCI devices of the configuration."""
     if named and not vfio.exists():
         remedy = "run modprobe vfio-pci; if that fails, this kernel has no VFIO"
-        yield failed("devices", f"no guest can have a PCI device: {vfio} is missing", remedy)
+        yield failed("devices", f"PCI passthrough is unavailable: {vfio} is missing", remedy)
     faults = find_faults(named, pci_dir)
     for name, addresses in named.items():
         for address in addresses:
             fault = faults.get(address)
             if fault is None:
-                yield well(f"device {name}", f"a guest can have {address}")
+                yield well(f"device {name}", f"{address} is available for passthrough")
             else:
                 yield failed(f"device {name}", f"{address}: {fault.reason}", fault.remedy)
 
@@ -215,7 +218,7 @@ def hugepages(pages: Iterable[HugePageFacts], mounted_mib: Collection[int]) -> I
                 "systemctl restart libvirtd; add the mount to /etc/fstab"
             )
             yield failed(
-                subject, "no hugetlbfs of this size is mounted, so no guest starts", remedy
+                subject, "no hugetlbfs of this size is mounted, so no guest can start", remedy
             )
 
 
@@ -244,12 +247,12 @@ def ovn(config: OvnConfig, host: OvnHost) -> Iterator[Finding]:
         try:
             daemon_pid(file)
         except OSError as error:
-            remedy = "let every user read it: the agent cannot tell whether its daemon runs"
+            remedy = "make it world-readable: the agent cannot check whether the daemon is running"
             findings.append(unchecked(subject, f"{file}: {error.strerror}", remedy))
     if not (release := host.release()):
-        detail = f"{config.controller_program} does not tell its release"
+        detail = f"{config.controller_program} does not report its version"
         findings.append(warning(subject, detail, "apt install ovn-host"))
-    detail = f"OVN {release} runs, and its tunnels at {host.address} carry {host.mtu} bytes"
+    detail = f"OVN {release} is running, with tunnels at {host.address} and MTU {host.mtu}"
     yield from findings or [well(subject, detail)]
 
 
@@ -262,14 +265,18 @@ def vault_sockets(
     subject = "restores"
     if not directory.is_dir():
         remedy = "systemd-tmpfiles --create /etc/tmpfiles.d/novacron-agent.conf"
-        return warning(subject, f"QEMU's way to vaults, {directory}, is missing", remedy)
+        return warning(
+            subject, f"QEMU's socket directory for vaults, {directory}, is missing", remedy
+        )
     rule = f"{directory}/* rw,"
     try:
         is_confined = apparmor.read_text(encoding="ascii").startswith("Y")
         rules = _own_rules(profiles)
         if is_confined and not (rules.exists() and rule in rules.read_text(encoding="utf-8")):
             remedy = f"mkdir -p {rules.parent} && echo '{rule}' >> {rules}"
-            return warning(subject, "AppArmor keeps QEMU from reading disks from a vault", remedy)
+            return warning(
+                subject, "AppArmor prevents QEMU from reading disks from a vault", remedy
+            )
     except OSError:
         pass  # this node has no AppArmor, or none for libvirt
     return well(subject, f"QEMU can read disks from a vault through {directory}")
@@ -292,7 +299,7 @@ def qemu_group(state_dir: Path, qemu_dir: Path = QEMU_DIR) -> Finding:
         user = pwd.getpwuid(state_dir.stat().st_uid)
         group = grp.getgrgid(qemu_dir.stat().st_gid)
     except (OSError, KeyError) as error:
-        remedy = "install libvirt-daemon-system, and let the node join"
+        remedy = "install libvirt-daemon-system, and enrol the node"
         return failed("backups", f"QEMU's group is unknown: {error}", remedy)
     name = user.pw_name
     if user.pw_uid and group.gr_gid not in os.getgrouplist(name, user.pw_gid):
@@ -307,7 +314,8 @@ def replica(address: str, tls: TlsConfig) -> Finding:
     reason = diagnose_connection(address, tls)
     if reason:
         remedy = (
-            "check that it runs, that this node can reach its port, and that both clocks are right"
+            "check that it is running, that this node can reach its port, and that both clocks are "
+            "correct"
         )
         return failed("control plane", f"{address}: {reason}", remedy)
     return well("control plane", f"{address} accepts this agent")

@@ -320,7 +320,7 @@ class Fence:
         try:
             await self._offload(lambda: self._log.rewrite([pack(entry) for entry in records]))
         except OSError as error:
-            log.warning("the agent's state cannot be shortened now: %s", error)
+            log.warning("the agent's state cannot be compacted now: %s", error)
         self._records = len(records)  # a rewrite that failed is tried again after as many records
 
     def _apply(self, record: FenceRecord) -> None:

@@ -94,7 +94,7 @@ class NodeHealth:
             try:
                 self._refusal = await self._hypervisor.try_guest()
             except HypervisorError as error:
-                log.warning("the test guest could not be tried: %s", error)
+                log.warning("the test guest could not be run: %s", error)
             if self._refusal:
                 self._needs_test.set()
             self._update()
@@ -103,15 +103,15 @@ class NodeHealth:
     def _update(self) -> None:
         faults = []
         if self._is_unresponsive:
-            why = "libvirt on the node does not answer"
+            why = "libvirt on the node does not respond"
             faults.append(ReportedFault(kind=NodeFaultKind.LIBVIRT_SILENT, why=why))
         if self._refusal:
-            why = f"libvirt on the node starts no guests: {self._refusal}"
+            why = f"libvirt on the node cannot start guests: {self._refusal}"
             faults.append(ReportedFault(kind=NodeFaultKind.STARTS_NO_GUESTS, why=why))
         if tuple(faults) == self.faults:
             return
         for fault in faults:
-            log.error("this node gets no new VMs: %s", fault.why)
+            log.error("this node accepts no new VMs: %s", fault.why)
         if not faults:
             log.info("this node can run guests again")
         self.faults = tuple(faults)

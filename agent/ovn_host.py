@@ -77,7 +77,7 @@ class OvnHost:
             try:
                 pid = daemon_pid(file)
             except OSError as error:
-                log.debug("%s cannot be looked at: %s", file, error)
+                log.debug("%s cannot be inspected: %s", file, error)
                 pid = 0
             if pid is None:
                 found.add(fault)
@@ -94,7 +94,7 @@ class OvnHost:
                 whole = int((self._network_dir / device / "mtu").read_text())
                 self.mtu = whole - _TUNNEL_BYTES[self._address.version]
         except OSError as error:
-            log.debug("the device of the tunnels cannot be looked at: %s", error)
+            log.debug("the tunnel device cannot be inspected: %s", error)
         return frozenset(found)
 
     def settled_faults(self) -> frozenset[OvnFault]:
@@ -118,7 +118,7 @@ class OvnHost:
             if file != self._release[0] and not self._has_run_since(status.st_ctime_ns):
                 self._release = file, _release_of(program)
         except (OSError, subprocess.SubprocessError) as error:
-            log.warning("the release of OVN cannot be read: %s", error)
+            log.warning("the OVN version cannot be read: %s", error)
         return self._release[1]
 
     def _has_run_since(self, moment_ns: int) -> bool:

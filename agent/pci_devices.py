@@ -48,8 +48,11 @@ def find_faults(
             group = (pci_dir / address / "iommu_group").resolve()
             first = first_of_group.setdefault(group, address)
             if first != address:
-                reason = f"it shares IOMMU group {group.name} with {first}, so one guest has both"
-                fault = DeviceFault(reason, "name only one of them")
+                reason = (
+                    f"it shares IOMMU group {group.name} with {first}, so both must go to the same "
+                    "guest"
+                )
+                fault = DeviceFault(reason, "configure only one of them")
         if fault is not None:
             faults[address] = fault
     return faults
@@ -70,11 +73,13 @@ def _fault_of(pci_dir: Path, address: str) -> DeviceFault | None:
     if not device.exists():
         return DeviceFault("this node has no such PCI device", "see lspci -D")
     if _is_bridge(device):
-        return DeviceFault("it is a bridge, which no guest can have", "name a device behind it")
+        return DeviceFault(
+            "it is a PCI bridge, which cannot be passed through", "configure a device behind it"
+        )
     group = device / "iommu_group"
     if not group.exists():
-        remedy = "switch on VT-d or AMD-Vi in its firmware, and boot Intel's with intel_iommu=on"
-        return DeviceFault("this node's IOMMU is off", remedy)
+        remedy = "enable VT-d or AMD-Vi in the firmware; on Intel, boot with intel_iommu=on"
+        return DeviceFault("this node's IOMMU is disabled", remedy)
     for other in sorted((group / "devices").iterdir()):
         driver = _driver_of(other)
         if other.name == address or _is_bridge(other) or driver in ("", "pci-stub"):
@@ -85,8 +90,8 @@ def _fault_of(pci_dir: Path, address: str) -> DeviceFault | None:
                 f"node's driver {driver} uses"
             )
             remedy = (
-                f"give that to VFIO as well (driverctl set-override {other.name} vfio-pci), or put "
-                "the card into another slot"
+                f"bind that device to VFIO as well (driverctl set-override {other.name} vfio-pci), "
+                "or put the card into another slot"
             )
             return DeviceFault(reason, remedy)
     return None

@@ -1,4 +1,4 @@
-"""Runs the vault: it keeps backups of VMs in borg repositories, and gives them back."""
+"""Runs the vault, the backup server: it stores and restores VM backups with borg."""
 
 from __future__ import annotations
 
@@ -61,13 +61,15 @@ def _extract() -> CommandFunctions:
 
 
 VERBS = (
-    Verb(name="join", about="join this vault to a cell, with a join token", load=_join),
-    Verb(name="doctor", about="check what keeps this vault from working", load=_doctor),
+    Verb(name="join", about="join this vault to a cluster, with a join token", load=_join),
+    Verb(name="doctor", about="diagnose problems with this vault", load=_doctor),
 )
 COMMANDS = (
-    Command(name="ls", about="list the backups in a target, without any cell", load=_ls),
+    Command(name="ls", about="list the backups in a target, without a cluster", load=_ls),
     Command(
-        name="extract", about="write disks of a backup into files, without any cell", load=_extract
+        name="extract",
+        about="extract the disks of a backup to files, without a cluster",
+        load=_extract,
     ),
 )
 
@@ -98,7 +100,7 @@ async def serve(config: VaultConfig, load: Callable[[], VaultConfig]) -> None:
         listener = Listener(vault, tls, clock)
         listener.start(listening_at(config.listen, reached_at(config)[0]))
         log.info("serving", extra={"vault": config.name})
-        systemd.serving("keeps backups")
+        systemd.serving("stores backups")
         try:
             await run_until_asked_to_stop(
                 systemd.stay_alive(), _clean_up(vault), on_hangup=Reload(config, load, CHANGEABLE)
@@ -125,7 +127,9 @@ def _only_one(state_dir: Path) -> Iterator[None]:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
-            fault = FieldError("/state_dir", "in_use", f"another vault runs with {state_dir}")
+            fault = FieldError(
+                "/state_dir", "in_use", f"another vault is already using {state_dir}"
+            )
             raise ConfigInvalid("of the vault", (fault,)) from error
         yield
 

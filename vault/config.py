@@ -32,8 +32,8 @@ class TlsConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Without this table the files are in ``tls`` of ``state_dir``, where ``novacron-vault join``
     writes them.
 
-    ``ca``: signs the certificates of replicas. ``peers_ca``: signs those of nodes' agents; by
-    default ``peers.crt`` beside ``ca``.
+    ``ca``: the CA of the replicas' certificates. ``peers_ca``: the CA of the agents' certificates;
+    by default ``peers.crt`` beside ``ca``.
     """
 
     ca: Path
@@ -47,10 +47,10 @@ class TlsConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class VaultConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``address``: where nodes and replicas reach this machine; without a port, at that of
+    """``address``: where nodes and replicas reach this machine; the default port is that of
     ``listen``.
 
-    ``min_age_days``: no call deletes a backup that is younger; only this file can change that.
+    ``min_age_days``: backups younger than this cannot be deleted; only this file sets the limit.
     """
 
     name: Name

@@ -30,7 +30,7 @@ WARN_BEFORE = timedelta(days=60)
 # A host behind ssh, or a busy disk, answers within seconds.
 CHECK_LIMIT_S = 30.0 * TIMEOUT_FACTOR
 JOIN = (
-    "make a join token (novacron backup vault join-token NAME) and run novacron-vault join "
+    "create a join token (novacron backup vault join-token NAME) and run novacron-vault join "
     "--token-file FILE --endpoint https://REPLICA:8443"
 )
 
@@ -62,7 +62,7 @@ def examine(config: VaultConfig, now: datetime) -> Iterator[Finding]:
         except (EngineFault, NovacronError) as error:
             yield failed(f"target {known.url}", str(error), "see docs/backup.md")
         else:
-            yield well(f"target {known.url}", "it opens with its passphrase")
+            yield well(f"target {known.url}", "it is accessible with its passphrase")
     for known in targets:
         if known.url.startswith(SSH):
             yield ssh_key(config.state_dir / ".ssh", known.url)
@@ -79,10 +79,10 @@ def certificate(path: Path, now: datetime) -> Finding:
         detail = f"by this machine's clock ({now:%Y-%m-%d %H:%M} UTC) it is not valid yet"
         return failed("certificate", detail, "set the clock (timedatectl set-ntp true)")
     if now >= found.not_valid_after_utc:
-        return failed("certificate", f"it ended at {ends}", JOIN)
+        return failed("certificate", f"it expired at {ends}", JOIN)
     if now >= found.not_valid_after_utc - WARN_BEFORE:
-        return warning("certificate", f"it ends at {ends}", JOIN)
-    return well("certificate", f"good until {ends}")
+        return warning("certificate", f"it expires at {ends}", JOIN)
+    return well("certificate", f"valid until {ends}")
 
 
 def key(path: Path) -> Finding:

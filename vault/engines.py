@@ -102,14 +102,14 @@ class Engine:
         self._channel.close()
         status = self._process.wait()
         if not self.result.done():
-            detail = f"the process that works on backups has ended (status {status})"
+            detail = f"the backup worker process exited (status {status})"
             self.result.set_exception(EngineFault("unavailable", detail))
         self._ended()
 
     def _take(self, fields: Mapping[str, Any]) -> None:
         event = fields["event"]
         if self.result.done():  # it failed while it freed the space of deleted backups
-            log.warning("an engine failed after its work: %s", fields.get("detail"))
+            log.warning("a backup worker failed after finishing its job: %s", fields.get("detail"))
         elif event == "result":
             self.result.set_result(fields)
         elif event == "fault":
@@ -150,7 +150,7 @@ class Engines:
         """
         with self._lock:
             if len(self._running) >= ENGINES_MAX:
-                raise Overloaded(f"the vault does {ENGINES_MAX} things at once already: try again")
+                raise Overloaded(f"the vault is already running {ENGINES_MAX} jobs: retry later")
             repository = _repository(order)
             tidying = [
                 each
@@ -180,7 +180,7 @@ class Engines:
         try:
             return engine.result.result(limit_s)
         except NoResultYet:
-            raise Unavailable("the vault still works on this: ask again") from None
+            raise Unavailable("the vault is still processing this request: retry") from None
 
     def is_saving(self, url: str, vm: str) -> bool:
         """Return whether a backup of a VM is being made, which takes long."""
@@ -217,12 +217,12 @@ class Engines:
                 {"do": "free", "url": left.url, "passphrase": passphrase, "vm": left.vm}, _ignore
             )
         except (Overloaded, Unavailable) as error:
-            log.info("what a backup has left in %s stays for now: %s", left.url, error)
+            log.info("cleanup after a backup in %s is postponed: %s", left.url, error)
             return
 
         def note_failure(result: Future[Mapping[str, Any]]) -> None:
             if (fault := result.exception()) is not None:
-                log.info("what a backup has left stays for now: %s", fault)
+                log.info("cleanup after a backup is postponed: %s", fault)
                 with self._lock:
                     self._failed.add(left.url)
 

@@ -170,7 +170,9 @@ class Jobs:
             stage = job.state.stage
             if job.is_offer:  # also a failed one: its target may come back, and a guest waits
                 if idle_s > UNUSED_LIMIT_S:
-                    log.warning("a restore has ended: nobody reads it", extra={"work": job_id})
+                    log.warning(
+                        "a restore was closed: no node is reading it", extra={"work": job_id}
+                    )
                     self.end(job_id)
             elif stage in (Stage.DONE, Stage.FAILED):
                 if idle_s > FINISHED_TTL_S:
@@ -230,7 +232,7 @@ class Jobs:
                     try:
                         self._keep(job_id, job)
                     except OSError as error:
-                        log.error("a restore may not outlive this process: %s", error)
+                        log.error("a restore may not survive a restart of the vault: %s", error)
         self._update(
             job,
             stage=Stage.WAITING if is_waiting else Stage.WORKING,
@@ -289,7 +291,7 @@ class Jobs:
         try:
             stored = msgspec.json.decode(path.read_bytes(), type=_StoredJob)
         except (OSError, msgspec.DecodeError) as error:
-            log.error("the work in %s cannot be read: %s", path, error)
+            log.error("the job in %s cannot be read: %s", path, error)
             return
         if isinstance(stored.request, OfferDisks):
             request = stored.request

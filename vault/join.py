@@ -49,7 +49,7 @@ def join(config: VaultConfig, arguments: argparse.Namespace) -> None:
         raise ValidationFailed((FieldError("/tls", "unwritable", detail),)) from error
     sys.stdout.write(
         f"{config.name} has joined; its certificate is valid until "
-        f"{issued.expires_at:%Y-%m-%d %H:%M} UTC. A running vault uses it at once\n"
+        f"{issued.expires_at:%Y-%m-%d %H:%M} UTC. A running vault uses it immediately\n"
     )
 
 

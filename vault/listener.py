@@ -125,7 +125,10 @@ class Listener:
             request: VaultRequest = unpack(data, VaultRequest)  # type: ignore[arg-type]
             return self._vault.answer(request)
         except RecordUnreadable as error:
-            detail = f"the vault does not know this request, maybe of a newer release: {error}"
+            detail = (
+                "the vault does not support this request, which may be from a newer release: "
+                f"{error}"
+            )
             return Refused(problem=problem_of(MalformedRequest(detail)))
         except NovacronError as error:
             return Refused(problem=problem_of(error))
@@ -149,6 +152,6 @@ def _read(link: ssl.SSLSocket, count: int) -> bytes:
     while len(data) < count:
         part = link.recv(min(count - len(data), 1 << 20))
         if not part:
-            raise EOFError("the peer has gone")
+            raise EOFError("the peer disconnected")
         data += part
     return bytes(data)

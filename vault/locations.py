@@ -38,7 +38,7 @@ def checked_url(url: str) -> str:
         if normal not in ("/", "//"):
             return normal
     message = (
-        f"{url[:200]!r} is neither a directory of the vault, such as /srv/backups, nor "
+        f"{url[:200]!r} is neither a directory on the vault, such as /srv/backups, nor "
         "ssh://user@name:port/directory"
     )
     raise ValidationFailed((FieldError("/url", "bad_format", message),))
@@ -51,17 +51,23 @@ def check_ids(**ids: str) -> None:
 
 def check_file(kind: str, name: str) -> None:
     """Raise ValidationFailed unless a stored file can have this name."""
-    _check(_FILE_KIND, "is not a kind: small letters, digits and hyphens", {"kind": kind})
-    _check(_FILE_NAME, "is not a file name: letters, digits, dots and hyphens", {"name": name})
+    _check(
+        _FILE_KIND, "is not a valid kind: use lowercase letters, digits and hyphens", {"kind": kind}
+    )
+    _check(
+        _FILE_NAME,
+        "is not a valid file name: use letters, digits, dots and hyphens",
+        {"name": name},
+    )
 
 
 def check_disks(disks: tuple[DiskToCopy, ...]) -> None:
     """Raise ValidationFailed unless these disks can be the files of one archive."""
     names = {disk.name for disk in disks}
     if not 0 < len(disks) <= DISKS_MAX or len(names) < len(disks):
-        message = f"has to name 1 to {DISKS_MAX} different disks"
+        message = f"must list 1 to {DISKS_MAX} different disks"
     elif not all(_DISK_NAME.fullmatch(name) for name in names):
-        message = "has a name that is not of letters, digits, dots and hyphens"
+        message = "has a name with characters other than letters, digits, dots and hyphens"
     elif not all(0 < disk.size_bytes <= DISK_BYTES_MAX for disk in disks):
         message = f"has a disk that is empty, or larger than {DISK_BYTES_MAX >> 40} TiB"
     else:

@@ -30,33 +30,36 @@ _COLUMNS = ("VM", "NAME", "BACKUP", "AT", "MODE", "GIB", "DISKS")
 
 def add_ls_arguments(parser: argparse.ArgumentParser) -> None:
     _add_target(parser)
-    parser.add_argument("--json", action="store_true", help="print all that is known, as JSON")
+    parser.add_argument("--json", action="store_true", help="print all details as JSON")
 
 
 def add_extract_arguments(parser: argparse.ArgumentParser) -> None:
     _add_target(parser)
     parser.add_argument(
         "what",
-        help="the VM's id, or its name if only one has it; or a file KIND/NAME that `ls` shows",
+        help="the VM's id, or its name if unique; or a file KIND/NAME that `ls` shows",
     )
     parser.add_argument("--backup", help="the backup's id (default: the newest)")
     parser.add_argument("--disk", action="append", help="only this disk; can be repeated")
     parser.add_argument(
         "--allow-damaged",
         action="store_true",
-        help="go on where data of the backup is lost, and write zeros there",
+        help="continue if backup data is lost, and write zeros in its place",
     )
     parser.add_argument(
         "--allow-many-moments",
         action="store_true",
-        help="also take a copy that an import made while the guest ran; its parts do not fit",
+        help="allow an import's copy of a running guest, which is not crash-consistent",
     )
     parser.add_argument("--format", choices=("raw", "qcow2"), default="raw", help="(%(default)s)")
     parser.add_argument(
         "--output",
         default=".",
         metavar="PLACE",
-        help="a directory, or for one disk a new file, a block device or - (default: here)",
+        help=(
+            "a directory, or for one disk a new file, a block device or - (default: current "
+            "directory)"
+        ),
     )
 
 
@@ -90,8 +93,8 @@ def extract(arguments: argparse.Namespace) -> None:
         backup = entry["backup"]
         if backup.get("many_moments") and not arguments.allow_many_moments:
             message = (
-                f"{backup['id']} was copied while its guest ran, so its parts do not fit together: "
-                "choose another one with --backup, or give --allow-many-moments"
+                f"{backup['id']} is not crash-consistent, because it was copied while the guest "
+                "was running: choose another with --backup, or use --allow-many-moments"
             )
             raise ValidationFailed((FieldError("/backup", "many_moments", message),))
         disks = arguments.disk or backup.get("disks") or []
@@ -113,7 +116,7 @@ def extract(arguments: argparse.Namespace) -> None:
             _remove(arguments.output, names)
             raise
         for disk, parts in done["lost"].items():
-            sys.stderr.write(f"disk {disk} is damaged: {parts} parts of it are zeros\n")
+            sys.stderr.write(f"disk {disk} is damaged: {parts} parts were replaced with zeros\n")
         if Path(arguments.output).is_dir():
             found = target.ask({"do": "record", **access, "vm": vm, "backup": backup["id"]})
             _write(arguments.output, f"{title}.json", found["record"].encode())
@@ -177,7 +180,7 @@ def _chosen(
     if not found:
         raise NotFound(f"the target has no backup of a VM {vm!r}: `novacron-vault ls` lists them")
     if len(found) > 1:
-        message = f"{len(found)} VMs are called {vm}: give one of the ids {', '.join(found)}"
+        message = f"{len(found)} VMs are named {vm}: specify one of the ids {', '.join(found)}"
         raise ValidationFailed((FieldError("/what", "ambiguous", message),))
     entries = series[found[0]]
     wanted = [each for each in entries if backup in (None, each["backup"]["id"])]

@@ -152,7 +152,7 @@ class VaultService:
             try:
                 self._engines.start({"do": "find_leftovers", **known.access}, lambda _: None)
             except NovacronError as error:
-                log.info("%s is searched for leftovers later: %s", known.url, error)
+                log.info("cleanup of %s is postponed: %s", known.url, error)
                 del self._searched_s[known.url]
 
     def answer(self, request: VaultRequest) -> VaultAnswer:
@@ -175,7 +175,7 @@ class VaultService:
             known = self._targets.all()
             same = [each for each in known if each.url == url or each.target == asked.target]
             if any(each.is_used or each.url != url for each in same):
-                message = f"{same[0].target} at {same[0].url} has backups already"
+                message = f"{same[0].target} at {same[0].url} already contains backups"
                 raise ValidationFailed((FieldError("/url", "not_empty", message),))
             self._targets.check_place(url, self._state_dir)
             passphrase = same[0].passphrase if same else _new_passphrase()
@@ -187,7 +187,7 @@ class VaultService:
                 if not same:
                     self._targets.drop(asked.target)
                 if fault.code == "wrong_passphrase":
-                    fault = EngineFault("not_empty", f"{url} has backups already: adopt it")
+                    fault = EngineFault("not_empty", f"{url} already contains backups: adopt it")
                 raise error_of_input(fault) from fault
         self.watch.check_now(asked.target)
         return TargetMade(passphrase=passphrase)
@@ -211,7 +211,7 @@ class VaultService:
         try:
             return adoption.result(ADOPTION_LIMIT_S)
         except NoResultYet:
-            raise Unavailable("the vault still reads what the target has: ask again") from None
+            raise Unavailable("the vault is still scanning the target: retry") from None
         finally:
             if adoption.done():
                 self._adoptions.pop(asked, None)
@@ -269,9 +269,11 @@ class VaultService:
         check_ids(vm=asked.vm)
         access = self._targets.get(asked.target).access
         if self._engines.is_saving(access["url"], asked.vm):
-            raise Unavailable(f"a backup of {asked.vm} is being made: delete others after it")
+            raise Unavailable(
+                f"a backup of {asked.vm} is in progress: delete other backups when it has finished"
+            )
         in_use = self.jobs.read_now(asked.target, asked.vm).intersection(asked.backups)
-        retained = dict.fromkeys(in_use, "a restore or a verification reads it")
+        retained = dict.fromkeys(in_use, "it is in use by a restore or a verification")
         found = self._ask(
             {
                 "do": "delete",

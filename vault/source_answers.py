@@ -46,7 +46,7 @@ def decode_guests(body: bytes, keys: tuple[str, ...]) -> GuestsSeen:
     """Raises ValueError."""
     guests = msgspec.json.decode(body, type=_Guests).guests
     if not guests.keys() <= set(keys):
-        raise ValueError("it tells of a VM that nobody has asked for")
+        raise ValueError("it describes a VM that was not requested")
     return GuestsSeen(guests={key: _checked(guest) for key, guest in guests.items()})
 
 
@@ -55,7 +55,7 @@ def _decode_vm(raw: Raw) -> FoundVm:
         vm: FoundVm = _checked(msgspec.json.decode(raw, type=FoundVm))
     except ValueError as error:
         key = _checked(msgspec.json.decode(raw, type=_Named).key)
-        message = _checked(f"its description makes no sense: {str(error)[:200]}")
+        message = _checked(f"its description is invalid: {str(error)[:200]}")
         return FoundVm(key=key, name=key, obstacles=(Obstacle(code="unreadable", message=message),))
     return vm
 
@@ -69,7 +69,7 @@ def _checked(value: Any) -> Any:
         return type(value)(**{name: _checked(each) for name, each in fields.items()})
     limits: dict[type, int] = {str: TEXT_CHARACTERS_MAX, bytes: UEFI_BYTES_MAX, tuple: ITEMS_MAX}
     if type(value) in limits and len(value) > limits[type(value)]:
-        raise ValueError("a text or a list is too long")
+        raise ValueError("a string or a list is too long")
     if type(value) is tuple:
         return tuple(_checked(each) for each in value)
     if type(value) is str:

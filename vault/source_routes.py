@@ -61,7 +61,7 @@ def parse_url(url: str) -> SourceUrl:
             user = found["user"] or DEFAULT_USER
             return SourceUrl(found["kind"], user, address, port, os.path.normpath(directory or "/"))
     message = (
-        f"{url[:200]!r} is none of proxmox://user@name, libvirt://user@name and "
+        f"{url[:200]!r} must be one of proxmox://user@name, libvirt://user@name and "
         "files://user@name/directory"
     )
     raise ValidationFailed((FieldError("/url", "bad_format", message),))
@@ -78,7 +78,7 @@ class SourceRoutes:
         check_ids(source=place.source)
         url = parse_url(place.url)
         if _HOST_KEY.fullmatch(place.host_key) is None:
-            message = "is no key of an ssh host: its type, a space, and base64"
+            message = "is not an SSH host key: expected the key type, a space, and base64"
             raise ValidationFailed((FieldError("/host_key", "bad_format", message),))
         line = self._authorized_line()
         known = self._directory / f"source-{hashlib.sha256(place.host_key.encode()).hexdigest()}"
@@ -107,7 +107,7 @@ class SourceRoutes:
             except (OSError, UnicodeError) as error:
                 reason = getattr(error, "strerror", None) or error
                 raise SourceUnreachable(f"{text} cannot be reached: {reason}") from error
-        raise SourceUnreachable(f"{text} shows no host key: is port {url.port} that of its sshd?")
+        raise SourceUnreachable(f"{text} presents no host key: is {url.port} its SSH port?")
 
     def _authorized_line(self) -> str:
         key = self._directory / KEY_NAME
@@ -115,7 +115,7 @@ class SourceRoutes:
             make_missing_key(key)
             return f"restrict {Path(f'{key}.pub').read_text('utf-8').strip()}"
         except (OSError, subprocess.SubprocessError) as error:
-            raise Unavailable(f"the vault cannot make its ssh key: {error}") from error
+            raise Unavailable(f"the vault cannot generate its SSH key: {error}") from error
 
 
 def _scan(url: SourceUrl, key_type: str) -> str | None:

@@ -92,7 +92,7 @@ class Sources:
         try:
             job.result.exception(ANSWER_LIMIT_S)
         except NoResultYet:
-            raise Unavailable(f"the vault still waits for {_url(request)}: ask again") from None
+            raise Unavailable(f"the vault is still waiting for {_url(request)}: retry") from None
         with self._lock:
             if self._jobs.get(request) is job:
                 del self._jobs[request]
@@ -117,7 +117,9 @@ class Sources:
         # Listings of a source that hangs must not keep an old guest from being started again.
         is_like = [each for each in self._jobs.values() if bool(each.keys) == bool(job.keys)]
         if sum(each.ended_s is None for each in is_like) >= JOBS_MAX:
-            raise Overloaded(f"the vault waits for {JOBS_MAX} answers of sources: try again")
+            raise Overloaded(
+                f"the vault already has {JOBS_MAX} pending requests to sources: retry later"
+            )
         self._jobs[job.request] = job
         threading.Thread(target=self._run, args=(job, route), daemon=True).start()
         return job
@@ -134,7 +136,7 @@ class Sources:
             shared = set(other.keys).intersection(job.keys) if other.source == job.source else ()
             if shared:
                 is_earlier = other.decided != job.decided
-                again = Unavailable("another request for this VM came meanwhile: ask again")
+                again = Unavailable("another request for this VM arrived in the meantime: retry")
                 self._end(other, _superseded(min(shared)) if is_earlier else again)
                 del self._jobs[other.request]
         for key, each in known.items():
@@ -144,7 +146,7 @@ class Sources:
 
     def _run(self, job: _Job, route: Route | None) -> None:
         url = _url(job.request)
-        late = SourceUnreachable(f"{url} has not answered within {JOB_LIMIT_S:g} s")
+        late = SourceUnreachable(f"{url} did not respond within {JOB_LIMIT_S:g} s")
         limit = threading.Timer(JOB_LIMIT_S, self._end, (job, late))
         limit.daemon = True
         limit.start()
@@ -176,7 +178,7 @@ class Sources:
             kind, body = connection.receive()
             for _ in job.keys:
                 if kind != frames.MAY_I:
-                    raise connection.protocol_error("it has not waited for its turn")
+                    raise connection.protocol_error("it did not wait for the vault's permission")
                 with self._lock:
                     if job.result.done():
                         return
@@ -231,7 +233,7 @@ def _keys(request: JobRequest) -> tuple[str, ...]:
 
 
 def _superseded(key: str) -> StateConflict:
-    return StateConflict(f"the vault has had a later request for the VM {key} of this source")
+    return StateConflict(f"the vault has received a newer request for the VM {key} of this source")
 
 
 def _order(request: JobRequest) -> dict[str, Any]:
@@ -256,12 +258,12 @@ def _decode(
     """Return the answer in an importer's last frame. Raises Fault."""
     try:
         if kind != frames.RESULT:
-            raise ValueError("it is no result")
+            raise ValueError("it is not a result")
         if not isinstance(request, ListVms | LockGuest):
             return decode_guests(body, _keys(request))
         found = decode_vms(body)
         if isinstance(request, LockGuest) and any(vm.key != request.key for vm in found.vms):
-            raise ValueError("it tells of a VM that nobody has asked for")
+            raise ValueError("it describes a VM that was not requested")
     except (ValueError, RecursionError) as error:
         raise connection.protocol_error(printable(str(error).encode())[:200]) from error
     return found

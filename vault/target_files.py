@@ -67,7 +67,7 @@ class TargetFiles:
         found = self.find(target)
         if found is None:
             raise NotFound(
-                f"this vault does not know the target {target}: adopt it with its passphrase"
+                f"the target {target} is not registered on this vault: adopt it with its passphrase"
             )
         return found
 
@@ -103,7 +103,7 @@ class TargetFiles:
         in_use[str(state_dir)] = "the vault's own files"
         for other, whose in in_use.items():
             if _overlap(url, other):
-                message = f"{url} overlaps with {other}, the place of {whose}"
+                message = f"{url} overlaps with {other}, the location of {whose}"
                 raise ValidationFailed((FieldError("/url", "not_empty", message),))
 
     def _path(self, target: str) -> Path:

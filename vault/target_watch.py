@@ -80,7 +80,7 @@ class TargetWatch:
             is_checking = known.target in self._checking
             waited_s = self._clock.boottime_s() - self._began_s.get(known.target, 0.0)
         if is_checking and waited_s > IDLE_TIMEOUT_S:
-            problem = f"{known.url} has not answered for {waited_s:.0f} s"
+            problem = f"{known.url} has not responded for {waited_s:.0f} s"
             return TargetState(target=known.target, url=known.url, problem=problem)
         return state or TargetState(target=known.target, url=known.url)
 
@@ -89,7 +89,7 @@ def _directory(path: Path) -> tuple[int | None, str]:
     """Return the free bytes of a target in a directory, and what is wrong with it."""
     try:
         if not (path / "novacron" / "config").exists():
-            return None, f"{path} is no target now: is its file system mounted?"
+            return None, f"{path} contains no backup target: is its file system mounted?"
         free = os.statvfs(path)
     except OSError as error:
         return None, f"{error.filename or path}: {error.strerror}"
@@ -97,5 +97,5 @@ def _directory(path: Path) -> tuple[int | None, str]:
     if free_bytes < FREE_BYTES_MIN:
         return free_bytes, f"{path} is almost full: {free_bytes // 1024**2} MiB are free"
     if not os.access(path, os.W_OK):
-        return free_bytes, f"the vault's user may not write to {path}"
+        return free_bytes, f"the vault's user cannot write to {path}"
     return free_bytes, ""

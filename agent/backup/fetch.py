@@ -88,7 +88,7 @@ class DiskFetches:
         known = self._fetches.get(order.work)
         if known is None:
             if not {disk.disk for disk in order.disks} <= order.tokens.keys():
-                lost = StateConflict("the node's agent has restarted, and has no token any more")
+                lost = StateConflict("the node's agent restarted and lost its token")
                 return BackupJobState(stage=Stage.FAILED, problem=problem_of(lost))
             known = self._fetches[order.work] = _Fetch(order)
             known.task = asyncio.create_task(self._run(known))
@@ -180,7 +180,7 @@ class DiskFetches:
     async def _discard(self, vm_id: str, file: PoolFile) -> None:
         """Delete a volume of a fetch. Raises StateConflict if anybody may need it."""
         if self._may_use(vm_id, file):
-            raise StateConflict(f"volume {file.name!r} stays: {vm_id} may have written to it")
+            raise StateConflict(f"volume {file.name!r} is kept: {vm_id} may have written to it")
         await self._exports.close(short_name(file))
         await self._restores.end_leftover(file)
         retained = await self._hypervisor.delete_unused((file,), Caution.KNOWN)

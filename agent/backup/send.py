@@ -72,7 +72,7 @@ class DiskSendings:
         precedence: Precedence,
     ) -> None:
         self._precedence = precedence
-        precedence.add_competitor("the VM is backed up", self._has_vm)
+        precedence.add_competitor("the VM is being backed up", self._has_vm)
         self._is_here = is_here
         self._backups = backups
         self._disks = disks
@@ -89,7 +89,9 @@ class DiskSendings:
                 await self._backups.end_leftovers()
                 break
             except HypervisorError as error:
-                log.warning("backups of an earlier agent cannot be ended yet: %s", error)
+                log.warning(
+                    "backups from before the agent's restart cannot be closed yet: %s", error
+                )
             await asyncio.sleep(delay_s)
         self._ready = True
 
@@ -114,7 +116,7 @@ class DiskSendings:
             return BackupJobState(stage=Stage.WAITING)
         if known is None and not order.tokens:
             # The vault has read all, or given up, and this agent has restarted since.
-            fault = StateConflict("this node's agent does not know the backup")
+            fault = StateConflict("this node's agent has no record of the backup")
             return BackupJobState(stage=Stage.FAILED, problem=problem_of(fault))
         if known is None:
             known = self._sendings[order.vm] = _Sending(order)
@@ -168,8 +170,8 @@ class DiskSendings:
             keep=order.keep,
         )
         if {disk.name for disk in source.disks} != order.tokens.keys():
-            raise StateConflict("the vault does not expect the disks that the VM has")
-        await self._precedence.interrupt(order.vm, "the VM is backed up")
+            raise StateConflict("the VM's disks differ from those that the vault expects")
+        await self._precedence.interrupt(order.vm, "the VM is being backed up")
         adopted = order.domain_name != order.vm
         if not source.generation:
             await check_stopped(self._disks, source.name, source.disks, adopted=adopted)
@@ -178,13 +180,13 @@ class DiskSendings:
                 opened = await self._begin(order.vm, source)
         except TimeoutError as error:
             raise HypervisorError(
-                f"files of its disks were still being merged after {MERGES_LIMIT_S / 60:.0f} min"
+                f"its disk files were still being merged after {MERGES_LIMIT_S / 60:.0f} min"
             ) from error
         missing = await unrecorded_disks(self._disks, source.name, source.disks, adopted=adopted)
         self._check_place(order.vm, source)
         for name, (disk, token) in zip(sending.relays, order.tokens.items(), strict=True):
             await self._relays.send(name, order.vault, token, opened.sockets[disk])
-        log.info("%s: the vault %s reads its disks", order.vm, order.vault.name)
+        log.info("%s: the vault %s is reading its disks", order.vm, order.vault.name)
         sending.state = BackupJobState(
             stage=Stage.DONE,
             full=dict(opened.full),
@@ -203,7 +205,7 @@ class DiskSendings:
                 await asyncio.wait({beginning})
                 raise
             except PoolAtWork as busy:
-                log.info("%s: its backup waits: %s", source.name, busy)
+                log.info("%s: its backup is waiting: %s", source.name, busy)
             await asyncio.sleep(MERGES_PERIOD_S)
 
     def _check_place(self, vm_id: str, source: BackupSource) -> None:

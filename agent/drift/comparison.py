@@ -18,7 +18,7 @@ from shared.derived.vm_properties import disk_of_file, names_volume
 from shared.parts.attachments import PoolFile
 
 # Devices that a guest writes to; a CD or a floppy never replaces a disk of the record.
-ADOPT_AGAIN = "release the VM and adopt it again, so that its record has what it has now"
+ADOPT_AGAIN = "release the VM and adopt it again to update its record"
 _WRITTEN_DEVICES = frozenset({"disk", "lun"})
 
 
@@ -80,7 +80,7 @@ def recovery_advice(
     else:
         what += f". To start the VM without the data in that file: {detach}"
         how = f"qemu-img convert -n -O qcow2 {last} {ours} && {detach}"
-    return f"{what}. To restore it by hand, run on the VM's node: {how}"
+    return f"{what}. To restore it manually, run on the VM's node: {how}"
 
 
 def volume_above(

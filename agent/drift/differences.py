@@ -25,7 +25,7 @@ DIFFERENCES_MAX = 16
 EXCLUDED_FROM_MOVES = frozenset({"definition_edited", "undefined"})
 # For an adopted VM, whose definition exists nowhere else.
 REDEFINED = (
-    "another tool has undefined its running domain, which would have been gone after its next "
+    "another tool has undefined its running domain, which would have disappeared after its next "
     "stop: NovaCron has defined it again. Release the VM before you undefine its domain"
 )
 _REMOVABLE = frozenset({"cdrom", "floppy"})

@@ -270,9 +270,9 @@ def _undefined(
     how = f"commit -f qcow2 -b {ours} {file}" if over else f"convert -n -O qcow2 {file} {ours}"
     return DiskElsewhere(
         f"{last} {'is an overlay of' if over else 'replaced'} disk {disk.name!r} of "
-        f"{desired.name!r}, and no definition of its domain here tells which of the two files "
-        f"the guest last wrote to. If it was the first, run there: qemu-img {how}. "
-        "After that, or if its data was restored before, delete that file, but not its directory"
+        f"{desired.name!r}, and no definition of its domain here shows which of the two files the "
+        f"guest last wrote to. If it was the first, run on the node: qemu-img {how}. After that, "
+        "or if its data was restored before, delete that file, but not its directory"
     )
 
 

@@ -60,7 +60,10 @@ def as_adopted(change: FieldError) -> FieldError:
     """Return a difference as it holds for an adopted domain, which keeps an attached disk."""
     if change.code != "disk_added":
         return change
-    message = f"another tool has attached disk {change.pointer}, which backups lack: {ADOPT_AGAIN}"
+    message = (
+        f"another tool has attached disk {change.pointer}, which is not included in backups: "
+        f"{ADOPT_AGAIN}"
+    )
     return FieldError(change.pointer, change.code, message)
 
 

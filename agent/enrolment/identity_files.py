@@ -51,8 +51,8 @@ class IdentityFiles:
         """Raise ConfigInvalid unless this agent may replace the files."""
         if not self.are_own:
             message = (
-                "an agent that joins keeps key and certificate in one file: give "
-                "certificate and key the same path, and set peers_ca"
+                "an agent that joins with a token stores its key and certificate in one file: set "
+                "certificate and key to the same path, and set peers_ca"
             )
             raise ConfigInvalid("of TLS", (FieldError("/tls", "not_joinable", message),))
 

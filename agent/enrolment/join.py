@@ -42,7 +42,7 @@ def join(config: AgentConfig, arguments: argparse.Namespace) -> None:
     try:
         qemu = make_request(config.node_name, files.qemu_key())
     except OSError as error:
-        detail = f"{error.filename}: {error.strerror}; it has to belong to the agent's user"
+        detail = f"{error.filename}: {error.strerror}; it must be owned by the agent's user"
         raise ValidationFailed(
             (FieldError("/hypervisor/qemu_tls_dir", "unreadable", detail),)
         ) from error
@@ -60,8 +60,8 @@ def join(config: AgentConfig, arguments: argparse.Namespace) -> None:
         raise _unwritable(error) from error
     sys.stdout.write(
         f"{config.node_name} has joined; its certificate is valid until "
-        f"{issued.expires_at:%Y-%m-%d %H:%M} UTC, and the agent renews it. If the agent "
-        "runs already: systemctl reload novacron-agent\n"
+        f"{issued.expires_at:%Y-%m-%d %H:%M} UTC, and the agent renews it. If the agent is already "
+        "running: systemctl reload novacron-agent\n"
     )
 
 

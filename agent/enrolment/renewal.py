@@ -75,7 +75,8 @@ class CertificateRenewal:
         while not self._files.are_own:
             validity = await self._validity()
             self._log_delay(
-                validity, "it is not renewed automatically: replace it, or let the node join"
+                validity,
+                "it is not renewed automatically: replace it, or enrol the node with a join token",
             )
             await self._pause(RETRY_MAX_S)
             self._now.clear()
@@ -147,7 +148,7 @@ class CertificateRenewal:
     async def _granted(self, renewal: Renewal) -> Issued:
         """Ask the replicas in turn. Raises the last one's error."""
         self._rng.shuffle(self._replicas)
-        failure: NovacronError = Disconnected("the agent's configuration names no replica")
+        failure: NovacronError = Disconnected("the agent's configuration lists no replica")
         for address in self._replicas:
             try:
                 answer = await self._ask(address, renewal)
@@ -164,22 +165,23 @@ class CertificateRenewal:
         now, begins_at, ends_at = self._clock.now(), validity.begins_at, validity.ends_at
         if now < begins_at:
             log.error(
-                "the certificate of this node begins at %s, and its clock says %s: set the clock",
+                "the certificate of this node is not valid before %s, and its clock says %s: set "
+                "the clock",
                 begins_at.isoformat(),
                 now.isoformat(timespec="seconds"),
             )
         elif now >= ends_at:
             log.error(
-                "the certificate of this node ended at %s: make a join token (novacron node "
+                "the certificate of this node expired at %s: create a join token (novacron node "
                 "join-token) and run novacron-agent join; %s",
                 ends_at.isoformat(),
                 reason,
             )
         elif now >= begins_at + LOG_ERROR_AT * (ends_at - begins_at):
-            log.error("the certificate of this node ends at %s; %s", ends_at.isoformat(), reason)
+            log.error("the certificate of this node expires at %s; %s", ends_at.isoformat(), reason)
         elif self._files.are_own:
             log.warning(
-                "no new certificate yet, the present one ends at %s; %s",
+                "no new certificate yet, the current one expires at %s; %s",
                 ends_at.isoformat(),
                 reason,
             )

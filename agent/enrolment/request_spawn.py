@@ -31,9 +31,9 @@ async def request_in_a_process(name: str, key: str) -> tuple[str, str]:
             output, stderr = await process.communicate(key.encode())
     except TimeoutError:
         process.kill()
-        raise NovacronError(f"making a key took longer than {LIMIT_S:.0f} s") from None
+        raise NovacronError(f"generating a key took longer than {LIMIT_S:.0f} s") from None
     if process.returncode:
         last = stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise NovacronError(f"making a key failed: {last}")
+        raise NovacronError(f"generating a key failed: {last}")
     made = msgspec.json.decode(output, type=_Made)
     return made.key, made.request

@@ -15,7 +15,7 @@ from shared.transport import client_tls
 from shared.transport.tls import clock_remedy
 
 LIMIT_S = 3.0
-REFUSED = "it refuses this node's certificate, and its log says why"
+REFUSED = "it rejects this node's certificate: see its log"
 
 
 def diagnose_connection(address: str, tls: TlsConfig) -> str:

@@ -73,7 +73,7 @@ class FileFetcher:
         """
         peer = fetch.order.peer
         tried: dict[str, None] = {}
-        fault: NovacronError = StateConflict(f"{peer} does not offer the files any more")
+        fault: NovacronError = StateConflict(f"{peer} no longer exports the files")
         while (
             name := next((n for n in _attempts(fetch.order) if n not in tried), None)
         ) is not None:
@@ -86,7 +86,7 @@ class FileFetcher:
                 await self.flush(fetch.flush_within_s)
                 return
             except (HypervisorUnavailable, Unavailable) as error:
-                log.warning("%s: its files are fetched again: %s", fetch.order.vm, error)
+                log.warning("%s: retrying the file transfer: %s", fetch.order.vm, error)
                 fault = error
             except NovacronError as error:
                 fault = error
@@ -128,7 +128,7 @@ class FileFetcher:
             return
         target, token = RelayTarget(order.offer.relay, order.peer), order.offer.tokens.get(name)
         if token is None:
-            raise Unavailable(f"{order.peer} has withdrawn a token")
+            raise Unavailable(f"{order.peer} has revoked a token")
         copying = None
         try:
             uri = await self._relays.open(name, target, token, for_agent=True)

@@ -47,7 +47,7 @@ class FileOffers:
                 try:
                     await self.withdraw(job_id)
                 except NovacronError as error:
-                    log.warning("the offer of files %s cannot be withdrawn now: %s", job_id, error)
+                    log.warning("the file export %s cannot be closed now: %s", job_id, error)
 
     def known(self, job_id: str) -> FilesOffer | None:
         """Return the offer for a job; None if there is none."""

@@ -54,7 +54,7 @@ ENDED_RETAINED_MAX = 256
 # How often, and with which pause, a fetch waits for a libvirtd that is away before it begins.
 PREPARE_ATTEMPTS = 6
 PREPARE_PAUSE_S = 5.0
-_COPIED = "files of its disks are copied"
+_COPIED = "its disk files are being copied"
 
 
 class _FetchJob:
@@ -140,7 +140,7 @@ class FileOrders:
 
     async def _fetch(self, order: FetchFiles) -> FileJobState:
         if order.work in self._ended:
-            ended = StateConflict("the copying of these files was ended")
+            ended = StateConflict("the file copy was cancelled")
             return FileJobState(stage=Stage.FAILED, problem=problem_of(ended))
         job = self._jobs.get(order.work)
         if job is None:
@@ -151,7 +151,7 @@ class FileOrders:
         await asyncio.wait({job.task}, timeout=ANSWER_WITHIN_S)
         if job.has_stalled():
             stalled = HypervisorError(
-                f"nothing was copied for {STALL_LIMIT_S:.0f} s: check whether the pools answer"
+                f"nothing was copied for {STALL_LIMIT_S:.0f} s: check whether the pools respond"
             )
             return FileJobState(stage=Stage.FAILED, problem=problem_of(stalled))
         return FileJobState(
@@ -237,8 +237,9 @@ class FileOrders:
             for name in await self._hypervisor.volumes(pool):
                 if PoolFile(pool=pool, name=name) in copies:
                     raise StateConflict(
-                        f"pool {pool!r} already has a volume {name!r}, which stays as it is: check "
-                        "whether the pool is the same storage as the original's, or what left it"
+                        f"pool {pool!r} already has a volume {name!r}, which was not changed: "
+                        "check whether the pool is the same storage as the original's, or where "
+                        "the volume came from"
                     )
         await self._fence.begin_fetch(order.work)
 
@@ -254,13 +255,13 @@ class FileOrders:
             try:
                 await self._have_images(fetch.order)
             except NovacronError as error:
-                log.warning("%s: cannot look at its images: %s", fetch.order.vm, error)
+                log.warning("%s: cannot inspect its images: %s", fetch.order.vm, error)
 
     async def _delete(self, vm_id: str, files: Collection[PoolFile]) -> None:
         """Delete copies. Raises StateConflict if anybody may need one."""
         for file in files:
             if self._may_use(vm_id, file):
-                raise StateConflict(f"volume {file.name!r} stays: {vm_id} may have written to it")
+                raise StateConflict(f"volume {file.name!r} is kept: {vm_id} may have written to it")
         pools = {
             pool: await self._hypervisor.volumes(pool) for pool in sorted({f.pool for f in files})
         }

@@ -81,9 +81,11 @@ class StoppedVmFiles:
     async def _check_stopped(self, desired: Desired) -> None:
         domain = await self._hypervisor.domain(desired.domain_name)
         if domain is not None and domain.power is ObservedPower.UNKNOWN:
-            raise HypervisorUnavailable("libvirt does not tell whether the guest runs")
+            raise HypervisorUnavailable("libvirt does not report whether the guest is running")
         if domain is not None and domain.power in RUNNING_POWERS:
-            raise StateConflict("its guest runs: it was started meanwhile, perhaps with virsh")
+            raise StateConflict(
+                "its guest is running: it was started meanwhile, perhaps with virsh"
+            )
 
     async def _check_newest(self, desired: Desired) -> None:
         """Raise HypervisorError unless the recorded files have the VM's newest data."""
@@ -107,7 +109,7 @@ class StoppedVmFiles:
         packed = zlib.compress(found[name].content) if name in found else b""
         if len(packed) > PACKED_BYTES_MAX:
             raise HypervisorError(
-                "it has too many UEFI variables to take along: start it, and migrate it live"
+                "it has too many UEFI variables to transfer: start it, and migrate it live"
             )
         return packed
 
@@ -150,8 +152,8 @@ def _down(
             return
         if below not in recorded[: recorded.index(name)]:
             raise HypervisorError(
-                f"volume {name!r} in pool {pool!r} lies over {below!r}, which is not in the VM's "
-                "record and would stay behind: start the VM, and migrate it live"
+                f"volume {name!r} in pool {pool!r} is an overlay of {below!r}, which is not in the "
+                "VM's record and would not be copied: start the VM, and migrate it live"
             )
         yield MovedFile(pool=pool, name=name, below=below)
         name = below

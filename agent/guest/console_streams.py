@@ -56,7 +56,7 @@ class ConsoleStreams:
         """
         order: ConsoleOrder = unpack(query.payload, ConsoleOrder)
         if len(self._open) >= CONSOLES_MAX:
-            raise Overloaded(f"{CONSOLES_MAX} consoles of this node are open already")
+            raise Overloaded(f"this node has reached the limit of {CONSOLES_MAX} open consoles")
         stream = _Stream(await self._end(query.domain_name, order))
         try:
             channel = await self._connect(order)
@@ -125,7 +125,7 @@ class ConsoleStreams:
                 if isinstance(fault, Exception) and not isinstance(
                     fault, Disconnected | TimeoutError
                 ):
-                    log.error("a console of %s broke", name, exc_info=fault)
+                    log.error("a console connection of %s was lost", name, exc_info=fault)
 
 
 class _Stream:

@@ -99,10 +99,11 @@ class GuestMonitor:
         """Return the qemu-guest-agent's facts, or why it does not answer. Raises Overloaded."""
         known = self._guests.get(query.vm_id)
         if known is None:
-            return pack(GuestAnswer(silence="the guest does not run"))
+            return pack(GuestAnswer(silence="the guest is not running"))
         if self._asking >= QUESTIONS_MAX:
             raise Overloaded(
-                f"{QUESTIONS_MAX} guests of this node are being asked at the moment: try again"
+                f"{QUESTIONS_MAX} guest agent queries are already in progress on this node: retry "
+                "later"
             )
         self._asking += 1
         try:
@@ -111,7 +112,7 @@ class GuestMonitor:
         except GuestSilent as silent:
             return pack(GuestAnswer(silence=str(silent)))
         except TimeoutError:
-            return pack(GuestAnswer(silence="the agent in the guest is too slow"))
+            return pack(GuestAnswer(silence="the guest agent timed out"))
         finally:
             self._asking -= 1
         return pack(GuestAnswer(facts=facts))
@@ -130,7 +131,7 @@ class GuestMonitor:
         except GuestSilent:
             pass  # most guests have no agent, or not yet
         except NovacronError as error:
-            log.info("%s: its qemu-guest-agent cannot be asked: %s", vm_id, error)
+            log.info("%s: its qemu-guest-agent cannot be queried: %s", vm_id, error)
         finally:
             self._queue.done(vm_id)
 

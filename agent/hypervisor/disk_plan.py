@@ -230,7 +230,7 @@ def next_step_running(
         elif found.files[-1] != disk.files[-1]:
             raise HypervisorError(
                 f"the guest writes to {found.files[-1]!r}, not to {disk.files[-1]!r}: stop the VM "
-                "first, since only a stopped guest can go back to earlier files"
+                "first, since only a stopped guest can revert to earlier files"
             )
     if overlays:
         return SwitchToOverlays(overlays)

@@ -12,14 +12,14 @@ from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts
 
 
 class OvnFault(enum.Enum):
-    NO_DATABASE = "ovsdb-server does not run"
-    NO_SWITCH = "ovs-vswitchd does not run"
+    NO_DATABASE = "ovsdb-server is not running"
+    NO_SWITCH = "ovs-vswitchd is not running"
     DATABASE_HANGS = "ovsdb-server hangs"
     SWITCH_HANGS = "ovs-vswitchd hangs"
-    PORT_REFUSED = "Open vSwitch has not taken a guest's port from libvirt"
-    NO_CONTROLLER = "ovn-controller does not run"
+    PORT_REFUSED = "Open vSwitch did not accept a guest's port from libvirt"
+    NO_CONTROLLER = "ovn-controller is not running"
     NO_BRIDGE = f"Open vSwitch has no bridge {INTEGRATION_BRIDGE}"
-    NO_ADDRESS = "no network device has the address of the tunnels"
+    NO_ADDRESS = "no network device has the tunnel address"
 
 
 # With any other fault, libvirt cannot add a guest's tap to the switch. With these it can, and the

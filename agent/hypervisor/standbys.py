@@ -20,7 +20,7 @@ from shared.parts.attachments import PoolFile
 CAPTURE_PREFIX = "novacron-capture-"
 # Backups and standbys each delete only the checkpoints of their own kind.
 CHECKPOINT_PREFIX = "novacron-standby-"
-NO_BASE = "its standby has no copy of it to go on from"
+NO_BASE = "its standby has no base copy for an incremental transfer"
 
 
 class CaptureSource(Struct, frozen=True, kw_only=True):

@@ -27,7 +27,7 @@ def disarm_all(config: AgentConfig, _arguments: argparse.Namespace) -> None:
         connection = libvirt.open(config.hypervisor.uri)
         names = reboot_ends.armed_domains(connection)
     except libvirt.libvirtError as error:
-        raise HypervisorError(f"libvirtd cannot be asked for its guests: {error}") from error
+        raise HypervisorError(f"cannot list libvirtd's guests: {error}") from error
 
     def disarm(name: str) -> str:
         try:

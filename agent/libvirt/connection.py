@@ -230,7 +230,7 @@ class LibvirtLink:
         try:
             await asyncio.wait((answer, lost), return_when=asyncio.FIRST_COMPLETED)
             if not answer.done():
-                raise HypervisorUnavailable("libvirtd died while a long call was under way")
+                raise HypervisorUnavailable("libvirtd died while a long call was in progress")
             return answer.result()
         except (libvirt.libvirtError, *UNREADABLE) as error:
             raise hypervisor_error(error) from error
@@ -264,7 +264,7 @@ class LibvirtLink:
             answer.cancel()
         if watched.lost.is_set():
             raise HypervisorUnavailable("libvirtd became unreachable during the call")
-        raise HypervisorUnavailable(f"no answer from libvirt within {timeout_s:g} s")
+        raise HypervisorUnavailable(f"no response from libvirt within {timeout_s:g} s")
 
     async def _wait_lost(self, watched: Watched) -> None:
         """Return once the connection is lost; until then, close those that no call uses."""
@@ -290,7 +290,7 @@ class LibvirtLink:
             async with asyncio.timeout(OPEN_TIMEOUT_S):
                 watched = await asyncio.shield(asyncio.wrap_future(self._opening))
         except TimeoutError:
-            raise HypervisorUnavailable(f"{self._uri} does not answer") from None
+            raise HypervisorUnavailable(f"{self._uri} does not respond") from None
         except (libvirt.libvirtError, HypervisorUnavailable) as error:
             self._opening = None
             raise HypervisorUnavailable(str(error)) from error
@@ -380,7 +380,7 @@ def _ignore_result(answer: asyncio.Future[Any]) -> None:
 def hypervisor_error(error: Exception) -> HypervisorError:
     """Return what an error of libvirt means for the agent."""
     if not isinstance(error, libvirt.libvirtError):
-        return HypervisorError(f"libvirt's answer cannot be decoded: {error!r:.200}")
+        return HypervisorError(f"libvirt's response cannot be decoded: {error!r:.200}")
     if error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN:
         return DomainNotFound(str(error))
     if error.get_error_code() == libvirt.VIR_ERR_RESOURCE_BUSY or _LOCKED.search(str(error)):

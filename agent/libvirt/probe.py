@@ -51,7 +51,7 @@ _LOG_BYTES_MAX = 64
 _STUCK = {
     Stage.BIOS: "its BIOS did not finish",
     Stage.REAL_MODE: "it did not reach 64-bit mode",
-    Stage.LONG_MODE: "it reached 64-bit mode, but KVM did not run its code at the CPU's speed",
+    Stage.LONG_MODE: "it reached 64-bit mode, but KVM did not run its code at native speed",
     Stage.COUNTED: "no timer woke it from sleep",
 }
 

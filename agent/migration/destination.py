@@ -89,7 +89,7 @@ class MigrationDestination:
             return False
         await put_seed(self._hypervisor, desired)
         await self._admit(desired, order)
-        log.info("%s: can arrive from %s", desired.name, order.peer)
+        log.info("%s: ready for migration from %s", desired.name, order.peer)
         return True
 
     async def receive(self, desired: Desired, order: MigrationOrder) -> None:

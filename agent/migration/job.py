@@ -104,7 +104,7 @@ async def _watch(
             progress(_progress_of(order, transfer))
             abort_reason = convergence.take(transfer, loop.time())
             if abort_reason is not None and not job.cancel_requested:
-                detail = f"the transfer {abort_reason.value}; the guest stays where it was"
+                detail = f"the transfer {abort_reason.value}; the guest stays on the source node"
                 job.fault = problem(f"migration_{abort_reason.name.lower()}", detail)
                 job.cancel_requested = True
             if job.cancel_requested:

@@ -169,7 +169,8 @@ class Migrations:
         )
         if paused:
             log.error(
-                "%s was resumed although it may run on its new node: paused until that is known",
+                "%s was resumed although it may be running on its new node: paused until that is "
+                "known",
                 outgoing.domain_name,
             )
 
@@ -186,7 +187,7 @@ class Migrations:
         if self._offer_for(desired, order) is None and not await self._has_merged(
             desired, begins=by_file
         ):
-            raise PoolAtWork(f"files of the disks of {desired.name} are being merged")
+            raise PoolAtWork(f"disk files of {desired.name} are being merged")
         if by_file and not self._changes.outcome(desired.vm_id).merged:
             name = self._offered[desired.vm_id] = relay_name(desired.vm_id, order.generation)
             await self._offers.offer(name, order.peer)
@@ -408,7 +409,7 @@ class Migrations:
         if order.fetch:
             ending = EndFileFetch(work=order.fetch, vm=desired.vm_id, delete=order.left_files)
             if (await self._end_fetch(ending)).stage is Stage.WORKING:
-                raise PoolAtWork(f"copies of the files of {desired.name} are still written to")
+                raise PoolAtWork(f"copies of the files of {desired.name} are still being written")
             return await self._report(desired, order, settled=True)
         try:
             settled = await self._destination.clean(desired, order)

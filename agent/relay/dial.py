@@ -117,7 +117,7 @@ def _take(listener: socket.socket, order: DialOrder) -> socket.socket:
         if uid == order.client_uid:
             return connection
         connection.close()
-        log("warning", "a relay refused a connection of another user", relay=order.name, uid=uid)
+        log("warning", "a relay refused a connection from another user", relay=order.name, uid=uid)
     raise TimeoutError(f"no connection in {order.idle_limit_s:g} s")
 
 

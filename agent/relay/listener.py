@@ -88,7 +88,7 @@ class RelayListener:
         if holder(used_file(self._settings.directory, checked(name))) is not None:
             raise StateConflict(f"the token of relay {name} was used or revoked")
         if name not in self._admitted and len(self._admitted) >= ADMITTED_MAX:
-            raise Overloaded(f"{ADMITTED_MAX} relays are admitted already")
+            raise Overloaded(f"the limit of {ADMITTED_MAX} relays is reached")
         token = secrets.token_bytes(TOKEN_BYTES)
         self._admitted[name] = Admitted(
             name,

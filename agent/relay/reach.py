@@ -36,7 +36,7 @@ async def reach(address: str) -> Reached:
     except (OSError, ValueError) as error:
         if isinstance(error, OSError) and error.errno == errno.EHOSTUNREACH:
             return Reached.NOTHING
-        raise NodeUnreachable(f"{address} cannot be tried from here: {error}") from error
+        raise NodeUnreachable(f"{address} cannot be probed from here: {error}") from error
     writer.close()
     with contextlib.suppress(OSError):
         await writer.wait_closed()
@@ -45,7 +45,7 @@ async def reach(address: str) -> Reached:
 
 async def cannot_reach(address: str) -> Reached:
     """Refuse to judge, for an agent without a network of its own. Raises NodeUnreachable."""
-    raise NodeUnreachable(f"this agent does not try to reach {address}")
+    raise NodeUnreachable(f"this agent does not probe {address}")
 
 
 async def answer_probe(reach: Reach, query: Query) -> bytes:

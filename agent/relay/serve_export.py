@@ -85,7 +85,7 @@ def _relay(local: socket.socket, order: ExportOrder) -> None:
             pump = Pump(local, link, order.linger_limit_s)
             ending = pump.run()
         if pump.was_cut:
-            ending = "the connection to the vault broke"
+            ending = "the connection to the vault was lost"
             _note(fault, ending)
     log("info", "a relay ended", relay=order.name, reason=ending)
 

@@ -160,7 +160,7 @@ async def kill(key: ProcessKey) -> None:
             signal.pidfd_send_signal(pidfd, signal.SIGKILL)
         await _until_readable(pidfd)
     except TimeoutError:
-        raise OutcomeUnknown(f"relay process {key.pid} does not end after SIGKILL") from None
+        raise OutcomeUnknown(f"relay process {key.pid} did not exit after SIGKILL") from None
     finally:
         os.close(pidfd)
 
@@ -185,7 +185,7 @@ async def _read_to_end(descriptor: int) -> str:
                     break
                 answer += part
     except TimeoutError:
-        raise Unavailable(f"a relay did not answer in {START_LIMIT_S:.0f} s") from None
+        raise Unavailable(f"a relay did not respond in {START_LIMIT_S:.0f} s") from None
     finally:
         loop.remove_reader(descriptor)
     return answer.decode(errors="replace").strip()

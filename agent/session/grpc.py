@@ -89,7 +89,7 @@ class Dialler:
         try:
             data = await channel.unary_unary(RENEW_METHOD)(pack(renewal), timeout=RENEW_LIMIT_S)
         except (grpc.RpcError, grpc.aio.BaseError) as error:
-            raise Disconnected(f"{address} did not answer: {error}") from error
+            raise Disconnected(f"{address} did not respond: {error}") from error
         answer: RenewalAnswer = unpack(data, cast(Any, RenewalAnswer))
         return answer
 

@@ -207,7 +207,7 @@ class Session:
             except NovacronError as error:
                 log.warning("cannot start a session with %s: %s", address, error)
             except TimeoutError:
-                log.warning("cannot start a session with %s: the greeting took too long", address)
+                log.warning("cannot start a session with %s: the handshake timed out", address)
             if self._served:
                 delays = RECONNECT_BACKOFF.delays(self._rng)
             await asyncio.sleep(next(delays))
@@ -226,7 +226,7 @@ class Session:
                     )
                 return answer.agent_address
             if isinstance(answer, Rejected):
-                raise Disconnected(f"the leader refuses this agent: {answer.problem.detail}")
+                raise Disconnected(f"the leader rejected this agent: {answer.problem.detail}")
             assert isinstance(answer, Welcome), "a replica answers a greeting in one of three ways"
             log.info("in session with %s, term %s", address, answer.term)
             self._joined(Joined(answer.node_id, answer.term))
@@ -266,7 +266,7 @@ class Session:
             await self._fence.accept_term(answer.term)
             await channel.send(TermAccepted(term=answer.term))
         elif not isinstance(answer, NotLeader | Rejected):
-            raise Disconnected("the replica did not answer the hello")
+            raise Disconnected("the replica did not respond to the handshake")
         return answer, report
 
     async def _describe_node(self) -> tuple[InventoryReport, tuple[VmReport, ...]]:
@@ -449,4 +449,4 @@ async def _receive_within(channel: LeaderChannel, idle_timeout_s: float) -> Lead
         async with asyncio.timeout(idle_timeout_s):
             return await channel.receive()
     except TimeoutError:
-        raise Disconnected(f"the leader has not answered for {idle_timeout_s:g} s") from None
+        raise Disconnected(f"the leader has not responded for {idle_timeout_s:g} s") from None

@@ -93,7 +93,7 @@ class _Capture:
 
     def end(self, why: str) -> None:
         if not self.writer.done() and not self.writer.cancelling():
-            self.answer(failure(Unavailable(f"the capture of its disks was ended: {why}")))
+            self.answer(failure(Unavailable(f"the capture of its disks was aborted: {why}")))
             self.writer.cancel()
 
 
@@ -130,7 +130,9 @@ class Captures:
     async def run(self) -> None:
         """Abort the previous agent's captures and merges, become ready, and delete its captures."""
         with self._precedence.ending_leftovers():
-            await self._retry_cleanup("captures of an earlier agent", self._port.end_leftovers)
+            await self._retry_cleanup(
+                "captures from before the agent's restart", self._port.end_leftovers
+            )
         self.is_ready = True
         await asyncio.gather(*(self._sweep(pool) for pool in self._port.pools))
 
@@ -150,7 +152,7 @@ class Captures:
         """Begin a capture, or return its state."""
         known = self._captures.get(order.vm)
         if known is not None and known.order.copy != order.copy:
-            known.end("the leader has given it up")
+            known.end("the leader abandoned it")
             if not known.cleanup.done():
                 return StandbyJobState(stage=Stage.WAITING)
         if known is None or known.order.copy != order.copy:
@@ -172,7 +174,7 @@ class Captures:
         """
         known = self._captures.get(order.vm)
         if known is not None:
-            known.end("the leader has ended it")
+            known.end("the leader cancelled it")
             await asyncio.wait({known.cleanup})
             self._forget(known)
         await self._precedence.until_reconciled(order.vm)
@@ -203,7 +205,7 @@ class Captures:
             await self._write(capture)
             offer = await self._offers.offer(order.copy, order.peer)
         except NovacronError as error:
-            log.warning("%s: its standby gets no copy: %s", order.vm, error)
+            log.warning("%s: replication failed: %s", order.vm, error)
             capture.answer(failure(error))
             return
         capture.answer(
@@ -211,7 +213,7 @@ class Captures:
         )
         while (left_s := capture.asked_s + ABANDONED_AFTER_S - loop.time()) > 0:  # noqa: ASYNC110
             await asyncio.sleep(left_s)
-        capture.answer(failure(Unavailable("no leader has asked for its captured disks any more")))
+        capture.answer(failure(Unavailable("the leader stopped requesting its captured disks")))
 
     async def _write(self, capture: _Capture) -> None:
         """Return once the files are complete; wait up to BEGIN_LIMIT_S for busy disks."""
@@ -279,7 +281,7 @@ class Captures:
         unconfirmed = await self._guard.unconfirmed_disks(desired)
         pools = {disk.pool: await self._disks.content(disk.pool) for disk in unconfirmed}
         if newer := newer_file(unconfirmed, pools, desired.disks.discarded):
-            raise DiskElsewhere(f"volume {newer.name!r} may have newer data, and is in no record")
+            raise DiskElsewhere(f"volume {newer.name!r} may have newer data, and is not recorded")
 
     async def _choose_files(
         self, vm_id: str, source: CaptureSource, needs: Mapping[str, DiskNeed]
@@ -316,8 +318,9 @@ class Captures:
             found.append(f"{pool!r} has {free_bytes / GIB:.1f} GiB")
         raise HypervisorError(
             f"no pool of the VM's node has {(need.needed_bytes + RESERVE_BYTES) / GIB:.1f} GiB "
-            f"free: disk {disk!r} takes {need.needed_bytes / GIB:.1f} there on its way to the "
-            f"standby, and {RESERVE_BYTES / GIB:g} must stay free for guests ({'; '.join(found)})"
+            f"free: disk {disk!r} needs {need.needed_bytes / GIB:.1f} of staging space for "
+            f"replication, and {RESERVE_BYTES / GIB:g} must stay free for guests "
+            f"({'; '.join(found)})"
         )
 
     async def _watch(self, capture: _Capture, source: CaptureSource) -> None:
@@ -335,9 +338,8 @@ class Captures:
             for pool in sorted({captured.file.pool for captured in capture.files}):
                 if await self._port.free_bytes(pool) < RESERVE_BYTES:
                     raise HypervisorError(
-                        f"pool {pool!r} of the VM's node ran short of room while its disks were "
-                        f"written there on their way to the standby: {RESERVE_BYTES / GIB:g} GiB "
-                        "must stay free for guests"
+                        f"pool {pool!r} of the VM's node ran low on space while staging disks for "
+                        f"replication: {RESERVE_BYTES / GIB:g} GiB must stay free for guests"
                     )
             await asyncio.sleep(period_s)
             period_s = min(LONGEST_PERIOD_S, 1.5 * period_s)
@@ -364,7 +366,7 @@ class Captures:
             except HypervisorUnavailable:
                 raise
             except HypervisorError as error:
-                log.info("pool %s is not searched for captured files: %s", pool, error)
+                log.info("cannot search pool %s for captured files: %s", pool, error)
                 return
             for name in names:
                 used = (

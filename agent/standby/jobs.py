@@ -88,5 +88,5 @@ async def _run(
     try:
         return await do(job)
     except NovacronError as error:
-        log.warning("%s: work for its standby has failed: %s", job.order.vm, error)
+        log.warning("%s: a replication job failed: %s", job.order.vm, error)
         return failure(error)

@@ -32,7 +32,7 @@ class Salvages:
         if name not in content.below:
             top = next((each for each in order.tops if each in content.sizes_bytes), None)
             if top is None:
-                raise DiskMissing(f"pool {pool!r} has no file of disk {order.disk!r} any more")
+                raise DiskMissing(f"pool {pool!r} no longer has a file of disk {order.disk!r}")
             await self._hypervisor.delete_volume(pool, name)  # libvirtd died while it made it
             size_gib = max(order.size_gib, -(-content.sizes_bytes[top] // GIB))
             await self._disks.create_overlay(

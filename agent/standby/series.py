@@ -90,7 +90,7 @@ class SeriesStore:
 
     async def keep(self, order: KeepCopies) -> StandbyJobState:
         if (self._fence.term.epoch, order.revision) <= self._confirmed.get(order.series, (-1, 0)):
-            return failure(StaleRevision("its VM is to start from one of these copies by now"))
+            return failure(StaleRevision("the VM is about to start from one of these copies"))
         self._confirmed.pop(order.series, None)
         return await self._jobs.answer(order.series, order, lambda _: self._keep(order))
 
@@ -102,18 +102,15 @@ class SeriesStore:
     async def _receive(self, order: ReceiveCopy, job: Job) -> StandbyJobState:
         captured = {each.disk: each for each in order.captured}
         if captured.keys() != {disk.name for disk in order.disks}:
-            raise StateConflict("the captured disks are not those of the copy")
+            raise StateConflict("the captured disks do not match the copy")
         files = tuple(_file_copy(order, disk, captured[disk.name]) for disk in order.disks)
         pools = await self._contents({disk.pool for disk in order.disks})
         for disk, file in zip(order.disks, files, strict=True):
             if file.copy.name in pools[disk.pool].sizes_bytes:
                 # The leader alone knows whether it has recorded them.
-                raise Unavailable("an earlier agent of the standby's node has begun this copy")
+                raise Unavailable("the agent on the standby node restarted during this copy")
             if file.below is not None and not chain_of_copy(file.below, pools[disk.pool]):
-                raise DiskMissing(
-                    f"the standby's node lacks the copy of disk {disk.name!r} that this one goes "
-                    "on from"
-                )
+                raise DiskMissing(f"the standby node lacks the base copy of disk {disk.name!r}")
 
         def note_progress(done: int, total: int) -> None:
             job.state = replace(job.state, bytes_done=done, bytes_total=total)
@@ -155,7 +152,7 @@ class SeriesStore:
         pools = await self._end_merges_and_list(order.series, order.pools)
         here = {copy_of_file(file.name) for file in _files(order.series, pools)}
         if order.keep and order.keep[-1] not in here:
-            raise DiskMissing("the standby's node lacks the newest copy that is recorded")
+            raise DiskMissing("the standby node lacks the newest recorded copy")
         desired = self._desired().get(order.vm)
         recorded = set() if desired is None else all_files(order.vm, desired.spec, desired.disks)
         if recorded.isdisjoint(_files(order.series, pools)):  # else the VM has started from them
@@ -185,7 +182,7 @@ class SeriesStore:
             for merge in next_merges(order.series, order.keep, content)
         ]
         if merges and (uses := await self._port.other_uses(_files(order.series, pools))):
-            log.warning("%s: the copies of its standby are not merged: %s", order.vm, uses[0])
+            log.warning("%s: cannot merge its standby copies: %s", order.vm, uses[0])
             return False
         for pool, merge in merges:
             merging = self._port.merge(pool, merge.lower, merge.upper, merge.over)
@@ -198,8 +195,8 @@ class SeriesStore:
             await asyncio.sleep(SPACE_CHECK_PERIOD_S)
             if (free_bytes := await self._port.free_bytes(pool)) < MERGE_FREE_BYTES:
                 raise HypervisorError(
-                    f"pool {pool!r} of the standby's node has {free_bytes / GIB:.1f} GiB free, too "
-                    "little to merge old copies: make room there"
+                    f"pool {pool!r} of the standby node has {free_bytes / GIB:.1f} GiB free, too "
+                    "little to merge old copies: free some space there"
                 )
 
     async def _confirm(self, order: ConfirmCopy) -> StandbyJobState:
@@ -211,12 +208,12 @@ class SeriesStore:
             if not files_of_series(order.series, pools[disk.pool]):
                 # No proof that the copy is lost, for which the leader would strike it.
                 raise HypervisorError(
-                    f"pool {disk.pool!r} of the standby's node has no file of any copy: mount its "
+                    f"pool {disk.pool!r} of the standby node contains no standby copies: mount its "
                     "file system there"
                 )
             chain = chain_of_copy(copy_file(order.series, disk.name, order.copy), pools[disk.pool])
             if not chain:
-                raise DiskMissing(f"the standby's node lacks this copy of disk {disk.name!r}")
+                raise DiskMissing(f"the standby node lacks this copy of disk {disk.name!r}")
             chains.append(DiskFiles(disk=disk.name, files=chain))
             needed.update(PoolFile(pool=disk.pool, name=name) for name in chain)
         others = tuple(file for file in _files(order.series, pools) if file not in needed)

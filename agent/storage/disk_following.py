@@ -124,7 +124,7 @@ class DiskFollowing:
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
-            log.warning("%s: its start waits for its disks: %s", desired.name, error)
+            log.warning("%s: its start is waiting for its disks: %s", desired.name, error)
             return False
         written = written_files(desired.vm_id, desired.spec, desired.disks)
         return all(
@@ -202,12 +202,12 @@ class DiskFollowing:
             now_s = asyncio.get_running_loop().time()
             if now_s < self._started_s.get(each.new, -COPY_PERIOD_S) + COPY_PERIOD_S:
                 raise HypervisorError(
-                    f"the copy of disk {here.target} has ended early, and begins again soon: check "
+                    f"the copy of disk {here.target} ended early, and will be retried soon: check "
                     "whether the vault of the VM's backup can be reached, and read QEMU's log"
                 )
             await self._free_space(each.new)
             self._started_s[each.new] = now_s
-            log.info("%s: disk %s is copied while the guest runs", desired.name, here.target)
+            log.info("%s: disk %s is being copied while the guest runs", desired.name, here.target)
             try:
                 await self._disks.begin_copy(name, generation, here.target, each.new)
             except CopyNeedsStop as error:
@@ -215,7 +215,7 @@ class DiskFollowing:
                 raise
             return False
         if copy.file != each.new.name:
-            raise HypervisorError(f"another tool copies disk {here.target} to {copy.file}")
+            raise HypervisorError(f"another tool is copying disk {here.target} to {copy.file}")
         self._note(vm_id, each, copy.done_bytes, copy.total_bytes)
         if not copy.has_all or copy.total_bytes - copy.done_bytes > SWITCH_BYTES_MAX:
             try:
@@ -249,7 +249,9 @@ class DiskFollowing:
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
-            log.warning("%s: disk %s does not follow yet: %s", desired.name, target, error)
+            log.warning(
+                "%s: the background copy of disk %s is delayed: %s", desired.name, target, error
+            )
         await self.before_resume(desired)
         if runs:
             await self._hypervisor.resume(name, generation)

@@ -119,7 +119,7 @@ class DiskMoves:
         try:
             await self.delete_abandoned(desired, but=desired.disks.move)
         except HypervisorError as error:
-            log.warning("%s: the copies of a disk stay for now: %s", desired.name, error)
+            log.warning("%s: deletion of a disk's copies is postponed: %s", desired.name, error)
             return False
         return True
 
@@ -129,7 +129,7 @@ class DiskMoves:
         copying = self._copying.get(vm_id)
         if copying is not None and copying.move.operation != spared:
             if not await copying.stop():
-                raise HypervisorUnavailable("their copying has not ended yet")
+                raise HypervisorUnavailable("the copy has not finished yet")
             del self._copying[vm_id]
         for move in self._fence.facts(vm_id).begun_moves:
             if move.operation == spared:
@@ -204,7 +204,7 @@ class DiskMoves:
             step = self._copy_running if runs else self._copy_stopped
             return await step(desired, copying)
         except HypervisorUnavailable as error:
-            log.warning("%s: the copying of disk %s waits: %s", desired.name, move.disk, error)
+            log.warning("%s: the copy of disk %s is waiting: %s", desired.name, move.disk, error)
         except HypervisorError as error:
             if not (runs and await self._has_ended(desired)):
                 copying.fail(problem_of(error))
@@ -269,8 +269,8 @@ class DiskMoves:
             await self._disks.end_copy(name, generation, here.target)
         elif copying.has_started(generation) and not copying.is_outrun:
             raise HypervisorError(
-                f"QEMU has given up the copy of disk {move.disk!r}: check whether pool "
-                f"{move.pool!r} is full or has errors, and read QEMU's log"
+                f"QEMU aborted the copy of disk {move.disk!r}: check whether pool {move.pool!r} is "
+                "full or has errors, and read QEMU's log"
             )
         else:
             check_jobs((here,))
@@ -347,7 +347,7 @@ class DiskMoves:
                 raise
             spared = (str(error),)
         if spared:
-            log.warning("%s: files of a disk's move stay: %s", desired.name, spared[0])
+            log.warning("%s: cannot delete files left by a disk move: %s", desired.name, spared[0])
 
     async def _delete_unused(self, files: tuple[PoolFile, ...]) -> tuple[str, ...]:
         """Delete copies, the upper ones first, until others need one; return why they do."""

@@ -32,7 +32,7 @@ def not_merged(
     """Return how much space files of deleted snapshots go on taking, and what helps."""
     allocated = sum(pool.allocated_bytes.get(name, 0) for pool in pools.values() for name in files)
     text = (
-        f"the VM runs, but files that no snapshot needs cannot be merged, and go on taking "
+        "the VM is running, but files that no snapshot needs cannot be merged, and still use "
         f"{allocated / GIB:.1f} GiB"
     )
     remedy = "Stop the VM: its node merges them while it is stopped"
@@ -61,8 +61,8 @@ def check_jobs(attached: tuple[AttachedDisk, ...]) -> None:
     for disk in attached:
         if disk.job:
             raise HypervisorError(
-                f"{disk.job} of disk {disk.target} is running, started by another tool "
-                "(virsh domjobinfo, virsh blockjob): try again once it has ended"
+                f"{disk.job} of disk {disk.target} is running, started by another tool (virsh "
+                "domjobinfo, virsh blockjob): retry once it has finished"
             )
 
 

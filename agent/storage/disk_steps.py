@@ -102,7 +102,9 @@ class DiskSteps:
                 if next_step_running(wanted, await self._read_disks(desired)) == step:
                     raise
                 log.warning("%s: its disks changed despite an error: %s", desired.name, error)
-        raise HypervisorError(f"the disks are still not as desired after {_STEPS_MAX} steps")
+        raise HypervisorError(
+            f"the disks have not reached the desired state after {_STEPS_MAX} steps"
+        )
 
     async def change_stopped(self, desired: Desired) -> bool:
         """Create and resize a stopped VM's files. Returns True, or raises HypervisorError."""
@@ -119,7 +121,9 @@ class DiskSteps:
         for _ in range(_STEPS_MAX):
             pools = await read_pools(self._disks, desired)
             if file := await unfinished_overlay(desired, pools, self._disks):
-                log.warning("%s: %s was never finished, and is made again", desired.name, file.name)
+                log.warning(
+                    "%s: %s was never finished, and is being recreated", desired.name, file.name
+                )
                 await self._hypervisor.delete_volume(file.pool, file.name)
                 continue
             step = next_step_stopped(wanted, pools)
@@ -136,7 +140,9 @@ class DiskSteps:
                     await self._disks.resize_volume(disk.pool, disk.files[-1], disk.size_gib)
                 case _:
                     return True
-        raise HypervisorError(f"the disks are still not as desired after {_STEPS_MAX} steps")
+        raise HypervisorError(
+            f"the disks have not reached the desired state after {_STEPS_MAX} steps"
+        )
 
     async def change_cds(self, desired: Desired) -> bool:
         """Insert the recorded CDs into a guest's drives; return False while an image downloads."""

@@ -192,7 +192,7 @@ class Disks:
         try:
             async with self._lock:
                 for disk in disks:
-                    log.info("%s is copied into %s", disk.image, disk.volume)
+                    log.info("%s is being copied into %s", disk.image, disk.volume)
                     await self._pool.copy_into(disk)
         except HypervisorError as error:
             self._faults[vm_id] = error

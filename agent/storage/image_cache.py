@@ -123,7 +123,7 @@ class ImageCopies:
             # Its log lines are found with the operation on this first VM.
             pending.task = self._tasks.create_task(self._download(order.id, pending))
         elif vm_id not in pending.waiting:
-            log.info("%s: the download for another VM is awaited", order.id)
+            log.info("%s: waiting for the download started for another VM", order.id)
         pending.fetch.order = order  # the newest lists the current replicas
         pending.waiting[vm_id] = None
 
@@ -226,7 +226,7 @@ class ImageCopies:
             self._used_s[image] = _now_s()
         for image in copies:
             if self._is_unused(image, unused_limit_s):
-                log.info("%s is deleted, since it is unused", image)
+                log.info("deleting unused image %s", image)
                 self._states.pop(image, None)
                 await self._ports.pool.delete_copy(image)
                 await self._ports.offload(partial(self._ports.states.delete, image))

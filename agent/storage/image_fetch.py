@@ -151,7 +151,9 @@ class Fetch:
     async def _download_from(self, address: str) -> None:
         while (first := self._first_missing()) is not None:
             stream = await self._ports.dial(address, ImageRequest(image=self.order.id, first=first))
-            log.info("%s is downloaded from %s, from segment %d on", self.order.id, address, first)
+            log.info(
+                "downloading %s from %s, starting at segment %d", self.order.id, address, first
+            )
             try:
                 await self._accept_digests((await _answer(stream, ImageHead)).digests)
                 while first is not None and self._first_missing() == first:
@@ -262,7 +264,7 @@ async def _block(stream: ImageStream, size_bytes_max: int) -> list[memoryview]:
         data = (await _answer(stream, ImagePiece)).data
         received += len(data)
         if not data or received > size_bytes_max:
-            raise Disconnected("the replica sent more or less than the segment")
+            raise Disconnected("the replica sent a segment of the wrong size")
         pieces.append(data)
     return pieces
 
@@ -280,6 +282,6 @@ async def _answer(stream: ImageStream, kind: type[Answer]) -> Answer:
     reason = (
         answer.problem.detail
         if isinstance(answer, ImageRefused)
-        else "the replica sent an unexpected answer"
+        else "the replica sent an unexpected response"
     )
     raise Disconnected(reason)

@@ -86,7 +86,7 @@ class LiveMerges:
             return True
         if is_captured and desired.vm_id in self._failed:
             return False  # retries would interrupt every capture for the VM's standby
-        await self._precedence.interrupt(desired.vm_id, "files of its disks are merged")
+        await self._precedence.interrupt(desired.vm_id, "its disk files are being merged")
         try:
             await self._disks.merge(desired.domain_name, desired.generation, left[0])
         except HypervisorUnavailable:

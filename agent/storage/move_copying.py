@@ -90,7 +90,7 @@ class MoveCopying:
         if not self.ready_or_failed.is_set() and stalled_s > STALL_LIMIT_S:
             why = (
                 f"nothing was copied for {STALL_LIMIT_S:g} s: check whether the pools "
-                f"{self.move.source!r} and {self.move.pool!r} answer, and read the agent's log"
+                f"{self.move.source!r} and {self.move.pool!r} respond, and read the agent's log"
             )
             self.fail(problem("pool_silent", why, retryable=True))
         planned = {each.file.copy.name: (0, each.allocated_bytes) for each in self.plan}
@@ -175,7 +175,7 @@ class MoveCopying:
         )
         await self._delete((last.file.copy,))
         await check_capacity(self._restores, self.move.pool)
-        log.info("%s: disk %s is copied while the guest runs", self._vm_id, self.move.disk)
+        log.info("%s: disk %s is being copied while the guest runs", self._vm_id, self.move.disk)
         await self._disks.begin_copy(self._domain, generation, target, last.file.copy, mode)
         return await self.watch(generation, target)
 
@@ -247,7 +247,9 @@ class MoveCopying:
             try:
                 await copying
             except HypervisorUnavailable as error:
-                log.info("%s: the copying of disk %s waits: %s", self._vm_id, self.move.disk, error)
+                log.info(
+                    "%s: the copy of disk %s is waiting: %s", self._vm_id, self.move.disk, error
+                )
                 await asyncio.sleep(RETRY_PERIOD_S)
             except HypervisorError as error:
                 self.fail(problem_of(error))

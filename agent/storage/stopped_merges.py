@@ -93,7 +93,7 @@ class StoppedMerges:
         """Take the next step for a VM whose guest does not run; a failure is only logged."""
         vm_id, is_stopped = desired.vm_id, desired.intent is Intent.STOP
         if not desired.may_merge or obstacle(desired):
-            await self._interrupt(vm_id, "its files may not be merged now")
+            await self._interrupt(vm_id, "its files cannot be merged now")
             return
         if not is_stopped and vm_id not in self._in_progress:
             return  # a restart after a crash, or from a standby, waits for no merge
@@ -113,10 +113,10 @@ class StoppedMerges:
         if vm_id in self._in_progress:
             await self.advance(desired)
         if vm_id not in self._in_progress:
-            await self._interrupt(vm_id, "the VM starts")
+            await self._interrupt(vm_id, "the VM is starting")
             return True
         if vm_id not in self._start_timers:
-            log.info("%s: its start waits for merges, up to %g s", desired.name, START_WAIT_S)
+            log.info("%s: its start is waiting for merges, up to %g s", desired.name, START_WAIT_S)
             loop = asyncio.get_running_loop()
             self._start_timers[vm_id] = loop.call_later(START_WAIT_S, self._stop_waiting, vm_id)
         return False
@@ -148,7 +148,7 @@ class StoppedMerges:
         merge = next(possible, None)
         if merge is None:
             return False
-        await self._precedence.interrupt(vm_id, "files of its disks are merged")
+        await self._precedence.interrupt(vm_id, "its disk files are being merged")
         if self._precedence.is_used(vm_id) or self._precedence.other_activity(vm_id):
             return False
         using = contextlib.ExitStack()
@@ -158,7 +158,7 @@ class StoppedMerges:
         return True
 
     async def _merge(self, desired: Desired, disk: WantedDisk, merge: Merge) -> None:
-        log.info("%s: %s is merged into %s", desired.name, merge.upper, merge.lower)
+        log.info("%s: merging %s into %s", desired.name, merge.upper, merge.lower)
         try:
             await until_one_ends(
                 self._disks.merge_stopped(desired.domain_name, disk, merge),
@@ -173,7 +173,7 @@ class StoppedMerges:
         self._wake(vm_id)
 
     def _note_failure(self, desired: Desired, error: HypervisorError) -> None:
-        log.warning("%s: its files are not merged for now: %s", desired.name, error)
+        log.warning("%s: merging of its files is postponed: %s", desired.name, error)
         delay_s = UNAVAILABLE_RETRY_S if isinstance(error, HypervisorUnavailable) else RETRY_S
         self._retry_at_s[desired.vm_id] = asyncio.get_running_loop().time() + delay_s
         self._end_progress(desired.vm_id)

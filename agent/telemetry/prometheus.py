@@ -64,7 +64,11 @@ def _agent_metrics(agent: AgentFigures) -> Iterator[Metric]:
             "1 if the leader has accepted the agent's session.",
             float(agent.session_connected),
         ),
-        ("outbox_batches", "Batches of samples that wait for a replica.", agent.buffered_batches),
+        (
+            "outbox_batches",
+            "Sample batches waiting to be sent to a replica.",
+            agent.buffered_batches,
+        ),
         (
             "last_report_timestamp_seconds",
             "Time of the last sample that a replica accepted; 0 for none.",
@@ -115,11 +119,11 @@ def _domain_metrics(domains: list[DomainFigures]) -> Iterator[Metric]:
 DOMAIN_FACTS: tuple[tuple[str, str, Callable[[DomainFigures], float]], ...] = (
     (
         "info_state",
-        "libvirt's number of the domain state: 1 running, 3 paused, 5 shut off.",
+        "libvirt domain state: 1 running, 3 paused, 5 shut off.",
         lambda d: STATE_NUMBERS.get(d.power, 0),
     ),
     ("info_virtual_cpus", "vCPUs of the domain.", lambda d: d.vcpus),
-    ("info_maximum_memory_bytes", "Largest memory of the guest.", lambda d: d.memory_max_bytes),
+    ("info_maximum_memory_bytes", "Maximum memory of the guest.", lambda d: d.memory_max_bytes),
 )
 
 DOMAIN_GAUGES: tuple[tuple[str, str, Callable[[Sample], float]], ...] = (

@@ -112,7 +112,7 @@ class Adoptions:
             return
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         if await self._hypervisor.preserve(domain.name, domain.generation):
-            log.warning("%s: was undefined while it runs, and is defined again", desired.name)
+            log.warning("%s: was undefined while running, and has been redefined", desired.name)
             self._changes.drift.record_redefinition(desired.vm_id)
 
     async def _mark_again(self, desired: Desired, domain: DomainInfo) -> bool:
@@ -126,7 +126,9 @@ class Adoptions:
         if domain.uuid != desired.domain_uuid or (domain.power in RUNNING_POWERS and not used):
             return False
         self._fence.check(desired.term, desired.vm_id, desired.revision)
-        log.info("%s: was redefined without its mark, and is marked again", desired.name)
+        log.info(
+            "%s: was redefined without NovaCron's metadata, which has been restored", desired.name
+        )
         await self._hypervisor.mark(definition_of(desired, desired.generation))
         return True
 

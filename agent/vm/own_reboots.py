@@ -87,7 +87,7 @@ class OwnReboots:
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
-            log.warning("%s: a reboot will not bring its next size: %s", name, error)
+            log.warning("%s: a reboot will not apply its pending resize: %s", name, error)
         finally:
             if name not in self._wanted:
                 self._due.set()
@@ -134,7 +134,7 @@ class OwnReboots:
             async with self._semaphore:
                 await self._hypervisor.disarm_reboot(name)
         except HypervisorError as error:
-            log.warning("%s: a reboot would still end it: %s", name, error)
+            log.warning("%s: a reboot would still power it off: %s", name, error)
             self._again_soon()
         finally:
             del self._disarming[name]

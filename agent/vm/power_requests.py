@@ -189,8 +189,8 @@ class PowerRequests:
 _UNKNOWN = problem(
     "reboot_unseen",
     (
-        "the node's agent or libvirt restarted before the guest was seen to reboot: look at "
-        "the guest's console, and ask again if it has not rebooted"
+        "the node's agent or libvirt restarted before the guest was seen to reboot: check the "
+        "guest's console, and retry if it has not rebooted"
     ),
 )
 
@@ -199,8 +199,8 @@ def _ignored(request: GuestRequest) -> Problem:
     return problem(
         "reboot_ignored",
         (
-            f"the guest has not rebooted in {request.deadline_s:.0f} s and runs on: it ignores "
-            "its power button. Reboot it from inside, or use `vm reset`, which does not ask it"
+            f"the guest did not reboot within {request.deadline_s:.0f} s and is still running: it "
+            "ignores the ACPI power button. Reboot it from inside, or force it with `vm reset`"
         ),
     )
 

@@ -220,7 +220,8 @@ class VmReconciler:
                 )
         except TimeoutError:
             raise HypervisorUnavailable(
-                f"running work on {self._node.name} has not ended in {DOMAIN_REPORT_LIMIT_S:g} s"
+                f"running jobs on {self._node.name} did not finish within "
+                f"{DOMAIN_REPORT_LIMIT_S:g} s"
             ) from None
         self._restarts.forget_all()
         return Survey(boot_id=self._node.boot_id, epoch=epoch, domains=domains, others=others)
@@ -348,7 +349,7 @@ class VmReconciler:
                 self._queue.add(desired.vm_id)  # a newer desired state arrived meanwhile
                 return
         raise HypervisorError(
-            f"{desired.name} does not reach its desired state in {STEPS_MAX} steps"
+            f"{desired.name} did not reach its desired state in {STEPS_MAX} steps"
         )
 
     async def _restart(self, desired: Desired, domain: DomainInfo | None) -> bool:
@@ -360,7 +361,9 @@ class VmReconciler:
         if not await self._restarts.is_due(desired, domain):
             return False
         if self._desired.get(desired.vm_id) is desired:
-            log.warning("%s: has rebooted, and no leader answers: keeps its size", desired.name)
+            log.warning(
+                "%s: rebooted while the leader is unreachable, so it keeps its size", desired.name
+            )
             await self._power_requests.follow(desired, domain)
             await self._restarts.begin(desired)
             self.own_reboots.note_restart(desired.domain_name)

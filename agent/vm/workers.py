@@ -72,5 +72,5 @@ class VmWorkers:
         delays = self._retries.get(vm_id)
         if delays is None:
             delays = self._retries.setdefault(vm_id, RETRY_BACKOFF.delays(self._rng))
-        log.warning("%s: will be tried again: %s", vm_id, error)
+        log.warning("%s: will be retried: %s", vm_id, error)
         self._queue.add_after(vm_id, next(delays))

@@ -89,9 +89,11 @@ def _explain_lack_of_space(place: Place) -> Iterator[None]:
         fault = explained(error, place.url)
         if fault.code != "disk_full":
             raise
-        missing = "some 600 MB" if place.is_remote else free_space.lacking(place.url)
-        detail = f"{place.url} is too full to delete backups: free {missing} more beside them"
-        raise Fault("disk_full", f"{detail}, or add room") from error
+        missing = "about 600 MB" if place.is_remote else free_space.lacking(place.url)
+        detail = (
+            f"{place.url} is too full to delete backups: free {missing} more on its file system"
+        )
+        raise Fault("disk_full", f"{detail}, or add space") from error
 
 
 def delete(

@@ -68,6 +68,6 @@ class Channel:
         while len(data) < count:
             part = self._connection.recv(count - len(data))
             if not part:
-                raise EOFError("the other end has gone in the middle of a message")
+                raise EOFError("the peer disconnected in the middle of a message")
             data += part
         return bytes(data)

@@ -160,9 +160,7 @@ class _Copy:
                 if kind == frames.DATA:
                     digest, body = body[:SUM_BYTES], body[SUM_BYTES:]
                     if len(body) > CHUNK_BYTES or hashlib.sha256(body).digest() != digest:
-                        raise connection.protocol_error(
-                            "a part of a disk does not have its checksum"
-                        )
+                        raise connection.protocol_error("a disk chunk has the wrong checksum")
                 elif len(body) > CHUNK_BYTES:
                     raise connection.protocol_error("a message is too long")
                 self._frames.put((kind, body, digest))
@@ -174,7 +172,7 @@ class _Copy:
             frame = self._frames.get(timeout=IDLE_TIMEOUT_S)
         except Empty:
             what = f"{self._order['route']['url']} has sent nothing for {IDLE_TIMEOUT_S:g} s"
-            raise Fault(UNREACHABLE, f"{what}: its storage may hang") from None
+            raise Fault(UNREACHABLE, f"{what}: its storage may be unresponsive") from None
         if isinstance(frame, Fault):
             raise frame
         return frame
@@ -206,7 +204,7 @@ class _Copy:
         except (ValueError, LookupError, TypeError, RecursionError):
             is_inconsistent = None
         if not isinstance(is_inconsistent, bool) or (is_inconsistent and self._order["at_rest"]):
-            raise connection.protocol_error("the copy does not end as it should")
+            raise connection.protocol_error("the copy ended unexpectedly")
         return is_inconsistent
 
     def _commit_unfinished(self) -> None:
@@ -291,10 +289,10 @@ def _take_run(
 ) -> int:
     """Take in parts that are as before, or zeros; return the number of the part after them."""
     if kind not in (frames.SAME, frames.ZEROS) or len(body) != frames.COUNT.size:
-        raise connection.protocol_error(f"disk {disk.name} breaks off at {first} MiB")
+        raise connection.protocol_error(f"disk {disk.name} is truncated at {first} MiB")
     after: int = first + frames.COUNT.unpack(body)[0]
     if not first < after <= len(disk.chunks):
-        raise connection.protocol_error(f"disk {disk.name} has another size than was asked for")
+        raise connection.protocol_error(f"disk {disk.name} does not have the requested size")
     if kind == frames.ZEROS:
         disk.chunks[first:after] = [None] * (after - first)
         disk.sums[first * SUM_BYTES : after * SUM_BYTES] = ZEROS_SUM * (after - first)

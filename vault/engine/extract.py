@@ -114,7 +114,7 @@ def extract(place: Place, order: ExtractOrder, outputs: Sequence[BinaryIO]) -> d
                 with output:
                     write(disk, output)
             except DamagedDisk as error:
-                remedy = "allow damaged disks (--allow-damaged), and the lost parts are zeros"
+                remedy = "use --allow-damaged to replace the lost parts with zeros"
                 raise Fault("backup_damaged", f"{error.strerror}: {remedy}") from error
             if disk.lost:
                 lost[name] = len(disk.lost)

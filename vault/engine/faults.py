@@ -30,7 +30,7 @@ def explained(error: BaseException, place: str) -> Fault:
     if isinstance(error, OSError):
         return _of_system(error, place)
     if isinstance(error, ModuleNotFoundError) and error.name == "borg":
-        return Fault("unavailable", "this machine has no borg: install borgbackup")
+        return Fault("unavailable", "borg is not installed on this machine: install borgbackup")
     name, message = name_of(error), _message_of(error)
     if name in _OF_BORG:
         code, detail = _OF_BORG[name]
@@ -59,26 +59,28 @@ def _message_of(error: BaseException) -> str:
 
 
 _DAMAGED = "data of {place} is damaged: {error}"
-_OTHER_BORG = "borg at {place} does not fit this vault's: install the same release ({error})"
+_OTHER_BORG = (
+    "borg at {place} is incompatible with this vault's: install the same release ({error})"
+)
 _LOCKED = (
-    "another program has locked {place}: if none runs, use `borg break-lock`. Behind ssh, it may "
-    "be an old connection that was cut off: see ClientAliveInterval in docs/backup.md"
+    "another program has locked {place}: if none is running, use `borg break-lock`. Over SSH, a "
+    "stale connection may hold the lock: see ClientAliveInterval in docs/backup.md"
 )
 # By the names of borg's exceptions.
 _OF_BORG = {
-    "PassphraseWrong": ("wrong_passphrase", "the passphrase does not open {place}"),
-    "PasswordRetriesExceeded": ("wrong_passphrase", "the passphrase does not open {place}"),
+    "PassphraseWrong": ("wrong_passphrase", "wrong passphrase for {place}"),
+    "PasswordRetriesExceeded": ("wrong_passphrase", "wrong passphrase for {place}"),
     "DoesNotExist": ("not_found", "{place} does not exist"),
-    "ParentPathDoesNotExist": ("unfit_place", "the directory above {place} does not exist"),
-    "PathAlreadyExists": ("not_empty", "{place} exists already, and is no repository"),
-    "AlreadyExists": ("not_empty", "{place} has backups already: adopt it"),
-    "InvalidRepository": ("unavailable", "{place} is no repository of borg, or a damaged one"),
+    "ParentPathDoesNotExist": ("unfit_place", "the parent directory of {place} does not exist"),
+    "PathAlreadyExists": ("not_empty", "{place} already exists, and is not a repository"),
+    "AlreadyExists": ("not_empty", "{place} already contains backups: adopt it"),
+    "InvalidRepository": ("unavailable", "{place} is not a borg repository, or is damaged"),
     "InvalidRepositoryConfig": ("unavailable", "the configuration of {place} is damaged"),
-    "AtticRepository": ("unavailable", "{place} is a repository of Attic: use `borg upgrade`"),
+    "AtticRepository": ("unavailable", "{place} is an Attic repository: use `borg upgrade`"),
     "NoManifestError": (
         "unavailable",
-        "{place} has no list of its backups: wait if it is being copied there; otherwise run "
-        "`borg check --repair`",
+        "{place} has no manifest: wait if it is still being copied; otherwise run `borg check "
+        "--repair`",
     ),
     "InsufficientFreeSpaceError": ("disk_full", "{place} is full: {error}"),
     "StorageQuotaExceeded": ("disk_full", "{place} has reached its quota: {error}"),
@@ -88,8 +90,8 @@ _OF_BORG = {
     "LockFailed": ("unavailable", "{place} cannot be locked: {error}"),
     "NotLocked": ("unavailable", "{place} was unlocked by another program: {error}"),
     "NotMyLock": ("unavailable", "{place} was taken over by another program: {error}"),
-    "PathPermissionDenied": ("unavailable", "the user there may not use {place}: chown it"),
-    "PermissionDenied": ("unavailable", "the user there may not use {place}: {error}"),
+    "PathPermissionDenied": ("unavailable", "the remote user cannot access {place}: chown it"),
+    "PermissionDenied": ("unavailable", "the remote user cannot access {place}: {error}"),
     "InvalidRPCMethod": ("unavailable", _OTHER_BORG),
     "RPCServerOutdated": ("unavailable", _OTHER_BORG),
     "UnexpectedRPCDataFormatFromClient": ("unavailable", _OTHER_BORG),
@@ -97,13 +99,13 @@ _OF_BORG = {
     "MandatoryFeatureUnsupported": ("unavailable", _OTHER_BORG),
     "PathNotAllowed": (
         "unfit_place",
-        "the ssh key of the vault does not allow {place}: add --restrict-to-path {path} to "
-        "`borg serve` in its line in .ssh/authorized_keys there",
+        "the vault's SSH key is not authorized for {place}: add --restrict-to-path {path} to `borg "
+        "serve` in its line in .ssh/authorized_keys on that host",
     ),
     "RepositoryReplay": (
         "unavailable",
-        "{place} is older than when this vault last wrote there: if somebody has brought back an "
-        "old copy on purpose, adopt the target again",
+        "{place} is older than when this vault last wrote there: if an old copy was restored on "
+        "purpose, adopt the target again",
     ),
     "RepositoryAccessAborted": ("unavailable", "{place} was moved: adopt the target again"),
     "CheckNeeded": ("backup_damaged", "{place} needs `borg check --repair`"),
@@ -119,15 +121,15 @@ _OF_BORG = {
 def _of_system(error: OSError, place: str) -> Fault:
     where = error.filename or place
     if error.errno in FULL:
-        return Fault("disk_full", f"{place} is full: delete something there, or add space")
+        return Fault("disk_full", f"{place} is full: free or add space")
     if error.errno == errno.EROFS:
         detail = (
-            f"{where} is read-only for the vault: open it with ReadWritePaths= in a drop-in of "
-            "novacron-vault.service, or mount it for writing"
+            f"{where} is read-only for the vault: allow it with ReadWritePaths= in a drop-in of "
+            "novacron-vault.service, or mount it read-write"
         )
         return Fault("unavailable", detail)
     if error.errno in (errno.EACCES, errno.EPERM):
-        return Fault("unavailable", f"the vault's user ({_user()}) may not use {where}: chown it")
+        return Fault("unavailable", f"the vault's user ({_user()}) cannot access {where}: chown it")
     return Fault("unavailable", f"{where}: {error.strerror or error}")
 
 
@@ -136,9 +138,9 @@ def _of_system_there(error: BaseException, name: str, message: str, place: str) 
     given = getattr(error, "unpacked", {}).get(b"exception_args") or (None,)
     reason = message.removeprefix(f"{name}: ")
     if given[0] in FULL:
-        return Fault("disk_full", f"{place} is full: delete something there, or add space")
+        return Fault("disk_full", f"{place} is full: free or add space")
     if given[0] in (errno.EACCES, errno.EPERM):
-        return Fault("unavailable", f"the user there may not use {place}: {reason}")
+        return Fault("unavailable", f"the remote user cannot access {place}: {reason}")
     return Fault("unavailable", f"{place}: {reason}")
 
 
@@ -156,7 +158,7 @@ def _of_connection(place: str) -> str:
     reason = message.rpartition("\n")[2].strip()
     if "Permission denied" in reason and settings.public_key.is_file():
         line = ssh_keys.authorized_line(place, settings.public_key.read_text("utf-8"))
-        return f"{place}: {reason} Add this line to .ssh/authorized_keys there: {line}"
+        return f"{place}: {reason} Add this line to .ssh/authorized_keys on that host: {line}"
     if reason:
         return f"{place}: {reason}"
     return f"{place}: ssh connects, but borg does not answer there: install borgbackup"

@@ -125,7 +125,7 @@ class NbdClient:
 
     def _handshake(self) -> None:
         if self._take(8) != GREETING or self._take(8) != struct.pack(">Q", OPTION_MAGIC):
-            raise ConnectionError("the node's end does not speak NBD")
+            raise ConnectionError("the node sent an invalid NBD response")
         (flags,) = struct.unpack(">H", self._take(2))
         self._connection.sendall(struct.pack(">I", flags & (FIXED_NEWSTYLE | NO_ZEROES)))
         self._option(STRUCTURED_REPLY, b"")
@@ -148,10 +148,10 @@ class NbdClient:
             magic, _, kind, length = struct.unpack(">QIII", self._take(20))
             body = self._take(length)
             if magic != OPTION_REPLY_MAGIC:
-                raise ConnectionError("the node's end does not speak NBD")
+                raise ConnectionError("the node sent an invalid NBD response")
             if kind & OPTION_ERROR:
                 reason = body.decode(errors="replace") or f"error {kind - OPTION_ERROR}"
-                raise ConnectionError(f"the node's end refuses: {reason}")
+                raise ConnectionError(f"the node rejected the request: {reason}")
             if kind == ACK:
                 return replies
             replies.append((kind, body))
@@ -178,7 +178,7 @@ class NbdClient:
         except OSError as error:
             raise self._cut(error) from error
         if len(found) != len(self._contexts) or not all(found.values()):
-            raise self._cut(ConnectionError("an answer about extents is not complete"))
+            raise self._cut(ConnectionError("an NBD extent response is incomplete"))
         return found
 
     def _finish(self, reading: _Reading) -> bytearray | None:
@@ -208,7 +208,7 @@ class NbdClient:
                 raise OSError(error, os.strerror(error))
             return True, handle, NO_DATA, 0
         if magic != STRUCTURED_REPLY_MAGIC:
-            raise ConnectionError("the node's end does not speak NBD")
+            raise ConnectionError("the node sent an invalid NBD response")
         flags, kind, handle, length = struct.unpack(">HHQI", self._take(16))
         if kind & CHUNK_ERROR:
             (number,) = struct.unpack(">I", self._take(length)[:4])
@@ -218,12 +218,12 @@ class NbdClient:
     def _take(self, count: int) -> bytes:
         data: bytes = self._input.read(count)
         if len(data) < count:
-            raise ConnectionResetError(errno.ECONNRESET, "the connection was cut")
+            raise ConnectionResetError(errno.ECONNRESET, "the connection was lost")
         return data
 
     def _take_into(self, view: memoryview) -> None:
         if self._input.readinto(view) < len(view):  # type: ignore[attr-defined]
-            raise ConnectionResetError(errno.ECONNRESET, "the connection was cut")
+            raise ConnectionResetError(errno.ECONNRESET, "the connection was lost")
 
     def _cut(self, error: OSError) -> Fault:
         reason = error.strerror or str(error)

@@ -197,7 +197,7 @@ class NbdServer:
     def _take(self, count: int) -> bytes:
         data = self._input.read(count)
         if len(data) < count:
-            raise EOFError("the client has gone")
+            raise EOFError("the client disconnected")
         return data
 
 

@@ -80,6 +80,6 @@ def offer(place: Place, order: OfferOrder, channel: Channel) -> NoReturn:
 def _refusal(backup: str, damage: str) -> Fault:
     return Fault(
         "backup_damaged",
-        f"{damage} in backup {backup}: restore an earlier or a later one, or allow damaged disks "
-        "(--allow-damaged), whose lost parts are then zeros",
+        f"{damage} in backup {backup}: restore an earlier or a later one, or use --allow-damaged "
+        "to replace the lost parts with zeros",
     )

@@ -184,7 +184,9 @@ def _absence_explained(place: Place, name: str, *, creates: bool = False) -> Ite
 
 
 def no_target(place: Place) -> Fault:
-    return Fault("unavailable", f"{place.url} is no target now: is its file system mounted?")
+    return Fault(
+        "unavailable", f"{place.url} contains no backup target: is its file system mounted?"
+    )
 
 
 def _open(url: str, *, writes: bool, create: bool = False, make_parent_dirs: bool = False) -> Any:
@@ -223,8 +225,8 @@ def _create(url: str, *, is_unfinished: bool, make_parent_dirs: bool) -> None:
     """
     if is_unfinished and not drop_unfinished(url):
         detail = (
-            f"{url} has no list of its backups: wait if it is being copied there; otherwise "
-            "run `borg check --repair`, or move it away"
+            f"{url} has no manifest: wait if it is still being copied; otherwise run `borg check "
+            "--repair`, or move it away"
         )
         raise Fault("backup_damaged", detail)
     mark = _creation_mark(url)
@@ -313,7 +315,7 @@ def _lock(url: str, kind: str, mode: int, wait_s: float | None) -> Iterator[None
                 break
             except BlockingIOError:
                 if deadline_s is not None and time.monotonic() >= deadline_s:
-                    detail = f"other work in {url} has to end first: try again later"
+                    detail = f"another job in {url} must finish first: retry later"
                     raise Fault("unavailable", detail) from None
             time.sleep(LOCK_POLL_S)
         yield

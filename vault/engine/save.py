@@ -154,11 +154,11 @@ class _Copy:
         whole = bytearray(b"\1" * count)
         if old is None or marked is None:
             is_new = bool(self._order["base"]) and old is None
-            reason = "it is new" if is_new else "the node has not marked its changes"
+            reason = "it is new" if is_new else "the node has no dirty bitmap for it"
             self._whole[disk] = reason if self._order["base"] else ""
             return whole
         if "chunks_healthy" in old or any(each.size != CHUNK_BYTES for each in old.chunks[:-1]):
-            self._whole[disk] = "the earlier backup has other chunks, or was repaired"
+            self._whole[disk] = "the earlier backup uses a different chunk layout, or was repaired"
             return whole
         changed = bytearray(count)
         _mark(changed, [each for each in marked if each.flags & IS_CHANGED])

@@ -77,7 +77,7 @@ class SourceConnection:
 
     def protocol_error(self, what: str) -> Fault:
         """Return the fault for an answer that no importer gives."""
-        return Fault(FAILED, f"{self._route['url']} gives an answer that makes no sense: {what}")
+        return Fault(FAILED, f"{self._route['url']} sent an invalid response: {what}")
 
     def end(self) -> None:
         """End the connection, so that ``receive`` fails."""
@@ -97,7 +97,7 @@ class SourceConnection:
                 raise EOFError
             left -= len(line)
             if left <= 0:
-                raise ValueError("its login prints text without end")
+                raise ValueError("its login shell prints too much output")
         self._is_greeted = True
 
     def _write(self) -> None:
@@ -125,24 +125,26 @@ class SourceConnection:
         lines = self._stderr.strip().splitlines()
         reason = printable(b" ".join(lines[-2:]))[-400:]
         if self._is_greeted:
-            return Fault(UNREACHABLE, f"the connection to {url} broke: {reason or 'it was closed'}")
+            return Fault(
+                UNREACHABLE, f"the connection to {url} was lost: {reason or 'it was closed'}"
+            )
         if status == _SSH_FAILED and b"Host key verification failed" in self._stderr:
             return Fault(
                 FAILED,
-                f"{url} shows another host key than the one that was confirmed. If the host has "
-                "got a new one, run `novacron import source set NAME --confirm-host-key`",
+                f"{url} presents a different host key than the one that was confirmed. If the "
+                "change is expected, run `novacron import source set NAME --confirm-host-key`",
             )
         if status == _SSH_FAILED and b"Permission denied (" in self._stderr:
-            remedy = "Add this line to .ssh/authorized_keys there"
+            remedy = "Add this line to .ssh/authorized_keys on that host"
             return Fault(FAILED, f"{url}: {reason} {remedy}: {self._route['authorized_line']}")
         if status is None or status < 0 or status == _SSH_FAILED:
-            return Fault(UNREACHABLE, f"{url} cannot be reached: {reason or 'ssh has ended'}")
+            return Fault(UNREACHABLE, f"{url} cannot be reached: {reason or 'ssh exited'}")
         if status == _NO_SUCH_COMMAND:
             return Fault(FAILED, f"{url} has no python3 ({reason}): install it there")
         return Fault(
             FAILED,
-            f"{url} does not run the vault's program ({reason or f'status {status}'}): it needs "
-            "Python 3.6 or newer, a user with a shell, and no command= in the key's line",
+            f"{url} cannot run the import helper ({reason or f'status {status}'}): it needs Python "
+            "3.6 or newer, a user with a shell, and no command= in the key's line",
         )
 
 

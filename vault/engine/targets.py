@@ -118,7 +118,7 @@ def keep_file(
         if archive not in opened.manifest.archives:
             _write(place, opened, archive, data)
         elif archives.content(archives.find(opened, archive), name) != data:
-            raise Fault("name_taken", f"{place.url} has another file {kind}/{name} already")
+            raise Fault("name_taken", f"{place.url} already has a different file {kind}/{name}")
         files = opened.manifest.archives.list(sort_by=["ts"])
         same_kind = [info for info in files if info.name.startswith(f"{_FILE}.{kind}.")]
         surplus = same_kind[: -max(keep, 1)]

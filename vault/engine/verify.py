@@ -61,7 +61,7 @@ def _read(opened: Opened, place: Place, vm: str, backup: str, report: Report) ->
     """Return how many bytes a good backup has. Raises Fault."""
     report({"event": "ready"})
     if backup not in opened.manifest.archives:
-        raise Fault("backup_damaged", f"{place.url} has lost backup {backup}")
+        raise Fault("backup_damaged", f"backup {backup} is missing from {place.url}")
     archive = archives.find(opened, backup)
     items = archives.items(archive)
     files = {path: saved_chunks(item) for path, item in items.items()}
@@ -77,14 +77,14 @@ def _read(opened: Opened, place: Place, vm: str, backup: str, report: Report) ->
     if named:
         raise Fault(
             "backup_damaged",
-            f"data of {', '.join(named)} is damaged in {place.url}; the next backup writes anew "
-            "what the VM still has of it. Check the disks of the target",
+            f"data of {', '.join(named)} is damaged in {place.url}; the next backup rewrites the "
+            "data that the VM still has. Check the disks of the target",
         )
     if borrowed := [path for path, item in items.items() if borrowed_parts(item)]:
         raise Fault(
             "backup_damaged",
-            f"{', '.join(borrowed)} has parts that only later backups keep, since they were lost "
-            f"before: run `borg check --repair {place.repository(vm)}` before those are deleted",
+            f"{', '.join(borrowed)} has parts that were lost and now exist only in later backups: "
+            f"run `borg check --repair {place.repository(vm)}` before those are deleted",
         )
     return sum(sizes.values())
 

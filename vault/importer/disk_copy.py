@@ -38,7 +38,7 @@ def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, 
     is_off = _is_off(host, before) and _stayed_off(host, before, _poll(host, key))
     if is_final and not is_off:
         raise SourceRequestFailed(
-            f"{before.name} is not off for certain: its last copy cannot be made"
+            f"{before.name} is not confirmed off, so the final copy cannot be taken"
         )
     for disk in order["disks"]:
         sums = link.receive(frames.SUMS)
@@ -52,16 +52,16 @@ def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, 
     after = _poll(host, key)
     is_off = _stayed_off(host, before, after)
     if is_final and not is_off:
-        raise SourceRequestFailed(f"{before.name} was started or written to during its last copy")
+        raise SourceRequestFailed(f"{before.name} was started or written to during the final copy")
     if is_final and _options(_find_images(host, order, after)) != _options(images):
-        raise SourceRequestFailed(f"{before.name} has got other disks during its last copy")
+        raise SourceRequestFailed(f"the disks of {before.name} changed during the final copy")
     return {"many_moments": not is_off}
 
 
 def _poll(host: Host, key: str) -> VmState:
     state = host.states([key]).get(key)
     if state is None:
-        raise SourceRequestFailed(f"it has no VM {key} any more")
+        raise SourceRequestFailed(f"it no longer has the VM {key}")
     return state
 
 

@@ -45,5 +45,5 @@ def count_parts(size_bytes: int) -> int:
 def _read(stream: IO[bytes], count: int) -> bytes:
     data = stream.read(count)
     if len(data) < count:
-        raise EOFError("the other end has gone")
+        raise EOFError("the peer disconnected")
     return data

@@ -34,7 +34,7 @@ class VmState(NamedTuple):
 
 def unreadable(name: str, error: Exception) -> VmState:
     """Return the state of a VM that could not be inspected: neither off nor missing."""
-    message = f"it could not be looked at: {error}"
+    message = f"it could not be inspected: {error}"
     return VmState(name, UNKNOWN, obstacles=(("unreadable", message),))
 
 

@@ -86,8 +86,8 @@ class LibvirtHost(Host):
             stamp = last_start(self._log_directory(), name)
         except (OSError, EOFError) as error:
             power = UNKNOWN if is_stopped else power
-            cause = f"its log, which shows whether somebody starts it, cannot be read ({error})"
-            obstacles.append(("log_unreadable", f"{cause}: give the source's URL the user root"))
+            cause = f"its log, which shows whether it was started, cannot be read ({error})"
+            obstacles.append(("log_unreadable", f"{cause}: use the user root in the source's URL"))
         has_note = title.startswith((NOTE, NOTE_WITH_AUTOSTART))
         autostarts = facts["Autostart"] == "enable"
         return VmState(

@@ -103,7 +103,7 @@ def _shut_down(host: Host, order: Order, link: VaultLink) -> Any:
 def _ask_to_shut_down(host: Host, key: str, state: VmState) -> None:
     reasons = [message for code, message in state.obstacles if code in FORBID_SHUTDOWN]
     if state.power != RUNNING:
-        reasons.append("resume it first, since it does not run")
+        reasons.append("resume it first, because it is not running")
     if reasons:
         raise SourceRequestFailed(f"{state.name} was not asked to shut down: {reasons[0]}")
     try:

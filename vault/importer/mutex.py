@@ -66,8 +66,8 @@ def _bind(name: bytes, when_in_use: Callable[[], None]) -> socket.socket:
                 raise
         if time.monotonic() > deadline_s:
             raise SourceRequestFailed(
-                "an earlier request for this VM is still being carried out: look there for a "
-                "`virsh` or `qm` that hangs"
+                "an earlier request for this VM is still in progress: check the source host for a "
+                "hung `virsh` or `qm`"
             )
         when_in_use()
         time.sleep(PAUSE_S)

@@ -121,7 +121,7 @@ class NbdExport:
                 self.close()
                 reason = programs.stderr_tail(bytes(body))
                 raise SourceRequestFailed(
-                    f"qemu-nbd refuses ({reason}): it has to be 2.12 or newer"
+                    f"qemu-nbd rejected the request ({reason}): version 2.12 or newer is required"
                 )
             if kind == _ACK:
                 return replies
@@ -187,5 +187,5 @@ class NbdExport:
         stderr = self._stderr.read().rpartition(b"}': ")[2]
         self.close()
         return SourceRequestFailed(
-            f"qemu-nbd has ended: {programs.stderr_tail(stderr) or 'it was killed'}"
+            f"qemu-nbd exited: {programs.stderr_tail(stderr) or 'it was killed'}"
         )

@@ -57,7 +57,7 @@ def run(*argv: str, limit_s: Optional[float] = CHECK_LIMIT_S) -> str:
         output, stderr = process.communicate(timeout=limit_s)
     except subprocess.TimeoutExpired as late:
         process.kill()
-        message = f"`{title}` did not answer within {limit_s:g} s"
+        message = f"`{title}` did not respond within {limit_s:g} s"
         raise ProgramFailed(message, _text(late.output or b"")) from None
     finally:
         _running.discard(process)
@@ -124,7 +124,9 @@ def for_each(
             threading.Thread(target=execute, args=(key,), daemon=True).start()
         while count_open(limit_s):
             ended.wait(0.1)
-        late = SourceRequestFailed(f"no answer came within {limit_s:g} s: its storage may hang")
+        late = SourceRequestFailed(
+            f"no response within {limit_s:g} s: its storage may be unresponsive"
+        )
         return {key: results.get(key, late) for key in started_s}
 
 

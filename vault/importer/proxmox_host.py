@@ -109,7 +109,7 @@ class ProxmoxHost(Host):
                     time.sleep(0.1)
             if process.wait() != 0:
                 stderr.seek(0)
-                reason = programs.stderr_tail(stderr.read()) or "it did not begin"
+                reason = programs.stderr_tail(stderr.read()) or "it did not start"
                 raise SourceRequestFailed(f"`qm shutdown {key}` failed: {reason}")
 
     def lock(self, key: str, state: VmState) -> None:
@@ -148,7 +148,7 @@ def _get(query: str) -> List[Entry]:
     except ValueError:
         found = None
     if not isinstance(found, list):
-        raise SourceRequestFailed(f"`pvesh get {query}` has printed no list: {output[:200]!r}")
+        raise SourceRequestFailed(f"`pvesh get {query}` did not return a list: {output[:200]!r}")
     return found
 
 
@@ -187,7 +187,7 @@ def _state(key: str, here: Entry, in_cluster: Entry, tasks: List[Entry]) -> VmSt
     if lock == "suspended":
         obstacles.append(("suspended", f"it is hibernated: resume it (`qm start {key}`)"))
     elif lock and not is_ours:
-        remedy = f"wait for that to end, or run `qm unlock {key}` if nothing is under way"
+        remedy = f"wait for the task to finish, or run `qm unlock {key}` if nothing is in progress"
         obstacles.append(("locked", f"Proxmox has locked it ({lock}): {remedy}"))
     if in_cluster.get("hastate", "ignored") != "ignored":
         remedy = f"run `ha-manager remove vm:{key}` there"
@@ -206,7 +206,10 @@ def _state(key: str, here: Entry, in_cluster: Entry, tasks: List[Entry]) -> VmSt
 def _state_elsewhere(key: str, entry: Entry) -> VmState:
     """Return the state of a guest that is no VM of this node."""
     node = entry.get("node")
-    obstacle = ("other_node", f"it is on the Proxmox node {node}, which needs a source of its own")
+    obstacle = (
+        "other_node",
+        f"it is on the Proxmox node {node}, which must be added as a separate source",
+    )
     if entry.get("type", "qemu") != "qemu":
         remedy = f"move its services and data into a VM before you reinstall {node}"
         obstacle = ("container", f"it is a container, and only VMs can be imported: {remedy}")

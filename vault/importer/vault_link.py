@@ -43,7 +43,7 @@ class VaultLink:
             found, body = self._frames.get(timeout=limit_s)
         except Empty:
             raise frames.SourceRequestFailed(
-                "the vault did not answer in time; nothing was done"
+                "the vault did not respond in time; nothing was done"
             ) from None
         if found != kind:
             raise frames.SourceRequestFailed(f"the vault sent {found!r} instead of {kind!r}")

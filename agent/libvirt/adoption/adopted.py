@@ -87,7 +87,7 @@ class AdoptedDomains:
             try:
                 _file(self._directory, name).unlink(missing_ok=True)
             except OSError as error:
-                log.warning("%s: the copy of its definition stays: %s", name, error)
+                log.warning("%s: cannot delete the copy of its definition: %s", name, error)
 
     def _copy(self, domain: libvirt.virDomain) -> None:
         """Write a domain's definition to a file, if it has changed. Errors are only logged."""
@@ -102,7 +102,7 @@ class AdoptedDomains:
             durable_files.replace(_file(self._directory, name), xml.encode(), _FILE_MODE)
             self._written[name] = xml
         except (HypervisorError, libvirt.libvirtError, OSError, *UNREADABLE) as error:
-            log.info("%s: its definition is copied later: %s", name, error)
+            log.info("%s: its definition will be copied later: %s", name, error)
 
     def _advice(self, name: str) -> str:
         if self._directory is None or not (file := _file(self._directory, name)).exists():
@@ -124,7 +124,7 @@ def _define_again(domain: libvirt.virDomain) -> None:
     """
     root = parse_xml(xml_of(domain, _DEFINED))
     if root is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     metadata = root.find("./metadata")
     if metadata is None:
         metadata = etree.SubElement(root, "metadata")
@@ -143,4 +143,4 @@ def _disable_autostart(domain: libvirt.virDomain) -> None:
     """
     write_metadata(domain, {**read_attributes(domain), AUTOSTART: "yes"})
     domain.setAutostart(0)
-    log.warning("%s: its autostart is off again: only NovaCron starts VMs", domain.name())
+    log.warning("%s: autostart was disabled again: only NovaCron starts VMs", domain.name())

@@ -35,7 +35,7 @@ from shared.messages.foreign_domains import ForeignDomain
 from shared.model import ObservedPower
 
 _NO_DEFINITION = (
-    "libvirt does not return its definition: its QEMU may hang (virsh domstate), or names in it "
+    "libvirt does not return its definition: its QEMU may be hung (virsh domstate), or names in it "
     "are not UTF-8 (virsh dumpxml)"
 )
 
@@ -116,7 +116,7 @@ def _find(connection: libvirt.virConnect, definition: DomainDefinition) -> libvi
     """Return the domain of a definition, unless it belongs to another VM."""
     domain = find_domain(connection, definition.name)
     if domain is None or domain.UUIDString() != definition.uuid:
-        raise DomainNotFound(f"this node has no domain {definition.name!r} any more")
+        raise DomainNotFound(f"this node no longer has the domain {definition.name!r}")
     metadata = metadata_of(domain)
     if metadata is not None and metadata.vm_id != definition.vm_id:
         raise HypervisorError(f"domain {definition.name!r} belongs to {metadata.vm_id}")
@@ -192,7 +192,9 @@ def _describe(
 
 def _refusals(domain: libvirt.virDomain) -> Iterator[str]:
     if not domain.isPersistent():
-        yield "it is transient, and gone once it stops: define it (virsh dumpxml, virsh define)"
+        yield (
+            "it is transient, and disappears when it stops: define it (virsh dumpxml, virsh define)"
+        )
     elif domain.hasManagedSaveImage(0):
         yield "its guest's memory is saved (virsh managedsave): start it first"
 

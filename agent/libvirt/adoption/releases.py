@@ -143,7 +143,7 @@ def _define(
     metadata = None if domain is None else metadata_of(domain)
     if domain is not None:
         if metadata is None or metadata.vm_id != definition.vm_id:
-            raise HypervisorError(f"domain {definition.name!r} is not that of its VM")
+            raise HypervisorError(f"domain {definition.name!r} does not belong to this VM")
         definition = replace(definition, generation=metadata.generation)
     root = parse_xml(build_domain_xml(definition, layout))
     assert root is not None, "it was just built"
@@ -179,4 +179,4 @@ def _delete_checkpoints(domain: libvirt.virDomain) -> None:
         for kind in KINDS:
             delete_all_but(domain, read_disks(domain), (), kind)
     except (libvirt.libvirtError, HypervisorError) as error:
-        log.info("%s: marks of its backups stay on its disks: %s", domain.name(), error)
+        log.info("%s: backup dirty bitmaps remain on its disks: %s", domain.name(), error)

@@ -74,7 +74,7 @@ class DefinitionReader:
             return known[1]
         root = parse_xml(xml)
         if root is None:
-            raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+            raise HypervisorError("libvirt's domain XML cannot be parsed")
         definition = replace(read_definition(root), given=given_size(root))
         self._known[name, live] = source, definition
         while len(self._known) > _KNOWN_MAX:

@@ -25,8 +25,9 @@ def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bo
     job = domain.blockJobInfo(target, 0)
     if not job and not begins:
         raise HypervisorError(
-            f"the merge of disk {target} has ended early: check whether its pool is full, and read "
-            "QEMU's log. The guest goes on in the upper file; or another tool has made a new one"
+            f"the merge of disk {target} ended early: check whether its pool is full, and read "
+            "QEMU's log. The guest still uses the overlay, unless another tool has created a new "
+            "one"
         )
     if not job:
 
@@ -36,15 +37,15 @@ def merge_down(domain: libvirt.virDomain, target: str, lower: str, *, begins: bo
 
         if not start_job_safely(domain, target, start):
             raise HypervisorError(
-                f"disk {target} cannot be merged while the guest runs: its QEMU would leave out "
-                "what the guest writes as the merge begins. Update QEMU on its node, stop the VM "
-                "and start it again, then merge"
+                f"disk {target} cannot be merged while the guest runs: its QEMU would lose guest "
+                "writes made as the merge begins. Update QEMU on its node, stop the VM and start "
+                "it again, then merge"
             )
         return
     if job["type"] != libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_ACTIVE_COMMIT:
         raise HypervisorError(
-            f"another tool works on disk {target} (virsh blockjob {domain.name()} {target}): wait "
-            "until that has ended"
+            f"another tool is running a job on disk {target} (virsh blockjob {domain.name()} "
+            f"{target}): wait for it to finish"
         )
     root = parse_xml(xml_of(domain))
     disk = None if root is None else root.find(f"./devices/disk/target[@dev='{target}']/..")

@@ -78,13 +78,13 @@ _SOCKET_NAME = "novacron-backup.sock"
 _BITMAP = "dirty"
 
 _NO_BITMAP = (
-    "its changes are not marked: the disk is new, or was changed while the VM was off, or QEMU was "
+    "it has no dirty bitmap: the disk is new, or was changed while the VM was off, or QEMU was "
     "killed"
 )
-_BROKEN = "the marks of its changes are broken: QEMU or the node stopped without closing the disk"
+_BROKEN = "its dirty bitmap is inconsistent: QEMU or the node stopped without closing the disk"
 _BITMAPS_UNSUPPORTED = (
-    "the format of its file has no room for marks of changes (if it is a qcow2 file of an earlier "
-    "release, run qemu-img amend -o compat=1.1 FILE on its node while the VM is stopped)"
+    "its file format does not support dirty bitmaps (if it is a qcow2 file of an earlier release, "
+    "run qemu-img amend -o compat=1.1 FILE on its node while the VM is stopped)"
 )
 
 
@@ -164,8 +164,8 @@ class LibvirtBackups:
     async def check(self, name: str) -> None:
         if not await self._is_open(name):
             raise HypervisorError(
-                "QEMU no longer offers the disks: the VM has stopped or started since, or another "
-                "tool has ended the backup (virsh domjobabort)"
+                "QEMU no longer exports the disks: the VM has stopped or started since, or another "
+                "tool has aborted the backup (virsh domjobabort)"
             )
         await self._check_space({file.pool for file in self._scratch.get(name, ())})
 
@@ -176,7 +176,7 @@ class LibvirtBackups:
 
     async def end_leftovers(self) -> None:
         for name in await self._link.read(lambda connection: sorted({*_leftovers(connection)})):
-            log.warning("%s: a backup is ended that an earlier agent has begun", name)
+            log.warning("%s: aborting a backup from before the agent's restart", name)
             await self._close(name, None)
         for pool in self._settings.pools:
             try:
@@ -186,11 +186,11 @@ class LibvirtBackups:
                 left = (name for name in names if name.startswith(self._own_scratch))
                 await self._delete(PoolFile(pool=pool, name=name) for name in left)
             except (PoolAtWork, PoolSilent) as error:
-                log.info("pool %s is not searched for leftovers of backups: %s", pool, error)
+                log.info("cannot search pool %s for leftover backup files: %s", pool, error)
             except HypervisorUnavailable:
                 raise
             except HypervisorError as error:
-                log.info("pool %s is not searched for leftovers of backups: %s", pool, error)
+                log.info("cannot search pool %s for leftover backup files: %s", pool, error)
 
     async def _act(self, function: LibvirtCall[T]) -> T:
         return await self._link.call(self._connections, function, CALL_TIMEOUT_S)
@@ -204,7 +204,7 @@ class LibvirtBackups:
                     await asyncio.sleep(_CLOSE_PERIOD_S)
         except TimeoutError:
             raise HypervisorUnavailable(
-                f"libvirt has not ended the backup in {CLOSE_LIMIT_S:g} s"
+                f"libvirt did not close the backup within {CLOSE_LIMIT_S:g} s"
             ) from None
 
     async def _is_open(self, name: str) -> bool:
@@ -246,7 +246,7 @@ class LibvirtBackups:
                 return True
             except TimeoutError as error:
                 raise HypervisorUnavailable(
-                    f"the backup has not begun within {FROZEN_LIMIT_S:g} s"
+                    f"the backup did not start within {FROZEN_LIMIT_S:g} s"
                 ) from error
             except GuestSilent as no_answer:
                 log.info("%s: not frozen for its backup: %s", source.name, no_answer)
@@ -284,9 +284,9 @@ class LibvirtBackups:
             free_bytes = await self.free_bytes(pool)
             if free_bytes < RESERVE_BYTES:
                 raise HypervisorError(
-                    f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and a backup needs room "
-                    f"there for what the guest overwrites meanwhile; {RESERVE_BYTES / GIB:g} GiB "
-                    "must stay free for guests"
+                    f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and a backup needs "
+                    "scratch space there for blocks that the guest overwrites; "
+                    f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests"
                 )
 
     async def _make_scratch(
@@ -370,7 +370,7 @@ def _prepare(domain: libvirt.virDomain, source: BackupSource) -> _Prepared:
     if any(source.checkpoint in disk.checkpoints for disk in disks.values()):
         # The vault may have read the whole first attempt. Recreating the checkpoint would hide from
         # the next backup what the guest has written since.
-        raise HypervisorError("this backup has begun before")
+        raise HypervisorError("this backup was already started")
     checkpoints.delete_all_but(domain, checkpoints.read_disks(domain), {source.base, *source.keep})
     sizes_bytes = {name: int(domain.blockInfo(disk.target)[0]) for name, disk in disks.items()}
     if not source.base:
@@ -384,7 +384,7 @@ def _check_io_threads(domain: libvirt.virDomain) -> None:
     """Raise HypervisorError if a backup would crash QEMU; only adopted VMs have I/O threads."""
     root = parse_xml(xml_of(domain))
     if root is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     has_io_thread = root.find("./devices/*/driver[@iothread]") is not None
     if has_io_thread and qemu_version(domain).startswith("7."):
         raise HypervisorError(

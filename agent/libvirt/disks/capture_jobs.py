@@ -16,8 +16,8 @@ _NO_BACKUP = (
     libvirt.VIR_ERR_OPERATION_INVALID,  # the domain does not run
 )
 STUCK = (
-    "libvirtd died just as a backup or a standby's capture began, and has kept the job, which "
-    "keeps it from backing up, capturing or migrating the guest: stop the VM and start it again"
+    "libvirtd died as a backup or replication started, and left a stale job that blocks backups, "
+    "replication and migration of the guest: stop the VM and start it again"
 )
 
 

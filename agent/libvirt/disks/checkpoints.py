@@ -68,7 +68,7 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
 def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
     root = parse_xml(xml_of(domain))
     if root is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     inserted = _read_files(domain)
     found = []
     for disk in root.iterfind("./devices/disk"):
@@ -106,7 +106,7 @@ def record(domain: libvirt.virDomain, name: str, targets: tuple[str, ...]) -> tu
     except libvirt.libvirtError as error:
         if error.get_error_code() != libvirt.VIR_ERR_CHECKPOINT_INCONSISTENT:
             raise
-        log.info("%s: checkpoint %s is not whole: %s", domain.name(), name, error)
+        log.info("%s: checkpoint %s is incomplete: %s", domain.name(), name, error)
         if len(targets) == 1:
             return ()
     else:

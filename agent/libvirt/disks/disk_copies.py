@@ -48,7 +48,7 @@ _POLL_PERIOD_S = 0.02
 _THREADS = 24
 _NO_DIRECT_IO = (
     "the running guest's disk uses direct I/O, which does not work on the file system of the new "
-    "pool: stop the VM, and move the disk then"
+    "pool: stop the VM, then move the disk"
 )
 
 _log = logging.getLogger("agent.libvirt.disk_copies")
@@ -87,9 +87,9 @@ def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WH
         raise
     if not has_started:
         raise CopyNeedsStop(
-            f"disk {target} cannot be copied while the guest runs: its QEMU would leave out what "
-            "the guest writes as the copy begins. Stop the VM: the disk is copied before its next "
-            "start. Or update QEMU on its node first, and stop the VM then"
+            f"disk {target} cannot be copied while the guest runs: its QEMU would lose guest "
+            "writes made as the copy begins. Stop the VM: the disk is copied before its next "
+            "start. Or update QEMU on its node first, then stop the VM"
         )
 
 
@@ -97,7 +97,7 @@ def check_cached(domain: libvirt.virDomain, target: str) -> None:
     """Raise HypervisorError if a disk uses direct I/O: libvirt opens its copy in the same mode."""
     root = parse_xml(xml_of(domain))
     if root is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     if root.find(f"./devices/disk/target[@dev='{target}']/../driver[@cache='none']") is not None:
         raise HypervisorError(_NO_DIRECT_IO)
 
@@ -205,7 +205,7 @@ def find(domain: libvirt.virDomain, target: str) -> DiskCopy | None:
     """Return the progress of a disk's block copy; None if there is no such job."""
     root = parse_xml(xml_of(domain))
     if root is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     mirror = root.find(f"./devices/disk/target[@dev='{target}']/../mirror[@job='copy']")
     info = domain.blockJobInfo(target, 0) if mirror is not None else None
     if mirror is None or not info:
@@ -250,7 +250,9 @@ def end(domain: libvirt.virDomain, target: str) -> None:
     end_s = time.monotonic() + END_LIMIT_S
     while find(domain, target) is not None:
         if time.monotonic() > end_s:
-            raise PoolSilent(f"the copy of disk {target} does not end: its pool may hang")
+            raise PoolSilent(
+                f"the copy of disk {target} does not finish: its pool may be unresponsive"
+            )
         time.sleep(_POLL_PERIOD_S)
 
 
@@ -285,7 +287,7 @@ def ask_qemu(domain: libvirt.virDomain, command: str, **arguments: object) -> An
     asked = json.dumps({"execute": command, "arguments": arguments})
     answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, asked, 0))
     if "error" in answer:
-        raise HypervisorError(f"QEMU refuses {command}: {answer['error'].get('desc')}")
+        raise HypervisorError(f"QEMU rejected {command}: {answer['error'].get('desc')}")
     return answer["return"]
 
 

@@ -121,7 +121,7 @@ class LibvirtFetch:
         """Raise HypervisorError unless a pool has enough space: guests pause on a full pool."""
         free_bytes = await self._pools.call(pool, functools.partial(volumes.free_bytes, pool=pool))
         if free_bytes - RESERVE_BYTES < size_bytes:
-            size_text = f", and the files take {size_bytes / GIB:.1f}" if size_bytes else " by now"
+            size_text = f", and the files need {size_bytes / GIB:.1f}" if size_bytes else " now"
             raise HypervisorError(
                 f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free{size_text}; "
                 f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests"

@@ -72,7 +72,7 @@ _log = logging.getLogger("agent.libvirt.disks")
 
 # Block jobs of other tools: NovaCron only merges files that no guest writes to.
 _JOBS_OF_OTHERS: dict[int, str] = {
-    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_PULL: "a pull of blocks",
+    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_PULL: "a block pull",
     libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_COPY: "a copy",
     libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_ACTIVE_COMMIT: "a commit",
     libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_BACKUP: "a backup",
@@ -365,7 +365,7 @@ def _attached(domain: libvirt.virDomain, directories: Directories) -> tuple[Atta
 def _cdroms(domain: libvirt.virDomain) -> tuple[str | None, ...]:
     root = parse_xml(xml_of(domain))
     if root is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     sources = (drive.find("source") for drive in root.iterfind("./devices/disk[@device='cdrom']"))
     # An empty drive may also have a source element, without a file.
     files = ("" if source is None else source.get("file", "") for source in sources)
@@ -437,7 +437,7 @@ def _detach(domain: libvirt.virDomain, target: str) -> None:
 def _live_disks(domain: libvirt.virDomain) -> list[_LiveDisk]:
     root = parse_xml(xml_of(domain))
     if root is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     found = []
     for disk in root.findall("./devices/disk"):
         if disk.get("device") == "cdrom":

@@ -94,7 +94,7 @@ def _live_xml(domain: libvirt.virDomain) -> tuple[etree._Element, str]:
     xml = xml_of(domain)
     root, metadata = parse_xml(xml), read_metadata(xml)
     if root is None or metadata is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     return root, str(metadata.generation)
 
 

@@ -195,5 +195,5 @@ def _relink(connection: libvirt.virConnect, pool: str, name: str, upper: str, lo
     download(connection, volume, 0, HEAD_BYTES, pieces.append)
     head = b"".join(pieces)
     if backing_name(head) != upper:
-        raise HypervisorError(f"volume {name!r} is no overlay of {upper!r}")
+        raise HypervisorError(f"volume {name!r} is not an overlay of {upper!r}")
     upload(connection, volume, 0, [with_backing(head[:_PAGE_BYTES], str(lower))])

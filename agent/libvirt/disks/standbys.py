@@ -101,7 +101,7 @@ class LibvirtStandbys:
                     await asyncio.sleep(_CLOSE_PERIOD_S)
         except TimeoutError:
             raise HypervisorUnavailable(
-                f"libvirt has not ended the capture in {backups.CLOSE_LIMIT_S:g} s"
+                f"libvirt did not close the capture within {backups.CLOSE_LIMIT_S:g} s"
             ) from None
 
     async def keep_checkpoints(self, name: str, copies: Collection[str]) -> None:
@@ -114,7 +114,7 @@ class LibvirtStandbys:
 
     async def end_leftovers(self) -> None:
         for name in await self._link.read(lambda connection: sorted({*_leftovers(connection)})):
-            log.warning("%s: a capture is ended that an earlier agent has begun", name)
+            log.warning("%s: aborting a capture from before the agent's restart", name)
             await self.end_capture(name)
         await self._link.act(offline_merges.end_leftovers)
 
@@ -150,7 +150,7 @@ def _prepare(domain: libvirt.virDomain, source: CaptureSource) -> dict[str, Disk
     if any(checkpoint_of(source.copy) in disk.checkpoints for disk in disks.values()):
         # The standby's node may have the files of that capture. A new checkpoint of this name would
         # hide from the next one what the guest has written since.
-        raise HypervisorError("this capture has begun before")
+        raise HypervisorError("this capture was already started")
     _delete_all_but(domain, (source.base,))
     checkpoints.delete_temporary(domain, disks.values())
     based = {name: disk for name, disk in disks.items() if name in source.based}
@@ -192,7 +192,7 @@ def _begin(
         etree.SubElement(disk, "target", file=paths[name])
     try:
         if backups.record_base(domain, {name: disks[name] for name in changes}, base):
-            raise HypervisorError("the marks of its disks' changes were lost just now")
+            raise HypervisorError("the dirty bitmaps of its disks were just lost")
         domain.jobStats(_LAST_JOB)  # libvirt then forgets the outcome of an earlier job
         domain.backupBegin(
             etree.tostring(root, encoding="unicode"),
@@ -211,7 +211,9 @@ def _progress(domain: libvirt.virDomain) -> CaptureProgress:
     if is_over:
         is_backup = stats.get("operation") == libvirt.VIR_DOMAIN_JOB_OPERATION_BACKUP
         if not is_backup or stats["type"] != libvirt.VIR_DOMAIN_JOB_COMPLETED:
-            why = stats.get("errmsg") or "libvirtd has restarted, or another tool has ended the job"
+            why = (
+                stats.get("errmsg") or "libvirtd has restarted, or another tool has aborted the job"
+            )
             raise HypervisorError(f"QEMU has not written all of the disks: {why}")
         # libvirt tells of the end before QEMU has closed the files, and asks QEMU only after that.
         checkpoints.read_disks(domain)

@@ -23,9 +23,9 @@ async def forbid_autostart(link: LibvirtLink) -> None:
         await link.wait_connected()
         try:
             for name in await link.act(turn_off):
-                log.warning("%s: its autostart is off again: only NovaCron starts VMs", name)
+                log.warning("%s: autostart was disabled again: only NovaCron starts VMs", name)
         except HypervisorError as error:
-            log.info("the autostart of VMs is looked at later: %s", error)
+            log.info("the autostart check is postponed: %s", error)
 
 
 def turn_off(connection: libvirt.virConnect) -> tuple[str, ...]:

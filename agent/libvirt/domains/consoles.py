@@ -219,5 +219,5 @@ def _screenshot(connection: libvirt.virConnect, name: str, generation: int) -> b
             raise HypervisorError(f"the screen of {name!r} is too large for a screenshot")
     stream.finish()
     if kinds != [PNG]:
-        raise HypervisorError(f"this node's QEMU makes screenshots of type {kinds[0]}, not {PNG}")
+        raise HypervisorError(f"this node's QEMU takes screenshots of type {kinds[0]}, not {PNG}")
     return bytes(image)

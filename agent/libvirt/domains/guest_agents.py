@@ -140,7 +140,7 @@ class LibvirtGuestAgents:
 
         now_s = asyncio.get_running_loop().time()
         if self._unresponsive_until_s.get(name, 0.0) > now_s:
-            raise GuestSilent("no agent answers in the guest: none is connected")
+            raise GuestSilent("the guest agent does not respond: it is not connected")
         forgotten = self._forgotten
         try:
             return await self._link.ask_guest(run, timeout_s)
@@ -160,9 +160,9 @@ def _answer(domain: libvirt.virDomain, ask: Callable[[libvirt.virDomain], T]) ->
         if error.get_error_code() not in _UNRESPONSIVE_CODES:
             raise
         error_class = GuestSilent if _may_be_connected(domain) else _NotConnected
-        raise error_class(f"no agent answers in the guest: {error}") from error
+        raise error_class(f"the guest agent does not respond: {error}") from error
     except _UNREADABLE as error:
-        raise GuestSilent(f"the guest sent an invalid answer: {error!r:.200}") from error
+        raise GuestSilent(f"the guest sent an invalid response: {error!r:.200}") from error
 
 
 def _may_be_connected(domain: libvirt.virDomain) -> bool:
@@ -186,7 +186,7 @@ def _command(
         answer = libvirt_qemu.qemuAgentCommand(domain, command, timeout_s, 0)
     except libvirt.libvirtError as error:
         if error.get_error_code() in _REFUSED:
-            raise _CommandRefused(f"the agent in the guest refuses {name}: {error}") from error
+            raise _CommandRefused(f"the guest agent rejected {name}: {error}") from error
         raise
     return json.loads(answer)["return"]
 

@@ -50,7 +50,7 @@ def would_block(domain: libvirt.virDomain) -> bool:
 def xml_of(domain: libvirt.virDomain, flags: int = 0) -> str:
     """Return a domain's XML. Raises HypervisorError at once where libvirt would wait for it."""
     if would_block(domain):
-        raise HypervisorError(f"the QEMU of domain {domain.name()!r} does not answer libvirt")
+        raise HypervisorError(f"the QEMU of domain {domain.name()!r} does not respond to libvirt")
     return str(domain.XMLDesc(flags))
 
 

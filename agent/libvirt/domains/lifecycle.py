@@ -315,7 +315,7 @@ def undefine(connection: libvirt.virConnect, name: str, generation: int) -> None
     domain.undefineFlags(_FORGET_FLAGS | libvirt.VIR_DOMAIN_UNDEFINE_NVRAM)
     # Both wait for libvirt's lock: after a start that came first, the guest runs undefined.
     if find_domain(connection, name) is not None:
-        raise HypervisorError(f"domain {name!r} has started while it was undefined")
+        raise HypervisorError(f"domain {name!r} started while it was being undefined")
 
 
 def start(domain: libvirt.virDomain) -> None:

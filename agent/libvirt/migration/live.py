@@ -97,7 +97,7 @@ def check_source(
     if not domain.isActive():
         blockers.append(_blocker("not_running", "its domain is not running"))
     elif _operation(domain) is not None and not is_captured(domain):  # the agent ends that one
-        why = STUCK if is_stuck(domain) else "libvirt runs a job on its domain"
+        why = STUCK if is_stuck(domain) else "libvirt is running a job on its domain"
         blockers.append(_blocker("job_active", why))
     if not has_run and _is_untouched_since_arrival(domain, arrived=has_run is False):
         blockers.append(
@@ -121,7 +121,7 @@ def check_source(
         cpu_xml = node_cpu_xml(connection.getDomainCapabilities(None, *kind))
         if not cpu_xml:
             blockers.append(
-                _blocker("cpu", "its CPU is that of its node, and libvirt has no model for it")
+                _blocker("cpu", "it uses the host CPU, and libvirt has no model for it")
             )
     return SourceCheck(
         blockers=tuple(blockers),
@@ -154,7 +154,7 @@ def check_destination(
     with contextlib.suppress(libvirt.libvirtError):
         other = connection.lookupByUUIDString(question.domain_uuid)
         if other.name() != name:
-            blockers.append(_blocker("uuid_taken", f"domain {other.name()!r} has its UUID"))
+            blockers.append(_blocker("uuid_taken", f"domain {other.name()!r} has the same UUID"))
     return blockers
 
 

@@ -106,7 +106,7 @@ class NodeDevices:
             addresses = self._settings.devices.get(name)
             if addresses is None:
                 raise HypervisorError(
-                    f"this node has no devices {name!r}: name them in its agent's configuration "
+                    f"this node has no devices {name!r}: add them to its agent's configuration "
                     f"([devices.{name}])"
                 )
             free = [each for each in addresses if each not in faults.keys() | holders.running]
@@ -141,8 +141,8 @@ def _holders(connection: libvirt.virConnect, name: str) -> _Holders:
             continue
         if would_block(domain):
             raise HypervisorError(
-                f"the QEMU of domain {domain.name()!r} does not answer libvirt, so it is unknown "
-                "which devices it has: end it (virsh destroy), or wait until it answers"
+                f"the QEMU of domain {domain.name()!r} does not respond to libvirt, so it is "
+                "unknown which devices it uses: stop it (virsh destroy), or wait until it responds"
             )
         is_active = bool(domain.isActive())
         found = holders.running if is_active else holders.stopped
@@ -167,4 +167,4 @@ def pci_addresses(root: etree._Element) -> set[str]:
 
 
 def _is_held(name: str) -> str:
-    return f"domain {name!r} has it"
+    return f"domain {name!r} uses it"

@@ -159,8 +159,8 @@ def has_qemu_tls(settings: LibvirtSettings) -> bool:
         return all((settings.qemu_tls_dir / name).exists() for name in QEMU_TLS_FILES)
     except PermissionError:
         log.warning(
-            "%s: the agent may not read this directory, so VMs cannot migrate; it needs mode "
-            "0755, while only QEMU may read the keys in it",
+            "%s: the agent cannot read this directory, so VMs cannot migrate; it needs mode 0755, "
+            "while only QEMU may read the keys in it",
             settings.qemu_tls_dir,
         )
         return False

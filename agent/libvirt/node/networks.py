@@ -155,8 +155,8 @@ def _check_subnet(
     used = clashing(nat.subnet, active, is_there=is_there)
     if used is not None:
         raise HypervisorError(
-            f"network {network!r} ({nat.subnet}) cannot exist here: the node uses {used.subnet} "
-            f"already ({used.user}): create a network with another subnet"
+            f"network {network!r} ({nat.subnet}) cannot be created here: the node already uses "
+            f"{used.subnet} ({used.user}): create a network with another subnet"
         )
 
 

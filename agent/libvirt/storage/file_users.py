@@ -238,7 +238,7 @@ class FileUsers:
         }
         for domain in node.domains:
             if domain.files is None:
-                reason = f"domain {domain.name!r} does not answer, so its files are unknown"
+                reason = f"domain {domain.name!r} does not respond, so its files are unknown"
                 uncertainties.append(Uncertainty(reason=reason, volume=None))
                 continue
             for name, use in domain.files.items():

@@ -22,7 +22,7 @@ VOLUME = f"novacron-write-test.{os.uname().nodename}"
 
 _NOBODY = "65534"
 _REFUSED = re.compile("Permission denied|Operation not permitted")
-_REMEDY = "let this node's root write there; if it is on NFS, export it with no_root_squash"
+_REMEDY = "give root on this node write access; if it is on NFS, export it with no_root_squash"
 
 
 def write_fault(connection: libvirt.virConnect, name: str) -> str:
@@ -38,10 +38,10 @@ def write_fault(connection: libvirt.virConnect, name: str) -> str:
         # qemu-img's command line and output come before the system's message.
         cause = str(error).strip().rpartition(": ")[2]
         remedy = f": {_REMEDY}" if _REFUSED.search(cause) else ""
-        return f"storage pool {name!r} takes no new disks ({cause}){remedy}"
+        return f"storage pool {name!r} accepts no new disks ({cause}){remedy}"
     if owner == _NOBODY and _qemu_user(connection) not in ("0", _NOBODY):
-        cause = "they would belong to nobody, and QEMU could not open them"
-        return f"storage pool {name!r} takes no new disks ({cause}): {_REMEDY}"
+        cause = "they would be owned by the user nobody, and QEMU could not open them"
+        return f"storage pool {name!r} accepts no new disks ({cause}): {_REMEDY}"
     return ""
 
 

@@ -42,8 +42,8 @@ class PoolMounts:
             return
         if not is_mounted and not _has_files(connection, name):
             raise PoolSilent(
-                f"the file system of storage pool {name!r} is not mounted at {directory}: "
-                "mount it; if the directory itself is to hold the pool, put a file into it"
+                f"the file system of storage pool {name!r} is not mounted at {directory}: mount "
+                "it; if the directory itself should hold the pool, put a file into it"
             )
         if is_mounted:
             self._mounted[name] = str(directory)
@@ -64,7 +64,7 @@ class PoolMounts:
         try:
             durable_files.replace(self._file, msgspec.json.encode(self._mounted), _MODE)
         except OSError as error:
-            _log.warning("cannot remember which pools are mounted: %s", error)
+            _log.warning("cannot record which pools are mounted: %s", error)
 
 
 def _read(file: Path) -> dict[str, str]:
@@ -73,7 +73,7 @@ def _read(file: Path) -> dict[str, str]:
     except FileNotFoundError:
         return {}
     except (OSError, msgspec.DecodeError) as error:
-        _log.warning("%s is made anew: %s", os.fspath(file), error)
+        _log.warning("recreating %s: %s", os.fspath(file), error)
         return {}
 
 

@@ -95,7 +95,7 @@ class LibvirtPools:
                 _log.warning("pool %s is not usable: %s", submitted[each], error)
         for each in late:
             _log.warning(
-                "pool %s does not answer: VMs that do not use it are not affected", submitted[each]
+                "pool %s does not respond: VMs that do not use it are not affected", submitted[each]
             )
 
     def _ensure(self, connection: libvirt.virConnect, name: str, target: Path) -> None:
@@ -221,6 +221,6 @@ class LibvirtPools:
 
 def _unresponsive_error(pool: _Pool) -> PoolSilent:
     return PoolSilent(
-        f"storage pool {pool.name!r} does not answer: check on the node whether its files can be "
+        f"storage pool {pool.name!r} does not respond: check on the node whether its files can be "
         "read"
     )

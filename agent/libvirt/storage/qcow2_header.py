@@ -65,7 +65,7 @@ def with_backing(head: bytes, path: str) -> bytes:
     magic, version, begin, length, cluster_bits = _HEADER.unpack_from(head)
     name = path.encode()
     if len(name) > min(len(head) - begin, (1 << cluster_bits) - begin, _PATH_BYTES_MAX):
-        raise HypervisorError(f"the header has no room for the path {path!r}")
+        raise HypervisorError(f"the header has no space for the path {path!r}")
     header = _HEADER.pack(magic, version, begin, len(name), cluster_bits)
     padded = name.ljust(length, b"\0")
     return header + head[len(header) : begin] + padded + head[begin + len(padded) :]
@@ -83,7 +83,7 @@ def with_first_backing(head: bytes, path: str, format: str = "qcow2") -> bytes:
     (end,) = _LENGTH.unpack_from(head, _LENGTH_AT)
     while True:
         if end + _EXTENSION.size > len(head):
-            raise HypervisorError("the extensions of its header have no end")
+            raise HypervisorError("its header extensions are not terminated")
         kind, length = _EXTENSION.unpack_from(head, end)
         if not kind:
             break

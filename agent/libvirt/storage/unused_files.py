@@ -41,6 +41,6 @@ async def delete_unused(
         if keep_reason is None or keep_reason.use < _BLOCKING_USE[caution]:
             await delete_volume(file.pool, file.name)
             continue
-        retained.append(f"volume {file.name!r} in pool {file.pool!r} stays: {keep_reason.reason}")
+        retained.append(f"volume {file.name!r} in pool {file.pool!r} is kept: {keep_reason.reason}")
         log.warning("%s", retained[-1])
     return tuple(retained)

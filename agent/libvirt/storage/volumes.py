@@ -238,9 +238,9 @@ def check_arrival(
                 FieldError(
                     "",
                     "volume_exists",
-                    f"pool {pool!r} already has a volume {here[0]!r} here: if other nodes use "
-                    "the pool too, add it to their agents' shared_pools; if not, check "
-                    "whether another domain uses it, or an earlier stay of this VM left it",
+                    f"pool {pool!r} already has a volume {here[0]!r} here: if other nodes use the "
+                    "pool too, add it to their agents' shared_pools; if not, check whether another "
+                    "domain uses it, or this VM left it behind earlier",
                 )
             )
     return blockers

@@ -115,7 +115,7 @@ def build_domain_xml(definition: DomainDefinition, layout: DomainLayout) -> str:
         return etree.tostring(_domain(definition, layout), encoding="unicode")
     except ValueError as error:
         raise HypervisorError(
-            f"VM {definition.vm_id!r} has text that XML cannot hold: {error}"
+            f"VM {definition.vm_id!r} has characters that are invalid in XML: {error}"
         ) from error
 
 

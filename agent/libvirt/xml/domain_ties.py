@@ -140,7 +140,7 @@ def _ties_of_values(root: etree._Element) -> Iterator[str]:
         yield f"it is in the resource partition {partition}, which other nodes may lack"
     for label in root.iterfind("./seclabel"):
         if label.get("type") == "static":
-            yield "its security label is fixed (seclabel), and may be another domain's elsewhere"
+            yield "its security label is fixed (seclabel), and may be in use on another node"
     loader, nvram = root.findtext("./os/loader") or "", root.findtext("./os/nvram") or ""
     if loader and not loader.startswith(_FIRMWARE):
         yield f"its firmware is {loader}, a file of its node"
@@ -165,10 +165,10 @@ def tie_of_device(device: etree._Element) -> str:
         return f"its QEMU is {device.text}, which another node may not have"
     kind = device.get("type", "")
     if kind not in _DEVICES[tag].split() and _DEVICES[tag] != _ANY:
-        return f"its {tag} device is one of its node ({kind})"
+        return f"its {tag} device belongs to its node ({kind})"
     acceleration = device.find("./model/acceleration")
     if acceleration is not None and "yes" in acceleration.attrib.values():
-        return "its video card draws with its node's graphics card (acceleration)"
+        return "its video card uses its node's GPU (acceleration)"
     return ""
 
 
@@ -200,7 +200,7 @@ def tie_of_memory(device: etree._Element) -> str:
     """Return how a memory module ties a domain; a persistent one holds data."""
     model = device.get("model", "?")
     if model in _VOLATILE_MEMORY:
-        return f"it has a memory module ({model}), for which another node may lack room"
+        return f"it has a memory module ({model}), for which another node may lack capacity"
     return Tie(TieCode.UNKNOWN_DEVICE, "memory").encode()
 
 
@@ -227,25 +227,25 @@ def tie_of_screen(graphics: etree._Element) -> str:
     """
     kind = graphics.get("type", "")
     if kind not in ("vnc", "spice"):
-        return f"its screen is shown on its node ({kind})"
+        return f"its display is shown on its node ({kind})"
     sockets = [graphics.get("socket", "")]
     sockets += [each.get("socket", "") for each in graphics.iterfind("./listen")]
     fixed = next(
         (socket for socket in sockets if socket and not socket.startswith("/var/lib/libvirt/")), ""
     )
     if fixed:
-        return f"its screen is served at the socket {fixed} of its node"
+        return f"its display listens on the socket {fixed} of its node"
     if graphics.find("./listen[@type='network']") is not None:
-        return "its screen is served in a network of its node"
+        return "its display listens on a network of its node"
     gl = graphics.find("./gl")
     if gl is not None and gl.get("enable", "yes") != "no":
-        return "its screen is drawn by its node's graphics card (gl)"
+        return "its display is rendered by its node's GPU (gl)"
     ports = [] if graphics.get("autoport") == "yes" else ["port", "tlsPort"]
     ports += [] if graphics.get("websocketGenerated") == "yes" else ["websocket"]
     for name in ports:
         if graphics.get(name, "-1") not in ("-1", "0", ""):
             return (
-                f"its screen has the fixed {kind} {name} {graphics.get(name)}, which may be taken "
-                "elsewhere: let libvirt choose one (autoport='yes')"
+                f"its display has the fixed {kind} {name} {graphics.get(name)}, which may be in "
+                "use elsewhere: let libvirt choose one (autoport='yes')"
             )
     return ""

@@ -129,7 +129,7 @@ def describe_xml(xml: str, resources: NodeResources) -> Described:
         # A record that cannot be decoded must never be stored.
         spec = unpack(pack(spec), VmSpec)
     except RecordUnreadable as error:
-        return Described(spec=None, refused=f"it does not fit into a VM's spec: {error}")
+        return Described(spec=None, refused=f"its configuration is not supported: {error}")
     return Described(
         spec=spec,
         title=root.findtext("./title") or "",
@@ -146,13 +146,13 @@ def _refusals(root: etree._Element, disks: tuple[DiskSpec, ...]) -> Iterator[str
     memory_mib = _number(root.findtext("./memory")) // KIB
     if memory_mib < MEMORY_MIB_MIN:
         yield (
-            f"it has {memory_mib} MiB of memory, and a VM has at least {MEMORY_MIB_MIN}: give it "
-            "more (virsh setmaxmem, virsh setmem)"
+            f"it has {memory_mib} MiB of memory, but the minimum is {MEMORY_MIB_MIN}: give it more "
+            "(virsh setmaxmem, virsh setmem)"
         )
     if len(disks) > DISKS_MAX:
         yield (
-            f"it has {len(disks)} disks in storage pools, and a VM has at most {DISKS_MAX}: detach "
-            "some (virsh detach-disk), or put their data on fewer"
+            f"it has {len(disks)} disks in storage pools, but the limit is {DISKS_MAX}: detach "
+            "some (virsh detach-disk), or consolidate them"
         )
 
 
@@ -160,12 +160,12 @@ def _notes(root: etree._Element, spec: VmSpec) -> Iterator[str]:
     """Yield where a domain uses less than its maximum; the maximum counts for the VM."""
     vcpus = _number(_attribute(root, "vcpu", "current"))
     if 0 < vcpus < spec.vcpus:
-        yield f"counts with its maximum of {spec.vcpus} vCPUs; it used {vcpus} when last read"
+        yield f"is counted with its maximum of {spec.vcpus} vCPUs; it used {vcpus} when last read"
     memory_mib = -(-_number(root.findtext("./currentMemory")) // KIB)
     if 0 < memory_mib < spec.memory_mib:
         yield (
-            f"counts with its maximum of {spec.memory_mib} MiB of memory; it used "
-            f"{memory_mib} MiB when last read"
+            f"is counted with its maximum of {spec.memory_mib} MiB of memory; it used {memory_mib} "
+            "MiB when last read"
         )
 
 
@@ -304,7 +304,7 @@ def _tie_of_screen(device: etree._Element) -> str:
     listens |= {each.get("address", "") for each in device.iterfind("./listen")}
     elsewhere = sorted(listens - _ANYWHERE)
     if elsewhere:
-        return f"its screen is served at its node's address {elsewhere[0]}"
+        return f"its display listens on its node's address {elsewhere[0]}"
     return tie_of_screen(device)
 
 

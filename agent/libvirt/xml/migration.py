@@ -53,7 +53,7 @@ def destination_xml(xml: str, definition: DomainDefinition, layout: DestinationL
     if len(disks) != len(layout.disk_paths) or len(bridges) != len(layout.bridges):
         files = ", ".join(str(source.get("file")) for source in disks)
         raise HypervisorError(
-            f"domain {definition.name!r} has other disks or NICs than its VM: "
+            f"domain {definition.name!r} has different disks or NICs than its VM: "
             f"{files or 'no disks'} and {len(bridges)} NICs, instead of "
             f"{', '.join(layout.disk_paths) or 'no disks'} and {len(layout.bridges)}. If the VM "
             "was adopted, release it and adopt it again"
@@ -138,7 +138,7 @@ def _disks(root: etree._Element) -> list[tuple[str, etree._Element]]:
 def _root(xml: str) -> etree._Element:
     root = parse_xml(xml)
     if root is None:
-        raise HypervisorError("libvirt's XML of the domain cannot be parsed")
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
     return root
 
 

@@ -53,7 +53,9 @@ def chat_body(form: Form, text: str, link: str) -> bytes:
 
 def webhook_test_body(form: Form, name: str, console: str) -> bytes:
     """Return what ``webhook test`` sends to a chat."""
-    return chat_body(form, f"This is a test of the webhook {name}: its events come here", console)
+    return chat_body(
+        form, f"This is a test of the webhook {name}: its events will be sent here", console
+    )
 
 
 def cut(text: str, most: int) -> str:

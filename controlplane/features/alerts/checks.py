@@ -17,7 +17,7 @@ def check_alert_routes(routes: Iterable[AlertRoute]) -> Iterator[Issue]:
                 kind="alert-route",
                 id=route.id,
                 name=route.name,
-                detail=f"messages about alerts do not arrive: {route.undelivered}",
-                remedy=f"mend the receiver, then novacron alert route test {NAME}",
+                detail=f"alert notifications are not being delivered: {route.undelivered}",
+                remedy=f"fix the receiver, then novacron alert route test {NAME}",
                 verdict=FindingVerdict.FAILED,
             )

@@ -47,7 +47,7 @@ class NameLookups:
 
     def _start(self, name: str) -> asyncio.Future[_Found]:
         if len(self._in_flight) >= LOOKUPS_MAX:
-            raise OSError("too many names are being looked up")
+            raise OSError("too many DNS lookups are in progress")
         loop = asyncio.get_running_loop()
         # A daemon: a replica that ends does not wait for it.
         threading.Thread(target=self._run, args=(loop, name), name="lookup", daemon=True).start()

@@ -62,14 +62,14 @@ class Mailer:
                 return await self._deliver(recipients, mail, limit)
         except TimeoutError:
             raise DeliveryFailed(
-                f"the mail server {address} has not taken the mail in time"
+                f"the mail server {address} did not accept the email in time"
             ) from None
         except SMTPRecipientsRefused as error:
             refused = "; ".join(f"{each.recipient}: {_answer(each)}" for each in error.recipients)
-            raise DeliveryFailed(f"the mail server {address} refuses {refused}") from error
+            raise DeliveryFailed(f"the mail server {address} rejected {refused}") from error
         except SMTPResponseException as error:
             raise DeliveryFailed(
-                f"the mail server {address} refuses it: {_answer(error)}"
+                f"the mail server {address} rejected the email: {_answer(error)}"
             ) from error
         except (SMTPException, OSError, ValueError) as error:
             raise DeliveryFailed(self._why(error)) from error
@@ -107,7 +107,7 @@ class Mailer:
         if not client.supports_extension("starttls"):
             raise DeliveryFailed(
                 'the mail server does not offer STARTTLS: set tls = "tls" in [alerts.mail] of the '
-                "replicas' configuration if its port is for TLS alone (465)"
+                "replicas' configuration if its port uses implicit TLS (465)"
             )
         await client.starttls()
 
@@ -122,8 +122,8 @@ class Mailer:
             await client.login(settings.user, password)
         except SMTPResponseException as error:
             raise DeliveryFailed(
-                f"the mail server {settings.server} refuses the user {settings.user} and its "
-                f"password: {_answer(error)}"
+                f"the mail server {settings.server} rejected the credentials of user "
+                f"{settings.user}: {_answer(error)}"
             ) from error
 
     def _why(self, error: Exception) -> str:
@@ -135,8 +135,8 @@ class Mailer:
             return f"the mail server {self._settings.server} cannot be used: {error}"
         return (
             f"the certificate of the mail server {self._settings.server} is not trusted "
-            f"({cause.verify_message}): name the file with its CA as ca in [alerts] of the "
-            "replicas' configuration"
+            f"({cause.verify_message}): set ca to its CA file in [alerts] of the replicas' "
+            "configuration"
         )
 
 

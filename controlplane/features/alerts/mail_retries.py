@@ -88,7 +88,7 @@ class Repeats:
         try:
             problem = await self._deliver(notice.route, self._compose(notice))
         except DeliveryFailed as failed:
-            log.warning("alert route %s: %s (try %d)", notice.route.name, failed, repeat.tries)
+            log.warning("alert route %s: %s (attempt %d)", notice.route.name, failed, repeat.tries)
             problem = str(failed)
             if repeat.tries <= len(PAUSES_S) - 1:
                 repeat.due_s = asyncio.get_running_loop().time() + self._pause_s(repeat.tries)

@@ -114,7 +114,7 @@ def webhook_body(message: Message) -> bytes:
 def chat_line(message: Message) -> tuple[str, str]:
     """Return the text for a chat, with the worst alerts and the number of others, and its link."""
     if not message.alerts:
-        text = f"This is a test of the alert route {message.route}: its alerts come here"
+        text = f"This is a test of the alert route {message.route}: its alerts will be sent here"
         return text, message.console
     is_over = message.type is MessageType.RESOLVED
     parts = [
@@ -144,16 +144,16 @@ def mail_text(message: Message) -> str:
 
 def _mail_lines(message: Message) -> Iterator[str]:
     if not message.alerts:
-        yield f"This is a test of the alert route {message.route}. Its alerts will come here."
+        yield f"This is a test of the alert route {message.route}. Its alerts will be sent here."
         yield ""
     for alert in message.alerts[:MAIL_ALERTS_MAX]:
         yield from _alert_lines(alert, message.console)
         yield ""
     left_out = len(message.alerts) - MAIL_ALERTS_MAX
     if left_out > 0:
-        yield f"{left_out} more are left out here: novacron alert ls"
+        yield f"{left_out} more are not shown: novacron alert ls"
         yield ""
-    yield f"Cell {message.cell}, {message.console}"
+    yield f"Cluster {message.cell}, {message.console}"
 
 
 def _alert_lines(alert: Alert, console: str) -> Iterator[str]:

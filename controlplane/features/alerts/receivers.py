@@ -97,13 +97,13 @@ class ConfiguredReceivers:
 
 
 _NO_MAIL = (
-    "the replicas know no mail server: set server and sender in [alerts.mail] of every replica's "
+    "no mail server is configured: set server and sender in [alerts.mail] of every replica's "
     "configuration, and restart them"
 )
 
 
 def _text(refused: Mapping[str, str]) -> str:
-    return "; ".join(f"{address} is refused: {why}" for address, why in refused.items())
+    return "; ".join(f"{address} was rejected: {why}" for address, why in refused.items())
 
 
 def _faults(settings: AlertSettings, tls: ssl.SSLContext) -> Iterator[FieldError]:
@@ -126,5 +126,5 @@ def _mail_faults(mail: MailSettings) -> Iterator[FieldError]:
     if mail.user and mail.password_file is None:
         yield FieldError("/alerts/mail/password_file", "missing", "is required with a user")
     if mail.user and mail.tls == "none":
-        message = "must be starttls or tls: without, others could read the password of user"
+        message = "must be starttls or tls: otherwise the password is sent unencrypted"
         yield FieldError("/alerts/mail/tls", "not_allowed", message)

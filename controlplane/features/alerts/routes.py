@@ -12,6 +12,6 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/alert-routes/{alert_route}/actions/test",
         send_test_message,
-        "Send a test message to a route's mail addresses or webhook",
+        "Send a test message to a route's email addresses or webhook",
     ),
 )

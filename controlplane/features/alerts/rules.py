@@ -116,7 +116,7 @@ RULES: tuple[AlertRule, ...] = (
         # An election takes some 15 s.
         for_s=MINUTE_S,
         severity=Severity.CRITICAL,
-        summary="No replica leads: nothing can be changed, and lost VMs are not started elsewhere",
+        summary="The cluster has no leader: changes and HA restarts are not possible",
     ),
     AlertRule(
         name="store_full",
@@ -124,7 +124,7 @@ RULES: tuple[AlertRule, ...] = (
         above=0,
         for_s=0,
         severity=Severity.CRITICAL,
-        summary="etcd refuses all changes: it is full, or its members differ",
+        summary="etcd rejects all writes: it is full, or its members are inconsistent",
     ),
     AlertRule(
         name="nodes_silent",
@@ -133,7 +133,7 @@ RULES: tuple[AlertRule, ...] = (
         above=2,
         for_s=MINUTE_S,
         severity=Severity.CRITICAL,
-        summary="{value} nodes are silent at once, so NovaCron switches none of them off by itself",
+        summary="{value} nodes are unreachable at once, so automatic fencing is paused",
     ),
     AlertRule(
         name="node_silent",
@@ -143,7 +143,7 @@ RULES: tuple[AlertRule, ...] = (
         # By then a node with power devices is off, and its VMs run elsewhere: that wakes nobody.
         for_s=2 * MINUTE_S,
         severity=Severity.CRITICAL,
-        summary="Node {node} is silent: until it is proven off, its VMs start nowhere else",
+        summary="Node {node} is unreachable: its VMs cannot restart elsewhere until it is fenced",
         hidden_by="nodes_silent",
     ),
     AlertRule(
@@ -156,7 +156,9 @@ RULES: tuple[AlertRule, ...] = (
         part=0.1,
         for_s=MINUTE_S,
         severity=Severity.CRITICAL,
-        summary="Pool {pool}[ of {node}] is full or does not answer: guests that write there pause",
+        summary=(
+            "Pool {pool}[ of {node}] is full or unresponsive: guests that write to it are paused"
+        ),
     ),
     AlertRule(
         name="vms_not_starting",
@@ -166,7 +168,7 @@ RULES: tuple[AlertRule, ...] = (
         # The figure has waited for five minutes already.
         for_s=MINUTE_S,
         severity=Severity.CRITICAL,
-        summary="VMs that should run and have not started for five minutes: {value}",
+        summary="VMs that have failed to start for five minutes: {value}",
     ),
     AlertRule(
         name="foreign_writes",
@@ -189,7 +191,7 @@ RULES: tuple[AlertRule, ...] = (
         # update of a slow machine may take this long.
         for_s=MINUTE_S,
         severity=Severity.WARNING,
-        summary="Node {node} gets no VMs: libvirt there does not answer, or starts no guests",
+        summary="Node {node} accepts no VMs: libvirt does not respond or cannot start guests",
     ),
     AlertRule(
         name="overlay_changes_wait",
@@ -198,7 +200,7 @@ RULES: tuple[AlertRule, ...] = (
         # A new leader serves after seconds, and after a restore within a minute.
         for_s=2 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="Changes of overlay networks wait: guests that start are not connected to them",
+        summary="Overlay network changes are pending: newly started guests are not connected",
     ),
     AlertRule(
         name="node_overlay_fault",
@@ -208,7 +210,9 @@ RULES: tuple[AlertRule, ...] = (
         # apt stops Open vSwitch while it updates it.
         for_s=2 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="Node {node} does not follow overlay networks, and gets no VMs in them",
+        summary=(
+            "Node {node} does not apply overlay network changes, and accepts no VMs that use them"
+        ),
     ),
     AlertRule(
         name="node_off",
@@ -218,7 +222,7 @@ RULES: tuple[AlertRule, ...] = (
         # One that was switched off by its power devices boots again in less.
         for_s=15 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="Node {node} was lost, and has not come back",
+        summary="Node {node} failed and is still offline",
     ),
     AlertRule(
         name="store_at_risk",
@@ -227,7 +231,7 @@ RULES: tuple[AlertRule, ...] = (
         # A machine reboots in less.
         for_s=10 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="If etcd loses one more member, nothing can be changed any more",
+        summary="etcd loses quorum if one more member fails, which blocks all changes",
         hidden_by="no_leader",
     ),
     AlertRule(
@@ -236,7 +240,7 @@ RULES: tuple[AlertRule, ...] = (
         above=85,
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="etcd has used {value} % of its quota; from 90 % on, new VMs are refused",
+        summary="etcd has used {value} % of its quota; at 90 %, new VMs are rejected",
         hidden_by="store_full",
     ),
     AlertRule(
@@ -245,7 +249,7 @@ RULES: tuple[AlertRule, ...] = (
         above=1,
         for_s=10 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="{value} % of etcd's answers take longer than 250 ms, and every change waits",
+        summary="{value} % of etcd requests take longer than 250 ms, which delays every change",
     ),
     AlertRule(
         name="migrations_stuck",
@@ -254,7 +258,7 @@ RULES: tuple[AlertRule, ...] = (
         above=0,
         for_s=MINUTE_S,
         severity=Severity.WARNING,
-        summary="Migrations without progress for ten minutes: {value}; their guests run on",
+        summary="Migrations without progress for ten minutes: {value}; their guests keep running",
     ),
     AlertRule(
         name="pool_fills",
@@ -269,7 +273,7 @@ RULES: tuple[AlertRule, ...] = (
         part=0.4,
         for_s=30 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="Pool {pool}[ of {node}] will be full within a day, if it fills on as it does now",
+        summary="Pool {pool}[ of {node}] will be full within a day at the current rate",
         hidden_by="pool_full",
     ),
     AlertRule(
@@ -282,7 +286,7 @@ RULES: tuple[AlertRule, ...] = (
         above=20,
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="Programs on {node} wait for memory for {value} % of the time",
+        summary="Memory pressure on {node}: processes are stalled {value} % of the time",
     ),
     AlertRule(
         name="clock_off",
@@ -301,7 +305,7 @@ RULES: tuple[AlertRule, ...] = (
         above=0,
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="VMs on {node} that run many times slower, without the KVM that it has: {value}",
+        summary="VMs on {node} that use slow emulation although KVM is available: {value}",
     ),
     AlertRule(
         name="node_not_fenceable",
@@ -311,8 +315,10 @@ RULES: tuple[AlertRule, ...] = (
         # Replicas ask the devices every ten minutes.
         for_s=15 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="The power devices of {node} cannot switch it off: if it fails, its VMs wait for a "
-        "person",
+        summary=(
+            "Node {node} cannot be fenced by its power devices: an HA restart would need an "
+            "administrator"
+        ),
     ),
     AlertRule(
         name="node_certificate_ends",
@@ -323,7 +329,7 @@ RULES: tuple[AlertRule, ...] = (
         below=2 * DAY_S,
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="The certificate of node {name} ends within two days, and was not renewed",
+        summary="The certificate of node {name} expires within two days, and was not renewed",
     ),
     AlertRule(
         name="replica_certificate_ends",
@@ -334,7 +340,7 @@ RULES: tuple[AlertRule, ...] = (
         below=14 * DAY_S,
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="The certificate of replica {name} ends within two weeks",
+        summary="The certificate of replica {name} expires within two weeks",
     ),
     AlertRule(
         name="api_key_ends",
@@ -343,8 +349,10 @@ RULES: tuple[AlertRule, ...] = (
         above=0,
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="API key {key} of {owner} ({key_id}) is in use, and ends or stops within a week, "
-        "or just has",
+        summary=(
+            "API key {key} of {owner} ({key_id}) is in use, and expires or is suspended within a "
+            "week (or just did)"
+        ),
     ),
     AlertRule(
         name="backup_overdue",
@@ -353,7 +361,7 @@ RULES: tuple[AlertRule, ...] = (
         above=2 * DAY_S,
         for_s=0,
         severity=Severity.WARNING,
-        summary="The control plane was not backed up for two days",
+        summary="The control plane has not been backed up for two days",
     ),
     AlertRule(
         name="vms_not_backed_up",
@@ -363,7 +371,7 @@ RULES: tuple[AlertRule, ...] = (
         # The plan says how long a VM may be without a backup.
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="VMs without a good backup for longer than plan {plan} allows: {value}",
+        summary="VMs with an overdue backup in plan {plan}: {value}",
     ),
     AlertRule(
         name="standby_overdue",
@@ -373,7 +381,7 @@ RULES: tuple[AlertRule, ...] = (
         # The standby's interval says how old a copy may be.
         for_s=MINUTE_S,
         severity=Severity.WARNING,
-        summary="VMs of tenant {tenant} without a recent copy by standby {standby}: {value}",
+        summary="VMs of tenant {tenant} with overdue replication (standby {standby}): {value}",
     ),
     AlertRule(
         name="events_undelivered",
@@ -404,7 +412,7 @@ RULES: tuple[AlertRule, ...] = (
         for_s=0,
         waits_for_figure=True,
         severity=Severity.WARNING,
-        summary="Tenant {tenant} will use {value} % of this month's budget if it goes on like this",
+        summary="Tenant {tenant} will use {value} % of this month's budget at the current rate",
     ),
     AlertRule(
         name="order_due",
@@ -414,7 +422,7 @@ RULES: tuple[AlertRule, ...] = (
         # The forecast keeps its dates steady.
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
-        summary="Order hardware within a week: {resource}[ {pool}] may be full before it arrives",
+        summary="Order hardware within a week: {resource}[ {pool}] may be full before delivery",
     ),
     AlertRule(
         name="old_guest_runs",
@@ -423,7 +431,7 @@ RULES: tuple[AlertRule, ...] = (
         above=0,
         for_s=0,
         severity=Severity.CRITICAL,
-        summary="The old guest of import {import} runs again at its source",
+        summary="The source VM of import {import} is running again",
     ),
 )
 RULE_BY_NAME = {rule.name: rule for rule in RULES}

@@ -25,11 +25,11 @@ class AlertQuery(PageQuery, frozen=True, kw_only=True):
 
 
 class AlertView(Struct, frozen=True, kw_only=True):
-    """A fault that people have to know of. ``labels`` name its object.
+    """A problem that needs attention. ``labels`` identify the affected object.
 
-    ``runbook`` is the page of the documentation that says what to do. ``silenced_until``: nobody is
-    told of it before; null if it is not silenced, by one of ``silences``. A resolved alert is
-    listed until everybody who was told of it knows.
+    ``runbook`` is the manual page that says what to do. ``silenced_until``: ``silences`` suppress
+    notifications until then; null if the alert is not silenced. A resolved alert is listed until
+    all its recipients have been notified.
     """
 
     id: str

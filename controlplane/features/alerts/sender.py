@@ -176,7 +176,7 @@ class Sender:
         batch.total_failures += 1
         notice, why = batch.notice, str(failed)
         log.warning(
-            "alert route %s has not taken message %s (try %d): %s",
+            "alert route %s did not accept message %s (attempt %d): %s",
             *(notice.route.name, batch.message and batch.message.id, batch.failures, why),
         )
         if failed.is_gone or batch.failures > len(PAUSES_S):

@@ -24,7 +24,7 @@ MailAddress = Annotated[
         max_length=254,
         pattern=r"^[A-Za-z0-9.!#$%&'*+/=?^_`{|}~-]{1,64}"
         r"@[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$",
-        description="a mail address, such as ada@example.com",
+        description="an email address, such as ada@example.com",
     ),
 ]
 
@@ -32,7 +32,7 @@ MailAddress = Annotated[
 class MailSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """``tls``: usually ``starttls`` for port 587, ``tls`` for 465; ``none`` never sends a password.
 
-    ``password_file``: has the password of ``user``.
+    ``password_file``: contains the password of ``user``.
     """
 
     server: Address
@@ -43,10 +43,10 @@ class MailSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class AlertSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``hosts``: webhooks elsewhere get no alerts.
+    """``hosts``: the hosts to which alert webhooks may be sent.
 
-    ``ca``: has further CAs, for webhooks and the mail server. ``allow_http``: webhooks may also
-    have http URLs, and others in the network can read the alerts.
+    ``ca``: a file with additional CAs for webhooks and the mail server. ``allow_http``: also allow
+    http URLs, which send alerts unencrypted.
     """
 
     hosts: tuple[WebhookAddress, ...] = ()

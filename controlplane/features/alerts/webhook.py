@@ -79,7 +79,7 @@ def signing_key(secret: str) -> bytes:
     if not secret.startswith(SECRET_PREFIX) or not SECRET_BYTES_MIN <= len(key) <= SECRET_BYTES_MAX:
         raise ValueError(
             f"must be {SECRET_PREFIX} and {SECRET_BYTES_MIN} to {SECRET_BYTES_MAX} random bytes in "
-            "base64, or left out: then one is made"
+            "base64, or omitted to generate one"
         )
     return key
 

@@ -66,15 +66,17 @@ class WebhookClient:
             addresses = await self._lookups.addresses(target.host)
         except OSError as error:
             why = error.strerror or error
-            raise NotDelivered(f"the name {target.host} cannot be looked up: {why}") from error
+            raise NotDelivered(f"the name {target.host} cannot be resolved: {why}") from error
         usable = [address for address in addresses if is_usable(target.host, address)]
         if not usable:
             raise NotDelivered(
-                f"the name {target.host} leads to an address to which webhooks may not be sent"
+                f"the name {target.host} resolves to an address that is not allowed for webhooks"
                 if is_tenants
-                else f"the name {target.host} means {', '.join(addresses)}, an address that only "
-                "the replica's machine or its network segment has: use that address in the URL, "
-                "and in hosts of [alerts], if it is meant"
+                else (
+                    f"the name {target.host} resolves to {', '.join(addresses)}, a loopback or "
+                    "link-local address: if this is intended, use that address in the URL and in "
+                    "hosts of [alerts]"
+                )
             )
         if target.scheme == "https":
             async with self._handshakes:
@@ -83,10 +85,13 @@ class WebhookClient:
             return await connect(target, usable, self._tls, CONNECT_LIMIT_S)
         except ssl.SSLCertVerificationError as error:
             remedy = (
-                "give the receiver a valid one, or ask a cluster-admin to trust its CA"
+                "install a valid certificate on the receiver, or ask a cluster-admin to trust its "
+                "CA"
                 if is_tenants
-                else "give the receiver a valid one, or name the file with its CA as ca in "
-                "[alerts] of the replicas' configuration"
+                else (
+                    "install a valid certificate on the receiver, or set ca to its CA file in "
+                    "[alerts] of the replicas' configuration"
+                )
             )
             why = f"the certificate of {target.origin} is not trusted ({error.verify_message})"
             raise NotDelivered(f"{why}: {remedy}") from error
@@ -167,7 +172,7 @@ class ConnectionPool:
         try:
             return await self._exchange(connection, request, was_idle=False)
         except Disconnected as error:
-            why = f"{request.target.origin} has closed the connection without an answer"
+            why = f"{request.target.origin} closed the connection without a response"
             raise NotDelivered(why, is_reached=True) from error
 
     async def _exchange(
@@ -178,15 +183,17 @@ class ConnectionPool:
         is_complete = False
         try:
             if was_idle and not await connection.is_reusable():
-                raise Disconnected("the receiver has ended the connection")
+                raise Disconnected("the receiver closed the connection")
             async with asyncio.timeout_at(deadline_s):
                 response = await connection.request("POST", target.target, headers, body)
             is_complete = not response.ends_with_connection() and await _discard_body(response)
         except TimeoutError:
-            why = f"{target.origin} has not answered within {TIME_LIMIT_S:g} s"
+            why = f"{target.origin} did not respond within {TIME_LIMIT_S:g} s"
             raise NotDelivered(why, is_reached=True) from None
         except SourceFailed as error:
-            why = f"the answer of {target.origin} is not valid HTTP, or its head is too large"
+            why = (
+                f"the response from {target.origin} is not valid HTTP, or its headers are too large"
+            )
             raise NotDelivered(why, is_reached=True) from error
         finally:
             if is_complete and not self._is_closed and len(self._idle) < IDLE_CONNECTIONS_MAX:
@@ -207,12 +214,12 @@ class ConnectionPool:
             return
         if status == HTTPStatus.GONE:
             raise NotDelivered(
-                f"{target.origin} wants no more messages (status 410): delete the {noun}, or mend "
-                f"the receiver and test the {noun}",
+                f"{target.origin} no longer accepts messages (status 410): delete the {noun}, or "
+                f"fix the receiver and test the {noun}",
                 status=status,
                 is_gone=True,
             )
-        why = f"{target.origin} answered with status {status}"
+        why = f"{target.origin} responded with status {status}"
         if HTTPStatus.MULTIPLE_CHOICES <= status < HTTPStatus.BAD_REQUEST:
             why += f", a redirect, which is not followed: create the {noun} with the final URL"
         retry_after = response.headers.get("retry-after", "")
@@ -225,7 +232,7 @@ def _cause(error: OSError) -> str:
     if isinstance(error, ssl.SSLError):
         return f"TLS has failed ({error.reason})"
     if isinstance(error, TimeoutError):
-        return "it does not answer"
+        return "it does not respond"
     return os.strerror(error.errno).lower() if error.errno else "it has closed the connection"
 
 

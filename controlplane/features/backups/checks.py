@@ -33,7 +33,7 @@ def check_backups(state: ClusterState, now: datetime) -> Iterator[Issue]:
                 kind="backup-plan",
                 id=plan.record.id,
                 name=plan.record.name,
-                detail="runs by UTC: the replicas do not know its time zone",
+                detail="uses UTC: the replicas do not recognize its time zone",
                 own=f" {zone}",
                 remedy=f"novacron backup plan set {NAME} --timezone ZONE",
                 verdict=FindingVerdict.FAILED,
@@ -70,7 +70,7 @@ def _vault(vault: Vault, now: datetime) -> Iterator[Issue]:
             kind="vault",
             id=vault.id,
             name=vault.name,
-            detail=f"makes no backups: {vault.problem}",
+            detail=f"cannot run backups: {vault.problem}",
             remedy="novacron-vault doctor, on that machine",
             verdict=FindingVerdict.FAILED,
         )
@@ -106,7 +106,10 @@ def _incomplete(state: ClusterState) -> Iterator[Issue]:
                 name=stored.record.name,
                 detail="its last backup is incomplete",
                 own=f": {failure.detail}",
-                remedy=f"do what novacron vm show {NAME} says about the disk, then back the VM up",
+                remedy=(
+                    f"follow the advice about the disk in novacron vm show {NAME}, then back up "
+                    "the VM"
+                ),
                 verdict=FindingVerdict.FAILED,
                 since=failure.at,
             )
@@ -119,7 +122,7 @@ def _target(target: BackupTarget) -> Iterator[Issue]:
             kind="backup-target",
             id=target.id,
             name=target.name,
-            detail=f"takes no backups: {target.problem}",
+            detail=f"does not accept backups: {target.problem}",
             remedy=f"novacron backup target show {NAME}",
             verdict=FindingVerdict.FAILED,
         )

@@ -33,13 +33,13 @@ class BackupQuery(PageQuery, frozen=True, kw_only=True):
 
 
 class NewBackup(Struct, frozen=True, kw_only=True):
-    """``target``: by default that of the VM's plan, or the only one there is."""
+    """``target``: by default the target of the VM's plan, or the only target."""
 
     target: Reference | None = None
 
 
 class VerifyOrder(Struct, frozen=True, kw_only=True):
-    """``boot``: besides reading all data, start a VM of the backup, without a network."""
+    """``boot``: after reading all data, also boot a test VM from the backup, without a network."""
 
     boot: bool = False
 
@@ -51,23 +51,23 @@ class RestoreInto(enum.StrEnum):
 
 
 class RestoreOrder(Struct, frozen=True, kw_only=True):
-    """What to make of a backup.
+    """How to restore a backup.
 
-    A new VM has its own id, MACs and addresses, or, with ``keep_addresses``, those of the
-    backed-up one. ``spec`` is a merge patch over the backed-up VM's spec, and ``labels`` over its
-    labels. ``pool``: the storage pool for all disks. With ``start`` false, it stays stopped. With
+    A new VM has its own id, MACs and addresses, or, with ``keep_addresses``, those of the backed-up
+    one. ``spec`` is a merge patch over the backed-up VM's spec, and ``labels`` over its labels.
+    ``pool``: the storage pool for all disks. With ``start`` false, it stays stopped. With
     ``at_once``, the guest starts within seconds and reads from the backup, while its disks are
     copied to its node; until then it cannot migrate.
 
-    Over the same VM, which must be stopped, only ``disks`` are replaced, by default all. What it
-    has now stays as a snapshot until the guest has run for a while.
+    Over the same VM, which must be stopped, only ``disks`` are replaced, by default all. Its
+    current disks are kept as a snapshot until the guest has run for a while.
 
     As a volume, one ``disk`` is restored, which is then attached to the VM ``attach_to``.
 
-    Disks of which the backup has lost data are refused. With ``allow_damaged``, they are restored
-    with zeros in its place.
+    Damaged disks are rejected. With ``allow_damaged``, they are restored with zeros in place of the
+    lost data.
 
-    ``name``: of the new VM or volume.
+    ``name``: the name of the new VM or volume.
     """
 
     into: RestoreInto = RestoreInto.NEW_VM
@@ -87,10 +87,11 @@ class RestoreOrder(Struct, frozen=True, kw_only=True):
 class BackupView(Struct, frozen=True, kw_only=True):
     """A backup. ``vm_exists``: the backed-up VM still exists. ``why_full`` is the reason why
     everything was read although an earlier backup exists. ``read_bytes`` were read from the disks,
-    ``kept_bytes`` were added to the target. ``plan`` is null for a backup that no plan has made.
-    ``check_failure``: the last checks could not be made, which says nothing about the backup.
-    ``many_moments``: an import's copy of a running guest, which can be tried but not restored.
-    ``missing_disks``: the backup lacks these disks, which another tool had attached to the guest.
+    ``kept_bytes`` were added to the target. ``plan`` is null for a backup outside any plan.
+    ``check_failure``: the last verifications could not run, which says nothing about the backup.
+    ``many_moments``: an import's copy of a running guest, which is not crash-consistent and can be
+    tested but not restored. ``missing_disks``: the backup lacks these disks, which another tool had
+    attached to the guest.
     """
 
     id: str

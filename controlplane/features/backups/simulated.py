@@ -370,7 +370,7 @@ class SimulatedVault:
         archives = self.archives.get((request.target, request.vm), {})
         oldest = self.clock.now() - timedelta(days=self.min_age_days)
         stored = {
-            name: f"it is younger than {self.min_age_days:g} days, the vault's least age"
+            name: f"it is younger than {self.min_age_days:g} days, the vault's minimum age"
             for name in request.backups
             if name in archives and archives[name].backup.at > oldest
         }
@@ -395,7 +395,7 @@ class SimulatedVault:
             is_used = token in job.links and not isinstance(job.request, OfferDisks)
             if token in job.tokens.values() and not is_used:
                 return job
-        raise Unauthenticated("the token admits no connection, or has admitted one already")
+        raise Unauthenticated("the token is unknown or was already used")
 
 
 class SimulatedVaults:
@@ -430,7 +430,7 @@ class SimulatedVaults:
     def reached(self, address: str) -> SimulatedVault:
         vault = self.at.setdefault(address, SimulatedVault(self._clock))
         if vault.is_away:
-            raise Unavailable(f"the vault at {address} does not answer")
+            raise Unavailable(f"the vault at {address} does not respond")
         return vault
 
 

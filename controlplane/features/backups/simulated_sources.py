@@ -132,14 +132,14 @@ class SimulatedSources:
     def admit(self, source_id: str, key: str, decided: Decided) -> None:
         """Raise StateConflict for an order that was decided before the last one."""
         if decided < self._decided.get((source_id, key), decided):
-            raise StateConflict(f"a later order for {key} has come already")
+            raise StateConflict(f"a newer request for {key} was already received")
         self._decided[source_id, key] = decided
 
     def entered(self, place: SourcePlace) -> SimulatedSource:
         """Return a source that shows its key. Raises SourceUnreachable, SourceFailed."""
         source = self._reached(place.url)
         if source.host_key != place.host_key:
-            raise SourceFailed(f"{place.url} shows another host key")
+            raise SourceFailed(f"{place.url} presents a different host key")
         return source
 
     def _reached(self, url: str) -> SimulatedSource:

@@ -47,7 +47,7 @@ class TlsVaults:
             async with asyncio.timeout(limit_s):
                 received = await self._exchange(vault, data)
         except TimeoutError as error:
-            raise Unavailable(f"{place} did not answer within {limit_s:g} s") from error
+            raise Unavailable(f"{place} did not respond within {limit_s:g} s") from error
         except (OSError, EOFError, ValueError) as error:
             remedy = clock_remedy(getattr(error, "verify_code", 0))
             why = remedy or f"{error}: check that novacron-vault runs there"
@@ -56,8 +56,8 @@ class TlsVaults:
             answer: VaultAnswer = unpack(received, cast(Any, VaultAnswer))
         except RecordUnreadable as error:
             raise Unavailable(
-                f"{place} gives an answer that this replica does not understand: upgrade both to "
-                f"the same release ({error})"
+                f"{place} sent a response that this replica cannot parse: upgrade both to the same "
+                f"release ({error})"
             ) from error
         if isinstance(answer, Refused):
             raise error_of(answer.problem)
@@ -76,7 +76,7 @@ class TlsVaults:
             await writer.drain()
             (length,) = _LENGTH.unpack(await reader.readexactly(_LENGTH.size))
             if length > CALL_BYTES_MAX:
-                raise ValueError(f"its answer has {length} bytes; the limit is {CALL_BYTES_MAX}")
+                raise ValueError(f"its response has {length} bytes; the limit is {CALL_BYTES_MAX}")
             return await reader.readexactly(length)
         finally:
             writer.transport.abort()

@@ -12,7 +12,7 @@ from shared.records.price_lists import BUDGET_WARNING_PERCENT
 
 _REMEDY = (
     f"see what costs most (novacron --tenant {NAME} cost show --by vm), and stop or shrink VMs, or "
-    "have an administrator raise the budget; nothing is stopped for it"
+    "have an administrator raise the budget; exceeding a budget stops no VMs"
 )
 
 
@@ -30,7 +30,7 @@ def check_budgets(context: Context, principal: Principal) -> Iterator[Issue]:
             continue
         own = f": {use.spent} of {use.budget} {use.currency} so far"
         if use.expected != use.spent:
-            own += f", and {use.expected} by the month's end if it goes on like this"
+            own += f", and {use.expected} by the end of the month at the current rate"
         yield Issue(
             code=code,
             kind="tenant",

@@ -69,7 +69,7 @@ class DeletePriceList(Struct, frozen=True, kw_only=True, tag="delete_price_list"
         if price_list.first_month < month:
             raise StateConflict(
                 f"price list {price_list.name!r} cannot be deleted, since the costs of "
-                f"{price_list.first_month} are made from it: for other prices, create a list that "
+                f"{price_list.first_month} are based on it: to change prices, create a list that "
                 f"begins with {month} or later, or replace it with one that begins with "
                 f"{price_list.first_month}"
             )
@@ -98,7 +98,7 @@ def _month_faults(transaction: Transaction, new: PriceList) -> Iterator[FieldErr
     for other in transaction.all_of(PriceList):
         if other.first_month == new.first_month:
             message = (
-                f"price list {other.name!r} begins with {new.first_month} already: delete it, or "
+                f"price list {other.name!r} already begins with {new.first_month}: delete it, or "
                 "choose another month"
             )
             yield FieldError("/first_month", "duplicate", message)

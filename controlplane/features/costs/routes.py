@@ -8,6 +8,6 @@ from controlplane.features.costs.services import reports
 CSV = "text/csv; charset=utf-8"
 
 ROUTES: tuple[Route, ...] = (
-    get("/costs", reports.get_costs, "Get what a month has cost, and what was held in it"),
+    get("/costs", reports.get_costs, "Get the costs and allocated resources of a month"),
     get("/costs/export", reports.export_costs, "Download all lines of a month as CSV", text=CSV),
 )

@@ -49,9 +49,9 @@ class CostExportQuery(Struct, frozen=True, kw_only=True):
 
 
 class HeldView(Struct, frozen=True, kw_only=True):
-    """What was held, and for how long. A month is the one of the report.
+    """Allocated resources over time. A month means the month of the report.
 
-    ``lost_hours``: VMs were on lost nodes, which costs nothing.
+    ``lost_hours``: time that VMs spent on failed nodes, which is not charged.
     """
 
     run_hours: float
@@ -67,11 +67,11 @@ class HeldView(Struct, frozen=True, kw_only=True):
 class CostLineView(Struct, frozen=True, kw_only=True):
     """A tenant, a VM or volume, a flavor, a day or the value of a label.
 
-    ``key`` is its id, or else the same as ``name``; both are empty for what lacks a flavor or the
-    label. Lines of tenants, VMs and volumes have a ``tenant``, whose ``tenant_name`` is the id once
-    it is deleted. ``is_deleted``: the tenant is gone by now, the VM or volume by the report's end.
-    ``cost`` is null without a price list. ``share`` is its part of the bill of ``split``.
-    ``without_price`` names the charges that it has used and that its ``cost`` lacks.
+    ``key`` is its id, or else the same as ``name``; both are empty for objects without a flavor or
+    the label. Lines of tenants, VMs and volumes have a ``tenant``, whose ``tenant_name`` is the id
+    once it is deleted. ``is_deleted``: the tenant has been deleted by now, the VM or volume by the
+    report's end. ``cost`` is null without a price list. ``share`` is its part of the bill of
+    ``split``. ``without_price`` names the unpriced items that its ``cost`` omits.
     """
 
     key: str
@@ -86,7 +86,7 @@ class CostLineView(Struct, frozen=True, kw_only=True):
 
 
 class CostItemView(Struct, frozen=True, kw_only=True):
-    """One thing that is charged, such as 720 of the ``unit`` "GiB months" of "disks in fast".
+    """A charged item, such as 720 of the ``unit`` "GiB months" of "disks in fast".
 
     ``cost`` is null if it has no price.
     """
@@ -98,9 +98,9 @@ class CostItemView(Struct, frozen=True, kw_only=True):
 
 
 class UnusedRoomView(Struct, frozen=True, kw_only=True):
-    """What nodes and pools offered and no VM held, by the same prices; it is not in the total.
+    """Unallocated capacity of nodes and pools, at the same prices; not part of the total.
 
-    It leaves out ``days_unknown`` days, on which nobody has seen the room of the nodes.
+    It excludes ``days_unknown`` days for which no capacity was recorded.
     """
 
     items: tuple[CostItemView, ...]
@@ -109,10 +109,10 @@ class UnusedRoomView(Struct, frozen=True, kw_only=True):
 
 
 class CostGapView(Struct, frozen=True, kw_only=True):
-    """A time that the report lacks.
+    """A period missing from the report.
 
-    ``reason`` is ``not_begun`` (before the ledger's first moment), ``unknown`` (as after a restore
-    of the control plane) or ``missing`` (no replica has the files of these days).
+    ``reason`` is ``not_begun`` (before the ledger started), ``unknown`` (as after a restore of the
+    control plane) or ``missing`` (no replica has the files of these days).
     """
 
     start: datetime
@@ -121,12 +121,13 @@ class CostGapView(Struct, frozen=True, kw_only=True):
 
 
 class CostsView(Struct, frozen=True, kw_only=True):
-    """A month from ``start`` to ``end``, which is now while it lasts.
+    """A month from ``start`` to ``end``, which is now for the current month.
 
     ``is_final``: all its days are closed, so it never changes. Without a ``price_list`` there is no
-    ``currency`` and no ``total``. ``lines`` are the dearest of ``line_count``, or days in their
-    order, and ``rest`` is the sum of the others. Lines and rest add up to ``total`` exactly, as do
-    the ``charges``; their shares add up to ``split``. ``unused`` is set for all tenants at once.
+    ``currency`` and no ``total``. ``lines`` are the most expensive of ``line_count``, or days in
+    their order, and ``rest`` is the sum of the others. Lines and rest add up to ``total`` exactly,
+    as do the ``charges``; their shares add up to ``split``. ``unused`` is set only in reports on
+    all tenants.
     """
 
     month: str

@@ -18,7 +18,7 @@ DAYS_READ = 2 * YEAR + 1
 
 
 class ForecastResource(enum.StrEnum):
-    """Memory counts in MiB, and a pool in GiB."""
+    """Memory is measured in MiB, and pools in GiB."""
 
     MEMORY = "memory"
     VCPUS = "vcpus"

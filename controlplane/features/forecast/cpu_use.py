@@ -26,7 +26,7 @@ class NodeUse(Struct, frozen=True):
 
 
 class BusyQuarter(Struct, frozen=True, kw_only=True):
-    """The quarter hour from ``at`` on, and the busy part of the nodes' CPUs as its mean."""
+    """The mean CPU use of the nodes in the 15 minutes starting ``at``."""
 
     at: datetime
     percent: float
@@ -35,7 +35,7 @@ class BusyQuarter(Struct, frozen=True, kw_only=True):
 class CpuUseOfNodes(Struct, frozen=True, kw_only=True):
     """The CPU use of the last four weeks; ``busiest`` are on different days, the highest first.
 
-    It is that of ``nodes_read`` of the ``nodes``, in the ``hours`` that have figures.
+    It covers ``nodes_read`` of the ``nodes``, in the ``hours`` that have metrics.
     """
 
     group: str

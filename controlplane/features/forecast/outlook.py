@@ -42,7 +42,7 @@ class Step(Struct, frozen=True):
 
 
 class RangePoint(Struct, frozen=True, kw_only=True):
-    """On this day, eight of ten futures lie between ``low`` and ``high``."""
+    """The 80 % prediction interval for this day, from ``low`` to ``high``."""
 
     day: date
     low: int

@@ -45,7 +45,7 @@ class DueOrders:
             due = await _due(context)
         except NovacronError as error:
             if not self._is_failing:
-                log.warning("there is no forecast, so its alerts stay as they are: %s", error)
+                log.warning("no forecast is available, so its alerts are unchanged: %s", error)
             due, self._is_failing = None, True
         else:
             self._is_failing = False

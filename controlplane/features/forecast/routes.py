@@ -9,6 +9,6 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/forecasts",
         forecasts.get_forecasts,
-        "Get when memory, vCPUs and pools will be full, and by when to order more",
+        "Forecast when memory, vCPUs and pools will be full, and when to order hardware",
     ),
 )

@@ -14,7 +14,7 @@ from controlplane.features.forecast.simulation import Accuracy
 
 _Word = Annotated[str, Meta(min_length=1, max_length=320)]
 # Text, so that a day that does not exist is named together with all other faults.
-_Day = Annotated[str, Meta(max_length=32, description="a day, such as 2027-02-01")]
+_Day = Annotated[str, Meta(max_length=32, description="a date, such as 2027-02-01")]
 
 
 class ForecastQuery(Struct, frozen=True, kw_only=True):
@@ -32,16 +32,16 @@ class ForecastQuery(Struct, frozen=True, kw_only=True):
 class ForecastView(Struct, frozen=True, kw_only=True):
     """When memory (in MiB), vCPUs or a pool (in GiB) will be full.
 
-    ``group`` names the nodes, such as ``rack=a``; empty: all. ``promised``, a pool's ``used`` and
-    ``limit`` are of this moment; the limit lacks the ``spare`` room for a lost node. ``added`` is
-    what the planned VMs take.
+    ``group`` names the nodes, such as ``rack=a``; empty: all. ``promised`` (allocated), a pool's
+    ``used`` and ``limit`` are current values; the limit excludes the ``spare`` capacity for a
+    failed node. ``added`` is what the planned VMs need.
 
-    It is full by ``probably_full_on`` in half of the futures, and by ``earliest_full_on`` in one of
-    ten; null: not within ``horizon_days``, which is 0 while there are too few ``known_days``.
-    ``outlook`` says this in words. ``alerts``: the alert comes a week before ``order_by``.
+    It is full by ``probably_full_on`` with a probability of 50 %, and by ``earliest_full_on`` with
+    10 %; null: not within ``horizon_days``, which is 0 while there are too few ``known_days``.
+    ``outlook`` says this in words. ``alerts``: the alert fires a week before ``order_by``.
 
-    ``past`` has a value for each day from ``past_from`` on, null without figures, and ``ahead`` one
-    range a week. They, the dates and ``accuracy`` are of what is used if a pool ``fills_by_use``.
+    ``past`` has a value for each day from ``past_from`` on, null without data, and ``ahead`` one
+    range a week. They, the dates and ``accuracy`` refer to used space if a pool ``fills_by_use``.
     """
 
     group: str
@@ -69,10 +69,10 @@ class ForecastView(Struct, frozen=True, kw_only=True):
 
 
 class ForecastsView(Struct, frozen=True, kw_only=True):
-    """The forecasts of the day ``made_on``, from the ledger's days before it.
+    """The forecasts computed on ``made_on`` from the earlier history.
 
     ``order_by`` is ``lead_days`` before the earliest date. ``notes`` say how far the forecasts look
-    and what they count; show them beside the dates. ``cpu_use`` is of the past, for each group.
+    and what they count; show them beside the dates. ``cpu_use`` is historical, for each group.
     """
 
     made_on: date

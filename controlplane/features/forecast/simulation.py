@@ -108,10 +108,11 @@ def try_forecast(series: Series, days_ago: int) -> Iterator[Trial]:
 
 
 class Accuracy(Struct, frozen=True, kw_only=True):
-    """How far off ``count`` forecasts of the last year were, so many days ahead.
+    """The accuracy of ``count`` forecasts of the last year, at a given number of days ahead.
 
-    ``off_percent`` is of their middle, ``unchanged_off_percent`` of "it stays as it is".
-    ``in_range_percent`` of them had the truth in their range, which is meant for 80.
+    ``off_percent`` is the error of their median, and ``unchanged_off_percent`` the error of
+    assuming no change. ``in_range_percent`` of the actual values were within the range; the goal is
+    80.
     """
 
     days_ahead: int

@@ -11,15 +11,15 @@ from controlplane.services.schemas.finding_views import FindingCode, FindingVerd
 from controlplane.state import ClusterState
 from shared.records.imports import Import
 
-_BOTH = (FindingCode.IMPORT_OLD_GUEST_RUNS, "somebody has started its old guest again")
+_BOTH = (FindingCode.IMPORT_OLD_GUEST_RUNS, "its source VM was started again")
 _NEITHER = {
     ImportPhase.STRANDED: (
         FindingCode.IMPORT_STRANDED,
-        "its old guest may be off and locked, and none runs here",
+        "its source VM may be off and locked, and the imported VM is not running",
     ),
     ImportPhase.HELD: (
         FindingCode.IMPORT_HELD,
-        "since the cluster was restored, it is not known which of its guests may run",
+        "after the cluster restore, it is unknown whether the source VM or the imported VM may run",
     ),
 }
 

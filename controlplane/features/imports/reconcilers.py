@@ -81,7 +81,7 @@ class WatchOldGuests:
         except LeadershipLost:
             raise
         except NovacronError as error:
-            log.debug("import source %s is asked again: %s", source.name, error)
+            log.debug("import source %s will be queried again: %s", source.name, error)
             # A vault that still waits for the source has the answer for the next pass.
             if type(error) is Unavailable:
                 return

@@ -20,28 +20,32 @@ ROUTES: tuple[Route, ...] = (
         "Change an import source: its host key, networks or pool",
         immutable=frozenset({"/name", "/url", "/target"}),
     ),
-    get(f"{_SOURCE}/vms", sources.list_source_vms, "List the VMs of a source, each with a verdict"),
+    get(
+        f"{_SOURCE}/vms",
+        sources.list_source_vms,
+        "List the VMs of a source, and whether each can be imported",
+    ),
     post(
         "/imports",
         imports.copy_vm,
-        "Copy a VM of a source while it runs; once more, only what differs",
+        "Copy a VM from a source while it runs; repeated copies are incremental",
         plan=imports.plan_copy,
     ),
     post(
         f"{_IMPORT}/actions/start",
         imports.start_import,
-        "Shut the old guest down, copy the rest, and start the VM here",
+        "Shut down the source VM, copy the remaining changes, and start the imported VM",
         plan=imports.plan_start,
     ),
     post(
         f"{_IMPORT}/actions/back",
         imports.roll_back,
-        "Shut an imported VM down for good, and start its old guest again",
+        "Roll back an import: permanently stop the imported VM and restart the source VM",
         plan=imports.plan_rollback,
     ),
     post(
         f"{_IMPORT}/actions/confirm-off",
         imports.confirm_off,
-        "Confirm that an old guest is off, where its source cannot be asked",
+        "Confirm that a source VM is off when the source cannot be queried",
     ),
 )

@@ -39,8 +39,8 @@ SHUTDOWN_S = 300
 
 
 class PlaceOfSource(Struct, frozen=True, kw_only=True):
-    """``target`` takes the copies, and its vault goes to ``url``. It can be left out while there is
-    only one.
+    """``target`` stores the copies, and its vault connects to ``url``. It can be omitted if there
+    is only one target.
     """
 
     url: SourceUrl
@@ -48,9 +48,9 @@ class PlaceOfSource(Struct, frozen=True, kw_only=True):
 
 
 class NewImportSource(PlaceOfSource, frozen=True, kw_only=True):
-    """``host_key`` is the one that the machine must show; ``actions/probe`` reads it.
+    """``host_key`` is the expected SSH host key; ``actions/probe`` reads it.
 
-    ``networks`` gives the network here for each one there, ``pool`` the storage pool for disks.
+    ``networks`` maps source networks to cluster networks; ``pool`` is the storage pool for disks.
     """
 
     name: Name
@@ -60,7 +60,7 @@ class NewImportSource(PlaceOfSource, frozen=True, kw_only=True):
 
 
 class ImportSourcePatch(Struct, frozen=True, kw_only=True):
-    """Changes of an import source. In ``networks``, null forgets one."""
+    """Changes to an import source. In ``networks``, null removes a mapping."""
 
     host_key: HostKey | None = None
     networks: Networks = {}
@@ -68,9 +68,9 @@ class ImportSourcePatch(Struct, frozen=True, kw_only=True):
 
 
 class HostKeyView(Struct, frozen=True, kw_only=True):
-    """The key that a machine shows now: compare ``fingerprint`` with ``ssh-keygen -l`` there.
+    """A host's current SSH key: compare ``fingerprint`` with ``ssh-keygen -l`` on that host.
 
-    ``authorized_line`` lets the vault in, once it is in that machine's ``authorized_keys``.
+    Add ``authorized_line`` to the host's ``authorized_keys`` to give the vault access.
     """
 
     host_key: str
@@ -79,8 +79,8 @@ class HostKeyView(Struct, frozen=True, kw_only=True):
 
 
 class ImportSourceView(Struct, frozen=True, kw_only=True):
-    """``authorized_line`` belongs into ``authorized_keys`` of the user in ``url``, until the last
-    import has ended. ``imports`` is their number.
+    """``authorized_line`` must be in ``authorized_keys`` of the user in ``url``, until the last
+    import has ended. ``imports`` is the number of imports.
     """
 
     id: str
@@ -107,10 +107,10 @@ class ImportSourceList(Struct, frozen=True, kw_only=True):
 class NewImport(Struct, frozen=True, kw_only=True):
     """Copies the VM ``vm`` of a source, by its name or key there, for the request's tenant.
 
-    For a VM that was copied before, it brings what differs, and what is left out stays as it was.
-    ``name`` is that of the VM here. The import keeps ``networks`` and ``pool``, and the source
-    remembers them as defaults for new imports. If ``vm`` is a bare disk, ``disks`` names the other
-    bare disks of that VM.
+    For a VM that was copied before, only changes are copied, and omitted fields are unchanged.
+    ``name`` is the name of the imported VM. The import keeps ``networks`` and ``pool``, and the
+    source remembers them as defaults for new imports. If ``vm`` is a bare disk, ``disks`` names the
+    other bare disks of that VM.
     """
 
     source: Reference
@@ -123,10 +123,10 @@ class NewImport(Struct, frozen=True, kw_only=True):
 
 
 class ImportStart(Struct, frozen=True, kw_only=True):
-    """``at_once``: the guest starts from the vault, and its disks follow while it runs.
+    """``at_once``: the guest starts from the vault, and its disks are copied while it runs.
 
-    ``confirm_off``: the caller says that the old guest is off, where nobody can be asked. It has
-    ``shutdown_timeout_s`` to shut down, and is never forced.
+    ``confirm_off``: confirms that the source VM is off, if NovaCron cannot check. The source VM has
+    ``shutdown_timeout_s`` to shut down, and is never forced off.
     """
 
     at_once: bool = False
@@ -135,14 +135,14 @@ class ImportStart(Struct, frozen=True, kw_only=True):
 
 
 class ImportBack(Struct, frozen=True, kw_only=True):
-    """The guest here is stopped by force if it has not shut down after ``shutdown_timeout_s``."""
+    """The imported VM is powered off if it has not shut down after ``shutdown_timeout_s``."""
 
     shutdown_timeout_s: ShutdownSeconds = SHUTDOWN_S
 
 
 class ImportVerdict(enum.StrEnum):
-    """``losses``: it can come over, but not all of it. ``undecided``: it can once a person has
-    named its networks here, or its flavor. ``imported``: it has come over.
+    """``losses``: the VM can be imported, but loses some features. ``undecided``: it needs a
+    network mapping or a flavor first. ``imported``: it was already imported.
     """
 
     READY = "ready"
@@ -153,7 +153,7 @@ class ImportVerdict(enum.StrEnum):
 
 
 class PartView(Struct, frozen=True, kw_only=True):
-    """A part of a VM, such as a disk: what it is at the source, and what it is here."""
+    """A part of a VM, such as a disk, before and after the import."""
 
     part: str
     was: str
@@ -163,12 +163,12 @@ class PartView(Struct, frozen=True, kw_only=True):
 class ImportPlanView(Struct, frozen=True, kw_only=True):
     """What a request would do with a VM of a source. With ``faults`` it is refused.
 
-    ``key`` tells the VM from all others there, and ``import_id`` is its import, if it has one.
-    ``copy_bytes`` is about what a first copy reads, and ``free_bytes`` the room in the target.
-    ``node_name`` is the node that it would get now. The times are estimates: of the copy, and of
-    how long no guest runs, without and with ``at_once``. ``at_source`` is all that is done there,
-    by the start or by the way back; a copy only reads. ``networks`` has the network here for each
-    one there that has one. A ``template`` is left out where all VMs of a source are copied.
+    ``key`` identifies the VM at the source, and ``import_id`` is its import, if it has one.
+    ``copy_bytes`` is about what a first copy reads, and ``free_bytes`` the free space in the
+    target. ``node_name`` is the node that it would get now. The times are estimates: of the copy,
+    and of the downtime, without and with ``at_once``. ``at_source`` lists all changes to the
+    source, by the start or by a rollback; a copy only reads. ``networks`` maps source networks to
+    cluster networks. A ``template`` is skipped when all VMs of a source are copied.
     """
 
     action: str
@@ -202,8 +202,8 @@ class SourceVmList(Struct, frozen=True, kw_only=True):
 
 
 class ImportPhase(enum.StrEnum):
-    """``stranded``: neither guest may run. ``held``: the cluster was restored, and does not know
-    which one may.
+    """``stranded``: both the source VM and the imported VM may be off. ``held``: after a cluster
+    restore, it is unknown which of them may run.
     """
 
     NOT_COPIED = "not-copied"
@@ -229,11 +229,11 @@ class CopyView(Struct, frozen=True, kw_only=True):
 
 
 class ImportView(Struct, frozen=True, kw_only=True):
-    """A VM on its way in. ``vm`` is the VM here, and ``copy`` the newest one.
+    """An import. ``vm`` is the imported VM, and ``copy`` the newest copy.
 
-    ``operation`` is under way, with ``progress``; ``failure`` is why the last one failed.
-    ``advice`` says what to do next. ``old_runs_since``: somebody has started the old guest,
-    although the one here has the right to run.
+    ``operation`` is in progress, with ``progress``; ``failure`` is why the last one failed.
+    ``advice`` says what to do next. ``old_runs_since``: the source VM was started, although the
+    imported VM is the active one.
     """
 
     id: str

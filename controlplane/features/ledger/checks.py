@@ -23,15 +23,17 @@ def check_ledger(context: Context, now: datetime) -> Iterator[Issue]:
             code=FindingCode.LEDGER_UNWRITTEN,
             name=context.replica,
             detail=faults.unwritable,
-            remedy="mend that; the replica writes the days that wait by itself",
+            remedy="fix the cause; the replica then writes the pending days automatically",
         )
     if days := faults.missing:
         which = f"{days[0]}" if len(days) == 1 else f"{len(days)} days from {days[0]} to {days[-1]}"
         yield Issue(
             code=FindingCode.LEDGER_DAYS_MISSING,
             name="ledger",
-            detail=f"no replica has an intact file of {which}, so costs lack that time",
-            remedy="copy the files from a backup into the folder ledger in any replica's data_dir",
+            detail=f"no replica has an intact file for {which}, so cost reports omit that period",
+            remedy=(
+                "copy the files from a backup into the ledger directory in any replica's data_dir"
+            ),
         )
     if head is not None and head.begun_s:
         first_open = day_of(head.begun_s) if head.day is None else head.day + ONE_DAY
@@ -39,6 +41,6 @@ def check_ledger(context: Context, now: datetime) -> Iterator[Issue]:
             yield Issue(
                 code=FindingCode.LEDGER_BEHIND,
                 name="ledger",
-                detail=f"no day has been closed since {first_open}, and history grows meanwhile",
-                remedy="see why in the leader's log, at \"ledger's closing\"",
+                detail=f"no day has been closed since {first_open}, and history keeps growing",
+                remedy="search the leader's log for \"ledger's closing\"",
             )

@@ -87,7 +87,7 @@ class ClosedDays:
             if file is not None and fits(file):
                 return file
         if failed is not None:
-            raise Unavailable(f"the ledger's day {day} cannot be had now: {failed}") from failed
+            raise Unavailable(f"ledger day {day} is unavailable: {failed}") from failed
         return None
 
     async def _read_local(self, _head: LedgerHead, day: date, _fits: Fits) -> DayFile | None:
@@ -116,7 +116,7 @@ class ClosedDays:
             previous = b"" if file is None else file.digest
             file = await self._offload(partial(file_of, before, closing.room, previous))
             if file.digest != closing.digest:
-                log.info("this replica's history does not give the ledger's day %s", next_day)
+                log.info("this replica's history does not reproduce ledger day %s", next_day)
                 return None
             await self._offload(partial(self._own_files.put, file))
         return file
@@ -140,7 +140,7 @@ class ClosedDays:
                 await self._offload(partial(self._own_files.put, file))
                 return file
         if peer_error is not None:
-            raise Unavailable(f"a replica did not say whether it has the file: {peer_error}")
+            raise Unavailable(f"a replica did not report whether it has the file: {peer_error}")
         return None
 
 

@@ -30,7 +30,9 @@ class BeginBalance(Struct, frozen=True, kw_only=True):
     def decide(self, transaction: Transaction) -> tuple[str, ...]:
         require_level(transaction, STORAGE_LEVEL, "the ledger")
         if is_recovering(transaction.cluster()):
-            raise StateConflict("it is not known yet which VMs run since the cluster was restored")
+            raise StateConflict(
+                "it is not yet known which VMs are running after the cluster restore"
+            )
         if transaction.find(LedgerHead, LEDGER) is None:
             transaction.put(LedgerHead(first_seq=self.after_seq, seq=self.after_seq))
         transaction.order_note(begins=True)
@@ -69,6 +71,6 @@ class CloseDay(Struct, frozen=True, kw_only=True):
     def decide(self, transaction: Transaction) -> None:
         head, closing = transaction.find(LedgerHead, LEDGER), self.closing
         if head is None or head.digest != self.previous:
-            raise StateConflict(f"the ledger's day {closing.day} is closed already")
+            raise StateConflict(f"ledger day {closing.day} is already closed")
         transaction.put(replace(head, day=closing.day, digest=closing.digest, seq=self.seq))
         transaction.order_note(closing=closing)

@@ -43,7 +43,7 @@ class DayFile(Struct, frozen=True, kw_only=True):
         """Return the day with its capacity. Raises RecordUnreadable unless it has this digest."""
         capacity, body = _inflated(self.packed_room), _inflated(self.packed_sheet)
         if _digest(self.day, self.previous, capacity, body) != self.digest:
-            raise RecordUnreadable(f"the ledger's file of {self.day} does not match its digest")
+            raise RecordUnreadable(f"the ledger file for {self.day} does not match its digest")
         replayed = unpack(body, ReplayedDay)
         return replace(
             replayed, day=replace(replayed.day, room=unpack(capacity, Room), is_closed=True)
@@ -88,4 +88,4 @@ def _inflated(data: bytes) -> bytes:
     try:
         return zlib.decompress(data)
     except zlib.error as error:
-        raise RecordUnreadable(f"a part of a ledger's file is damaged: {error}") from error
+        raise RecordUnreadable(f"part of a ledger file is damaged: {error}") from error

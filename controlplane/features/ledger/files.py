@@ -114,7 +114,7 @@ class OwnFiles:
         try:
             return sorted({*self._files.days(), *self._unwritten})
         except OSError as error:
-            raise Unavailable(f"the ledger's folder cannot be read: {error}") from error
+            raise Unavailable(f"the ledger directory cannot be read: {error}") from error
 
     def get(self, day: date) -> DayFile | None:
         """Return a day's file; None if there is none, or it cannot be read."""
@@ -136,7 +136,7 @@ class OwnFiles:
         except OSError as error:
             fault = (
                 f"the ledger's files cannot be written: {error.strerror or error}; they need free "
-                "space on the disk, and this replica's user must own their folder"
+                "space on the disk, and this replica's user must own their directory"
             )
             if fault != self.fault:
                 log.warning("%s", fault)
@@ -152,13 +152,15 @@ class OwnFiles:
                 try:
                     self._files.remove(day)
                 except OSError as error:
-                    raise Unavailable(f"an old file of the ledger stays: {error}") from error
+                    raise Unavailable(f"cannot delete an old ledger file: {error}") from error
 
     def _write(self, file: DayFile) -> None:
         other = self._stored(file.day)
         if other is not None and other.digest != file.digest:
             # A restored cluster has closed the day again, and this may be the better account of it.
-            log.warning("the ledger's file of %s is not the cluster's: it is set aside", file.day)
+            log.warning(
+                "the ledger file for %s does not match the cluster's, and is moved aside", file.day
+            )
             self._files.set_aside(file.day, other.digest[:4].hex())
         self._files.write(file.day, file.encoded())
 
@@ -166,7 +168,7 @@ class OwnFiles:
         try:
             return decoded(day, self._files.read(day))
         except OSError as error:
-            log.warning("the ledger's file of %s cannot be read: %s", day, error)
+            log.warning("the ledger file for %s cannot be read: %s", day, error)
             return None
 
 

@@ -152,7 +152,7 @@ class Ledger:
             # Tenant users read the ledger too, and must not see the replica or path in the cause.
             log.warning("the ledger cannot be read: %s", error)
             raise Unavailable(
-                "a part of the ledger cannot be read now: try again; the replica's log says why"
+                "part of the ledger cannot be read now: retry, or see the replica's log"
             ) from error
 
     async def _read(self, first: date, last: date, work: Callable[[Iterator[Day]], T]) -> T:
@@ -283,5 +283,5 @@ class Ledger:
     def _file(self, day: date) -> DayFile:
         file = self.own_files.get(day)
         if file is None:
-            raise Unavailable(f"the ledger's file of {day} has just been lost: try again")
+            raise Unavailable(f"the ledger file for {day} was just lost: retry")
         return file

@@ -45,7 +45,7 @@ class Notes:
         while self.seen < until and (past_losses or self.first_loss() is None):
             entries = await self._reader.next(self.seen, until)
             if not entries:
-                raise Unavailable("no replica has the newest entries of history: try again")
+                raise Unavailable("no replica has the newest history entries: retry")
             if entries[0].seq > self.seen + 1:
                 hole = Step(after=self.seen, seq=entries[0].seq - 1, backup_s=_backup_s(entries))
                 self._holes.append(hole)

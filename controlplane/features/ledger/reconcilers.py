@@ -150,9 +150,13 @@ class CloseDays:
         ready = [node.id for node in nodes if node.state is NodeState.READY][:CLOCKS_ASKED_MAX]
         dates = sorted(rates.at for rates in (await self._latest(ready)).values())
         if dates and dates[len(dates) // 2] < end_s:
-            raise Unavailable("the day is not over by the clocks of the nodes: check this one's")
+            raise Unavailable(
+                "the day has not ended according to the nodes' clocks: check this replica's clock"
+            )
         if nodes and not dates and age_s > self._times.wait_max_s + DAY_S:
-            raise Unavailable("no node confirms this replica's date, which is long after the day")
+            raise Unavailable(
+                "no node confirms this replica's date, which is long after the day to be closed"
+            )
 
     def _is_just_restored(self) -> bool:
         """Return whether a restore is so recent that replicas with newer files may still start."""

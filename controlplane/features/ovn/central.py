@@ -111,7 +111,7 @@ class RunningCentral:
                     self._progress.event.clear()
                     await self._progress.event.wait()
         except TimeoutError:
-            why = f"ovn-northd did not work in a change within {NORTHD_LIMIT_S:g} s"
+            why = f"ovn-northd did not process a change within {NORTHD_LIMIT_S:g} s"
             raise Unavailable(why) from None
 
     @contextlib.asynccontextmanager

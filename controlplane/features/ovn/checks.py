@@ -16,8 +16,8 @@ from shared.records.coordination import Replica
 # Databases start, and a follower has copied them, within seconds.
 SETTLED_AFTER = timedelta(seconds=30)
 _PART = "overlay networks"
-_WAIT = "guests go on, but changes wait"
-_STEP_DOWN = "novacron cluster step-down lets another replica lead meanwhile"
+_WAIT = "guests keep running, but changes are pending"
+_STEP_DOWN = "meanwhile, novacron cluster step-down changes the leader"
 
 
 def check_ovn(state: ClusterState, replicas: Iterable[Replica], now: datetime) -> Iterator[Issue]:
@@ -57,10 +57,10 @@ def _why_not_served(state: ClusterState, service: OvnService) -> tuple[FindingCo
             f"upgrade OVN on {older} (docs/networks.md); {_STEP_DOWN}, if one has the older OVN",
         )
     if service.state is OvnState.NOT_INSTALLED:
-        remedy = f"run the playbook site, which installs it; {_STEP_DOWN}"
+        remedy = f"run the site playbook, which installs it; {_STEP_DOWN}"
         return code, f"the leader {leader} has no OVN", remedy
     if service.state is OvnState.RECOVERING:
-        return code, "nodes have yet to report after the restore", "see novacron cluster status"
+        return code, "nodes have not reported since the restore", "see novacron cluster status"
     why = f"the databases on the leader {leader} do not start"
     remedy = f"see the log of novacron-controlplane there; {_STEP_DOWN}"
     return code, f"{why}: {service.why}" if service.why else why, remedy
@@ -76,10 +76,14 @@ def _without_copy(
                 code=FindingCode.OVN_NO_COPY,
                 kind="replica",
                 name=replica.name,
-                detail="has no current copy of the database of overlay networks: if it takes "
-                "over, their guests may pause for two seconds",
-                remedy=f"it needs OVN {service.release} or newer, and TCP port 6651 of "
-                f"{service.replica}: run the playbook site, and see its log",
+                detail=(
+                    "has no current copy of the overlay network database: if it becomes leader, "
+                    "overlay traffic may pause for two seconds"
+                ),
+                remedy=(
+                    f"it needs OVN {service.release} or newer, and TCP port 6651 of "
+                    f"{service.replica}: run the site playbook, and see its log"
+                ),
             )
 
 
@@ -95,10 +99,10 @@ def _of_node(node: Node, service: OvnService | None) -> Issue | None:
     elif since is None or service is None:
         return None
     elif has_older_ovn(node, service.release):
-        detail = f"gets no VMs in overlay networks: its OVN is older than {service.release}"
+        detail = f"accepts no VMs in overlay networks: its OVN is older than {service.release}"
         remedy = f"upgrade OVN on {NAME}; see docs/networks.md"
     else:
-        detail = "does not take in changes of overlay networks, and gets no VMs in them"
+        detail = "does not apply overlay network changes, and accepts no VMs that use them"
         remedy = (
             f"on {NAME}: see /var/log/ovn/ovn-controller.log; it has to reach TCP port 6642 of "
             f"{service.replica}"

@@ -52,7 +52,7 @@ CURRENT_S = 3.0
 # After an error, such as a full disk, ovsdb-server copies nothing until it connects again.
 BEHIND_LIMIT_S = 300.0
 
-_SOUTH = "OVN's south database"
+_SOUTH = "OVN's southbound database"
 
 
 class OvnDatabases:
@@ -144,7 +144,7 @@ class OvnDatabases:
         central = RunningCentral(
             group,
             progress,
-            north=await group.connect(NORTH_SOCKET, "OVN's north database"),
+            north=await group.connect(NORTH_SOCKET, "OVN's northbound database"),
             south=await group.connect(SOUTH_SOCKET, _SOUTH),
             south_control=control,
         )
@@ -167,7 +167,7 @@ class OvnDatabases:
             log.debug("cannot reach OVN's database", extra={"leader": leader, "why": repr(error)})
             return
         address, port, *_ = writer.get_extra_info("peername")
-        original = Connection("the leader's south database", reader, writer)
+        original = Connection("the leader's southbound database", reader, writer)
         try:
             if (schema := await _unless_away(original.call("get_schema", south.DATABASE))) is None:
                 return
@@ -191,7 +191,7 @@ class OvnDatabases:
                     current_s = self._clock.boottime_s()
                     self._current_until_s = current_s + CURRENT_S
                 elif self._clock.boottime_s() - current_s > BEHIND_LIMIT_S:
-                    log.warning("the copy of OVN's database stays behind", extra={"why": status})
+                    log.warning("the copy of OVN's database is lagging", extra={"why": status})
                     return
         except Unavailable as error:
             raise await group.fail(error) from error
@@ -249,7 +249,7 @@ class OvnDatabases:
         return True
 
     async def _discard_copy(self, error: Unavailable, schema: Path) -> None:
-        log.warning("OVN's south database begins empty", extra={"why": str(error)})
+        log.warning("OVN's southbound database starts empty", extra={"why": str(error)})
         await self._programs.create(self._folder / SOUTH_FILE, schema)
 
     async def _free_address(self) -> str:
@@ -264,8 +264,8 @@ class OvnDatabases:
                 if error.errno != errno.EADDRINUSE:
                     raise
                 raise Unavailable(
-                    f"another program listens at {in_url(address)}:{port}: end it. If it is an "
-                    "ovsdb-server of Debian's units, stop and mask ovn-central"
+                    f"another program is listening on {in_url(address)}:{port}: stop it. If it is "
+                    "an ovsdb-server from Debian's units, stop and mask ovn-central"
                 ) from error
             address = bound.sockets[0].getsockname()[0]
             bound.close()

@@ -25,7 +25,7 @@ _GLOBAL = str(uuid.uuid5(_NAMESPACE, "global"))
 # ovn-northd would draw these for each new database, and every node would compute its flows again.
 _GLOBAL_OPTIONS = ("map", (("mac_prefix", "02:6e:63"), ("svc_monitor_mac", "02:6e:63:00:00:02")))
 _SWITCH, _PORT, _DHCP = "Logical_Switch", "Logical_Switch_Port", "DHCP_Options"
-_CHANGED = "another program has changed OVN's north database"
+_CHANGED = "another program has changed OVN's northbound database"
 
 
 class _Uuids(NamedTuple):
@@ -122,7 +122,7 @@ class North:
 
     def _rows_of(self, switch: str) -> _Uuids:
         if (rows := self._switches.get(switch)) is None:
-            raise Unavailable(f"OVN's north database has no switch for the network {switch}")
+            raise Unavailable(f"OVN's northbound database has no switch for the network {switch}")
         return rows
 
 

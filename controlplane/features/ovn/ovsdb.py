@@ -91,7 +91,7 @@ class Connection:
             async with asyncio.timeout(CALL_LIMIT_S):
                 answer = await waiting
         except TimeoutError:
-            raise Unavailable(f"{self._name} did not answer within {CALL_LIMIT_S:g} s") from None
+            raise Unavailable(f"{self._name} did not respond within {CALL_LIMIT_S:g} s") from None
         finally:
             del self._waiting[number]
         if answer is None:

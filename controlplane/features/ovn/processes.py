@@ -93,7 +93,7 @@ class Processes:
         return Unavailable(self.fault)
 
     async def close(self) -> None:
-        self.fault = self.fault or "OVN's programs were ended"
+        self.fault = self.fault or "OVN's processes were stopped"
         for task in self._watching:
             task.cancel()
         try:

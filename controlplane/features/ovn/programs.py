@@ -49,7 +49,7 @@ class Programs:
         if version not in self._releases:
             output = await self._run("ovn-northd", "--version")
             if (found := re.match(r"ovn-northd (\d\S*)", output)) is None:
-                raise Unavailable(f"ovn-northd names no release: {output[:80]!r}")
+                raise Unavailable(f"ovn-northd reported no version: {output[:80]!r}")
             self._releases = {version: found[1]}
         return self._releases[version]
 
@@ -83,7 +83,7 @@ class Programs:
             async with asyncio.timeout(CALL_LIMIT_S):
                 output, errors = await process.communicate()
         except TimeoutError:
-            raise Unavailable(f"{program} did not end within {CALL_LIMIT_S:g} s") from None
+            raise Unavailable(f"{program} did not finish within {CALL_LIMIT_S:g} s") from None
         finally:
             if process.returncode is None:
                 process.kill()

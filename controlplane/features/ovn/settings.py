@@ -13,8 +13,8 @@ class OvnSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     """The leader opens these TCP ports while overlay networks exist, at the address of
     ``agents.listen``.
 
-    ``nodes_port``: nodes read OVN's south database there. ``copy_port``: the other replicas copy it
-    from there.
+    ``nodes_port``: nodes read OVN's southbound database there. ``copy_port``: the other replicas
+    copy it from there.
     """
 
     nodes_port: TcpPort = 6642

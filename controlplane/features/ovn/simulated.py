@@ -269,5 +269,5 @@ class _Central:
         await asyncio.sleep(self._ovn.times.write_s)
         if self._databases.hangs and not self._ended.is_set():
             await asyncio.sleep(CALL_LIMIT_S)
-            raise Unavailable("ovn-northd does not answer")
+            raise Unavailable("ovn-northd does not respond")
         self.check()

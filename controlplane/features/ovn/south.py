@@ -89,8 +89,8 @@ class South:
         names = {uuid: self._names[uuid] for uuid in self._misnamed}
         for name in names.values():
             log.warning(
-                "Open vSwitch on %s has another external-ids:hostname than the node's name, so the "
-                "node cannot connect guests: run the playbook site for it",
+                "Open vSwitch on %s has an external-ids:hostname that differs from the node's "
+                "name, so the node cannot connect guests: run the site playbook for it",
                 name,
             )
         if names:

@@ -27,7 +27,7 @@ def check_balance(cluster: Cluster | None) -> Iterator[Issue]:
         yield Issue(
             code=FindingCode.REBALANCE_TIME_ZONE,
             name=SUBJECT,
-            detail=f"runs by UTC: the replicas do not know the time zone {settings.timezone}",
+            detail=f"uses UTC: the replicas do not recognize the time zone {settings.timezone}",
             remedy="novacron cluster settings --set rebalance.timezone=ZONE",
         )
 
@@ -42,9 +42,11 @@ def check_last_run(cluster: Cluster | None, failed: Iterable[Operation]) -> Iter
             yield Issue(
                 code=FindingCode.REBALANCE_FAILED,
                 name=SUBJECT,
-                detail=f"the last rebalancing has failed{why}",
-                remedy=f"novacron op show {run.id} says why; mend that, then wait for the next "
-                "window or run novacron cluster rebalance",
+                detail=f"the last rebalancing failed{why}",
+                remedy=(
+                    f"novacron op show {run.id} shows the cause; fix it, then wait for the next "
+                    "window or run novacron cluster rebalance"
+                ),
                 since=run.updated_at,
             )
 
@@ -53,17 +55,20 @@ def _recommended(advice: RebalanceAdvice) -> Issue:
     found, after = [], []
     if advice.broken_count:
         found.append(_broken(advice))
-        after.append(counted(advice.broken_after, "broken rule"))
+        after.append(counted(advice.broken_after, "rule violation"))
     if advice.busy_count:
         nodes, names = counted(advice.busy_count, "node"), _first(advice.busy, advice.busy_count)
-        found.append(f"{nodes} over {100 * BUSY_ABOVE:.0f} % busy at the week's peaks ({names})")
+        found.append(f"{nodes} over {100 * BUSY_ABOVE:.0f} % busy at weekly peaks ({names})")
         after.append(counted(advice.busy_after, "busy node"))
     if advice.moves:
         moves = f"{counted(advice.moves, 'move')} ({round(advice.copy_gib, 1):g} GiB)"
         plan = f"{moves} would leave {' and '.join(after)}"
         remedy = f"novacron cluster rebalance; {_PLAN} shows the plan first"
     else:
-        plan, remedy = "no move helps", f"{_PLAN} says why the VMs stay; change that, or add a node"
+        plan, remedy = (
+            "no migration would help",
+            f"{_PLAN} shows why the VMs cannot move; fix the cause, or add a node",
+        )
     return Issue(
         code=FindingCode.REBALANCE_RECOMMENDED,
         name=SUBJECT,
@@ -77,14 +82,16 @@ def _left_to_people(advice: RebalanceAdvice) -> Issue:
         code=FindingCode.REBALANCE_CANNOT_REPAIR,
         name=SUBJECT,
         detail=f"no nightly run can move {_broken(advice)} (as of {minute(advice.at)})",
-        remedy="novacron cluster rebalance --rules-only --dry-run shows what a run on request "
-        "repairs; else change the rules, or the nodes' labels",
+        remedy=(
+            "novacron cluster rebalance --rules-only --dry-run shows what a manual run would fix; "
+            "otherwise change the rules, or the nodes' labels"
+        ),
     )
 
 
 def _broken(advice: RebalanceAdvice) -> str:
     names = _first(advice.broken, advice.broken_count)
-    return f"{counted(advice.broken_count, 'VM')} placed against a hard rule ({names})"
+    return f"{counted(advice.broken_count, 'VM')} violating a hard rule ({names})"
 
 
 def _first(named: tuple[str, ...], count: int) -> str:

@@ -12,7 +12,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/rebalances",
         services.rebalance,
-        "Move VMs to repair broken rules and even the load out, or to make room for one",
+        "Migrate VMs to fix rule violations and balance load, or to free capacity for one VM",
         plan=services.plan_rebalance,
         or_permission=Permission.NODES_READ,
     ),

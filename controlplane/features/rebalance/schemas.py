@@ -15,11 +15,11 @@ from shared.text.names import Reference
 
 
 class NewRebalance(Struct, frozen=True, kw_only=True):
-    """By default a run repairs broken rules, and then evens the load out.
+    """By default a run fixes rule violations, then balances the load.
 
-    ``rules_only``: it only repairs. ``for_vm``: it only makes room for this VM, by name or id.
-    ``copy_disks``: VMs with local disks may move. ``use_spare_capacity``: moves may use the
-    capacity that the VMs of a failed node would need.
+    ``rules_only``: it only fixes violations. ``for_vm``: it only frees capacity for this VM, by
+    name or id. ``copy_disks``: VMs with local disks may move. ``use_spare_capacity``: moves may use
+    the capacity that the VMs of a failed node would need.
     """
 
     rules_only: bool = False
@@ -40,16 +40,17 @@ class MoveView(PlannedMove, frozen=True, kw_only=True):
 
 
 class BrokenRuleView(BrokenRule, frozen=True, kw_only=True):
-    """A VM that breaks a hard rule where it is; ``kept_by`` says why no move repairs that."""
+    """A VM whose placement violates a hard rule; ``kept_by`` says why no move can fix that."""
 
     node_name: str
 
 
 class RebalancePlanView(Struct, frozen=True, kw_only=True):
-    """What a run would do now; ``moves`` are in their order.
+    """What a run would do now; ``moves`` are in execution order.
 
-    ``left_out``: more would have helped. ``room_on`` is the node on which the VM of ``for_vm`` fits
-    afterwards; empty if there is none. ``notes`` are sentences, such as that only memory counts.
+    ``left_out``: more moves would have helped. ``room_on`` is the node on which the VM of
+    ``for_vm`` fits afterwards; empty if there is none. ``notes`` are sentences, such as that only
+    memory counts.
     """
 
     moves: tuple[MoveView, ...]
@@ -68,7 +69,7 @@ class RebalancePlanView(Struct, frozen=True, kw_only=True):
 class RebalanceView(Struct, frozen=True, kw_only=True):
     """A run; ``id`` is that of its operation. ``moves`` are known from ``planned_at`` on.
 
-    ``notes`` say why no move begins at present, or why the run has ended early.
+    ``notes`` say why moves are paused, or why the run has ended early.
     """
 
     id: str

@@ -99,7 +99,7 @@ def _order(context: Context, principal: Principal, new: NewRebalance) -> Rebalan
     if new.for_vm is None:
         return order
     if new.rules_only:
-        why = "cannot be combined with for_vm, whose run only makes room: leave one of them out"
+        why = "cannot be combined with for_vm, which only frees capacity: omit one of them"
         raise ValidationFailed((FieldError("/rules_only", "conflict", why),))
     # An id finds the VM of any tenant: whoever gets here has a role in the whole cluster.
     everywhere = replace(principal, scope=replace(principal.scope, every=True))

@@ -13,18 +13,18 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/recommendations",
         recommendations.list_recommendations,
-        "List VMs and volumes that hold more, or less, than they need",
+        "List oversized, undersized and unused VMs and volumes",
     ),
-    get(_ONE, recommendations.get_recommendation, "Get a recommendation with its figures"),
+    get(_ONE, recommendations.get_recommendation, "Get a recommendation with its metrics"),
     post(
         f"{_ONE}/actions/apply",
         recommendations.apply_recommendation,
-        "Give a VM the recommended size at its next start, or shut an idle one down",
+        "Apply a recommendation: resize a VM at its next start, or shut down an idle VM",
     ),
     post(
         f"{_ONE}/actions/dismiss",
         recommendations.dismiss_recommendation,
-        "Hide a recommendation, or show it again",
+        "Dismiss a recommendation, or undo the dismissal",
         or_permission=write_permission(Volume),
     ),
 )

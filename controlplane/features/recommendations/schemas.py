@@ -40,7 +40,7 @@ class DismissOrder(Struct, frozen=True, kw_only=True):
 
 
 class RecommendedAction(enum.StrEnum):
-    """What ``apply`` does; it refuses what only a deletion would free."""
+    """The action of ``apply``, which never deletes data."""
 
     RESIZE = "resize"
     SHUT_DOWN = "shut_down"
@@ -54,9 +54,9 @@ class RecommendedSize(Struct, frozen=True, kw_only=True):
 
 
 class FreedRoom(Struct, frozen=True, kw_only=True):
-    """What following a recommendation frees; below zero where a VM needs more.
+    """The resources that a recommendation frees; negative if a VM needs more.
 
-    ``at_most``: newer snapshots keep a part of ``snapshot_gib``.
+    ``at_most``: newer snapshots retain part of ``snapshot_gib``.
     """
 
     vcpus: int = 0
@@ -67,18 +67,18 @@ class FreedRoom(Struct, frozen=True, kw_only=True):
 
 
 class MonthlySaving(Struct, frozen=True, kw_only=True):
-    """A decimal ``amount`` by this month's price list; below zero if it costs more."""
+    """A decimal ``amount`` by this month's price list; negative if it costs more."""
 
     amount: str
     currency: str
 
 
 class UsageFigures(Struct, frozen=True, kw_only=True):
-    """What a VM has used in 30 days, of which ``days`` have figures.
+    """What a VM has used in 30 days, of which ``days`` have metrics.
 
     CPU use is in per cent of one CPU. ``cpu_percent_by_day`` has each day's busiest quarter hour,
     up to today. ``hot_percent`` of the quarter hours were above 90 % of its vCPUs.
-    ``memory_used_mib`` is the most, and null unless the guest reports it. Network and disks are
+    ``memory_used_mib`` is the peak, and null unless the guest reports it. Network and disks are
     those of their busiest day.
     """
 
@@ -94,8 +94,8 @@ class UsageFigures(Struct, frozen=True, kw_only=True):
 class RecommendationView(Struct, frozen=True, kw_only=True):
     """``object`` is the id of a VM, or of a volume if ``kind`` is ``unattached``.
 
-    ``reason`` has the figures in a sentence, and ``advice`` says what to do. ``commands`` do that
-    on the command line. ``saves`` is null without a price list, or the permission to see costs.
+    ``reason`` summarizes the metrics, and ``advice`` says what to do. ``commands`` do that on the
+    command line. ``saves`` is null without a price list, or the permission to see costs.
     """
 
     id: str
@@ -118,8 +118,8 @@ class RecommendationView(Struct, frozen=True, kw_only=True):
 
 
 class RecommendationList(Struct, frozen=True, kw_only=True):
-    """``count``, ``frees`` and ``saves`` are about all pages, and leave out what VMs that are too
-    small need. ``notes`` say what could not be judged.
+    """``count``, ``frees`` and ``saves`` cover all pages, and exclude what undersized VMs need.
+    ``notes`` say what could not be evaluated.
     """
 
     items: tuple[RecommendationView, ...]

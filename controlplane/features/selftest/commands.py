@@ -207,6 +207,6 @@ def _require_current(run: Operation, current: CurrentCheck) -> None:
 def _set_parent(transaction: Transaction, child_id: str, run: Operation) -> Operation:
     """Make an operation that this transaction has opened a part of a self-test."""
     child = transaction.find(Operation, child_id)
-    assert child is not None, "it has work to do on a node"
+    assert child is not None, "it has work pending on a node"
     transaction.put(replace(child, parent=run.id))
     return child

@@ -18,7 +18,7 @@ CASES_MAX = 100
 class NewSelftest(Struct, frozen=True, kw_only=True):
     """``nodes`` and ``pools`` limit the test; by default it covers every pool of every node.
 
-    ``target`` gets the backups; by default the first usable backup target by name.
+    ``target`` stores the backups; by default the first usable backup target by name.
     """
 
     nodes: Annotated[tuple[Reference, ...], Meta(max_length=CASES_MAX)] = ()
@@ -51,7 +51,7 @@ class CaseView(Struct, frozen=True, kw_only=True):
 
 
 class SelftestPlanView(Struct, frozen=True, kw_only=True):
-    """The checks that a self-test would make (``pending``) or skip."""
+    """The checks that a self-test would run (``pending``) or skip."""
 
     cases: tuple[CaseView, ...]
 
@@ -59,7 +59,7 @@ class SelftestPlanView(Struct, frozen=True, kw_only=True):
 class SelftestView(Struct, frozen=True, kw_only=True):
     """The report of a self-test; ``id`` is that of its operation. It holds no secret.
 
-    The first pending check is in progress. ``version`` is the release of the replica that answers.
+    The first pending check is in progress. ``version`` is the release of the responding replica.
     ``notes`` say what the cleanup has not deleted.
     """
 

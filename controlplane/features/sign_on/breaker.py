@@ -34,7 +34,7 @@ class Breaker:
         """Raise ProviderFailed while the provider is left alone."""
         left_s = self._until_s - self._clock.boottime_s()
         if left_s > 0:
-            raise ProviderFailed(f"{self.problem} (it is asked again in {math.ceil(left_s)} s)")
+            raise ProviderFailed(f"{self.problem} (next attempt in {math.ceil(left_s)} s)")
 
     @contextmanager
     def step(self, name: str) -> Iterator[None]:
@@ -45,7 +45,7 @@ class Breaker:
         """
         self.check()
         if self._calls >= CALLS_MAX:
-            raise ProviderFailed(f"it has not answered {CALLS_MAX} requests yet: try again later")
+            raise ProviderFailed(f"{CALLS_MAX} requests to it are still pending: retry later")
         self._calls += 1
         try:
             yield

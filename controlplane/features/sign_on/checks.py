@@ -25,9 +25,11 @@ def check_sign_on(context: Context, now: datetime) -> Iterator[Issue]:
                 kind="identity-provider",
                 id=provider.id,
                 name=provider.name,
-                detail=f"does not work, as replica {context.replica} sees it: {problem}",
-                remedy=f"mend the cause, then novacron identity-provider test {NAME}; passwords, "
-                "API keys and open sessions go on",
+                detail=f"is failing on replica {context.replica}: {problem}",
+                remedy=(
+                    f"fix the cause, then novacron identity-provider test {NAME}; passwords, API "
+                    "keys and open sessions keep working"
+                ),
                 verdict=FindingVerdict.FAILED,
             )
     users = (stored.record for stored in state.all_of(User))
@@ -37,7 +39,9 @@ def check_sign_on(context: Context, now: datetime) -> Iterator[Issue]:
         yield Issue(
             code=FindingCode.ADMINS_NEED_PROVIDER,
             name="cluster-admins",
-            detail="nobody can administer the cluster while the identity providers are away",
-            remedy="give a user with a password the role cluster-admin (novacron user grant), or "
-            "make a token on the first machine (novacron init --new-admin-token)",
+            detail="no administrator can log in if the identity providers are unavailable",
+            remedy=(
+                "give a user with a password the role cluster-admin (novacron user grant), or "
+                "create a token on the first machine (novacron init --new-admin-token)"
+            ),
         )

@@ -54,9 +54,9 @@ def read_keys(text: bytes | str) -> tuple[jwt.PyJWK, ...]:
     except (msgspec.DecodeError, RecursionError, UnicodeError):
         listed = None
     if not isinstance(listed, list) or not all(isinstance(each, dict) for each in listed):
-        raise ValueError('is no JSON Web Key Set, such as {"keys": [{"kty": "RSA", …}]}')
+        raise ValueError('is not a JSON Web Key Set, such as {"keys": [{"kty": "RSA", …}]}')
     if any("d" in each for each in listed):
-        raise ValueError("holds a private key: only the public ones belong here")
+        raise ValueError("contains a private key: only public keys are allowed")
     keys = []
     for each in listed[:KEYS_MAX]:
         if each.get("kty") in ("RSA", "EC", "OKP") and each.get("use", "sig") == "sig":
@@ -65,7 +65,7 @@ def read_keys(text: bytes | str) -> tuple[jwt.PyJWK, ...]:
             except (jwt.PyJWTError, ValueError, TypeError, KeyError, NotImplementedError):
                 continue  # of a kind that came later
     if not keys:
-        raise ValueError("has no public key that signs with RSA, ECDSA or EdDSA")
+        raise ValueError("has no public RSA, ECDSA or EdDSA signing key")
     return tuple(keys)
 
 
@@ -74,7 +74,7 @@ def stated_issuer(token: str) -> str:
     try:
         return str(jwt.decode(token, options={"verify_signature": False}).get("iss", ""))
     except (jwt.PyJWTError, RecursionError, UnicodeError):
-        raise BadToken("is no JSON Web Token") from None
+        raise BadToken("is not a JSON Web Token") from None
 
 
 def verified(token: str, keys: Sequence[jwt.PyJWK], issuer: str, audience: str) -> Claims:
@@ -90,18 +90,21 @@ def verified(token: str, keys: Sequence[jwt.PyJWK], issuer: str, audience: str) 
 
 def check_current(claims: Claims, now: datetime) -> None:
     """Raise BadToken unless a token holds now."""
-    at_s, clocks = now.timestamp(), f"if it is new, check the clocks: here it is {now:%H:%M:%S} UTC"
+    at_s, clocks = (
+        now.timestamp(),
+        f"if it is new, check the clocks: the server time is {now:%H:%M:%S} UTC",
+    )
     if moment(claims, "exp") + LEEWAY_S <= at_s:
         raise BadToken(f"has expired; {clocks}")
     if any(moment(claims, each) - LEEWAY_S > at_s for each in ("nbf", "iat") if each in claims):
-        raise BadToken(f"does not hold yet; {clocks}")
+        raise BadToken(f"is not valid yet; {clocks}")
 
 
 def check_log_out(claims: Claims, now: datetime) -> None:
     """Raise BadToken unless a token is one of a back-channel log-out (its section 2.6)."""
     events = claims.get("events")
     if not isinstance(events, dict) or LOG_OUT_EVENT not in events or "nonce" in claims:
-        raise BadToken("is none of a log-out")
+        raise BadToken("is not a logout token")
     if not claims.get("jti") or not (text_of(claims, "sub") or text_of(claims, "sid")):
         raise BadToken("lacks jti, or both sub and sid")
     check_current({"exp": moment(claims, "iat") + LOG_OUT_AGE_MAX_S, **claims}, now)
@@ -111,7 +114,7 @@ def moment(claims: Claims, name: str) -> int:
     """Return a claim's time in seconds since 1970. Raises BadToken."""
     value = claims.get(name)
     if isinstance(value, bool) or not isinstance(value, int | float) or not 0 <= value < 2**62:
-        raise BadToken(f"has no time in {name}")
+        raise BadToken(f"has no timestamp in {name}")
     return math.floor(value)
 
 
@@ -160,10 +163,9 @@ def _groups(claims: Claims, provider: IdentityProvider) -> tuple[str, ...]:
     found = claim_at(claims, provider.groups_claim)
     if found is None and are_groups_left_out(claims, provider):
         raise SignOnRefused(
-            f"{provider.name} has left out your groups, since you are in too many. An "
-            "administrator can have it send only the groups that are assigned to the application, "
-            f"or use app roles (novacron identity-provider set {provider.name} "
-            "--groups-claim roles)"
+            f"{provider.name} omitted your groups, because you are in too many. An administrator "
+            "can configure it to send only the groups that are assigned to the application, or use "
+            f"app roles (novacron identity-provider set {provider.name} --groups-claim roles)"
         )
     listed = found if isinstance(found, list) else [found]
     if len(listed) > GROUPS_MAX:
@@ -175,10 +177,12 @@ def _signed(token: str, keys: Sequence[jwt.PyJWK]) -> Claims:
     try:
         header = jwt.get_unverified_header(token)
     except (jwt.PyJWTError, RecursionError, UnicodeError):
-        raise BadToken("is no JSON Web Token") from None
+        raise BadToken("is not a JSON Web Token") from None
     algorithm, key_id = header.get("alg"), header.get("kid")
     if not isinstance(algorithm, str) or algorithm not in ALGORITHMS:
-        raise BadToken(f"is signed with {printable(algorithm)}: have the provider use RS256")
+        raise BadToken(
+            f"is signed with {printable(algorithm)}: configure the provider to use RS256"
+        )
     named = [key for key in keys if key_id is None or key.key_id in (key_id, None)]
     for key in named:
         try:
@@ -188,4 +192,4 @@ def _signed(token: str, keys: Sequence[jwt.PyJWK]) -> Claims:
             continue
     if key_id is None or all(key.key_id != key_id for key in named):
         raise UnknownKey("is signed with a key that the provider does not publish")
-    raise BadToken("has a wrong signature")
+    raise BadToken("has an invalid signature")

@@ -117,8 +117,9 @@ class Issuer:
             found = decoded(await self._get(url), Endpoints, url)
             if found.issuer != issuer:
                 raise ProviderFailed(
-                    f"it calls itself {printable(found.issuer)}, not {issuer}: if that "
-                    f"is right, novacron identity-provider set {self._provider.name} --issuer URL"
+                    f"it reports the issuer {printable(found.issuer)}, not {issuer}: if that is "
+                    f"correct, run novacron identity-provider set {self._provider.name} --issuer "
+                    "URL"
                 )
             if not self._provider.client_id:
                 # Kubernetes names endpoints that are no URLs; programs need none of them.
@@ -143,15 +144,15 @@ def decoded(body: bytes, kind: type[T], url: str) -> T:
         return msgspec.json.decode(body, type=kind, strict=False)
     except (msgspec.DecodeError, RecursionError, UnicodeError) as error:
         raise ProviderFailed(
-            f"{url} does not answer as OpenID Connect says: {printable(error)}"
+            f"{url} sent an invalid OpenID Connect response: {printable(error)}"
         ) from error
 
 
 def unexpected(reply: HttpReply, url: str) -> ProviderFailed:
     """Return the failure of an answer with another status than it should have."""
     is_away = reply.status >= HTTPStatus.INTERNAL_SERVER_ERROR
-    advice = "try again later" if is_away else "check the issuer, and what stands before it"
-    return ProviderFailed(f"{url} answers with status {reply.status}: {advice}")
+    advice = "try again later" if is_away else "check the issuer and any proxy in front of it"
+    return ProviderFailed(f"{url} responded with status {reply.status}: {advice}")
 
 
 def _check_urls(found: Endpoints) -> None:
@@ -164,4 +165,6 @@ def _check_urls(found: Endpoints) -> None:
             except ValueError as error:
                 raise ProviderFailed(f"its {name} {printable(url)} {error}") from error
             if host in LOOPBACK and not is_near:
-                raise ProviderFailed(f"its {name} is {url}: tell the provider its public address")
+                raise ProviderFailed(
+                    f"its {name} is {url}: configure the provider's public address"
+                )

@@ -47,10 +47,10 @@ _GROUP_CLASSES = ("groupOfNames", "groupOfUniqueNames", "groupOfMembers", "posix
 _WHY = {
     "530": "may not log in at this time of day",
     "531": "may not log in from this machine",
-    "532": "has a password that has expired: change it there first",
+    "532": "has an expired password: change it in the directory first",
     "533": "is disabled",
     "701": "has expired",
-    "773": "must change its password: do that there first",
+    "773": "requires a password change: change it in the directory first",
     _LOCKED: "is locked: wait, or ask its administrators",
 }
 # With a password policy, OpenLDAP and 389 say the same in words.
@@ -109,7 +109,7 @@ async def bind(directory: Directory, ca: str, url: str, name: str, password: str
                 return await _of_other_directory(server, directory, name)
             return await _of_active_directory(server, directory)
     except TimeoutError:
-        raise FailedAfterBind(f"{url} has not answered within {BIND_LIMIT_S:g} s") from None
+        raise FailedAfterBind(f"{url} did not respond within {BIND_LIMIT_S:g} s") from None
     except ProviderFailed as failed:
         raise FailedAfterBind(str(failed)) from failed
     except SignOnRefused as refused:
@@ -156,7 +156,9 @@ async def _of_active_directory(server: _Server, directory: Directory) -> Person:
     entry = await _account_in(server, domain, root)
     guid = entry.get("objectguid", [b""])[0]
     if len(guid) != len(uuid.UUID(int=0).bytes):
-        raise ProviderFailed("its people have no objectGUID: for other directories, give --person")
+        raise ProviderFailed(
+            "its users have no objectGUID: for other directories, specify --person"
+        )
     dn = _escaped(_text(entry, "dn"))
     is_below = directory.base.lower() == root.lower() or await _search(
         server, directory.base, "sub", f"(distinguishedName={dn})", ("1.1",)
@@ -194,7 +196,7 @@ async def _account_in(server: _Server, domain: str, root: str) -> Entry:
             f"yours is in that domain, log in as {short}"
         )
     if len(found) > 1:
-        raise SignOnRefused("two accounts of the directory have this name: use your other one")
+        raise SignOnRefused("two directory accounts have this name: use your other login name")
     return found[0]
 
 
@@ -206,8 +208,8 @@ async def _of_other_directory(server: _Server, directory: Directory, name: str) 
     subjects = tuple(prefix + value for prefix, value in ids if value)
     if not subjects:
         raise ProviderFailed(
-            f"it shows people none of {', '.join(_SUBJECTS)} in their own entry: allow them to "
-            "read one"
+            f"users can read none of {', '.join(_SUBJECTS)} in their own entry: allow them to read "
+            "one"
         )
     # memberUid minds case. Other values of uid prove nothing: people may have added them.
     uids = (each.decode() for each in entry.get("uid", ()) if each.lower() == name.encode())
@@ -253,8 +255,8 @@ async def _search(
     _check_account(status, errors)
     if status == _NO_SUCH_OBJECT:
         raise ProviderFailed(
-            f"{server.url} has no {base}, or hides it: check --base, and that people may read "
-            "their own entry and the groups"
+            f"{server.url} has no {base}, or hides it: check --base, and that users may read their "
+            "own entry and the groups"
         )
     # Also when only some entries came: a missing group must not look like a lost one.
     raise ProviderFailed(_fault(server.url, errors))
@@ -266,7 +268,7 @@ async def _run(server: _Server, words: list[str]) -> tuple[int, bytes, str]:
         process = await _start(server, words)
     except FileNotFoundError as error:
         raise ProviderFailed(
-            "this replica has no ldapsearch: apt-get install ldap-utils, as the playbook site does"
+            "this replica has no ldapsearch: apt-get install ldap-utils, as the site playbook does"
         ) from error
     except OSError as error:
         raise ProviderFailed(f"this replica cannot start ldapsearch: {error.strerror}") from error
@@ -275,7 +277,7 @@ async def _run(server: _Server, words: list[str]) -> tuple[int, bytes, str]:
         async with asyncio.timeout(limit_s):
             output, errors = await process.communicate()
     except TimeoutError:
-        raise ProviderFailed(f"{server.url} has not answered within {limit_s} s") from None
+        raise ProviderFailed(f"{server.url} did not respond within {limit_s} s") from None
     finally:
         if process.returncode is None:
             with suppress(ProcessLookupError):
@@ -350,8 +352,10 @@ def _fault(url: str, errors: str) -> str:
     if "Can't contact LDAP server" in errors or "Connect error" in errors:
         return (
             f"{url} cannot be reached, or its certificate is not trusted for that name: check "
-            "both, and give its CA with novacron identity-provider set PROVIDER --ca FILE"
+            "both, and set its CA with novacron identity-provider set PROVIDER --ca FILE"
         )
     if "ldap_start_tls" in errors:
-        return f"{url} offers no TLS, so it gets no password: give the server a certificate"
-    return f"{url} answers: {printable(errors)}"
+        return (
+            f"{url} does not offer TLS, so no password is sent: install a certificate on the server"
+        )
+    return f"{url} responded: {printable(errors)}"

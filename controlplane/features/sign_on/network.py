@@ -34,16 +34,17 @@ class NetworkTransport:
                 return await _exchange(url, call)
         except TimeoutError:
             raise ProviderFailed(
-                f"{url.origin} does not answer in time: check it, and the replicas' way to it"
+                f"{url.origin} timed out: check the provider and the network path from the replicas"
             ) from None
         except ssl.SSLCertVerificationError as error:
             raise ProviderFailed(
-                f"the certificate of {url.origin} is not trusted ({error.verify_message}): give "
-                "its CA with novacron identity-provider set PROVIDER --ca FILE"
+                f"the certificate of {url.origin} is not trusted ({error.verify_message}): set its "
+                "CA with novacron identity-provider set PROVIDER --ca FILE"
             ) from error
         except (OSError, UnicodeError, Disconnected, SourceFailed) as error:
             raise ProviderFailed(
-                f"{url.origin} cannot be reached ({error}): check it, and the replicas' way to it"
+                f"{url.origin} cannot be reached ({error}): check the provider and the network "
+                "path from the replicas"
             ) from error
 
     async def reach(self, directory: Directory, ca: str) -> str:
@@ -59,8 +60,8 @@ async def _exchange(url: HttpUrl, call: HttpCall) -> HttpReply:
     addresses = [each for each in await resolve(url) if is_usable(url.host, each)]
     if not addresses:
         raise ProviderFailed(
-            f"{url.host} stands for an address of the replica itself, or of its link: for a "
-            "provider on that machine, let the name stand for its address in the network"
+            f"{url.host} resolves to a loopback or link-local address: for a provider on the "
+            "replica's machine, point the name to that machine's network address"
         )
     connection = await connect(url, addresses, _trusting(call.ca), CONNECT_LIMIT_S)
     headers = {"Host": url.origin, "User-Agent": f"novacron/{VERSION}"}
@@ -77,7 +78,7 @@ async def _exchange(url: HttpUrl, call: HttpCall) -> HttpReply:
             async for part in answer.body():
                 body += part
                 if len(body) > ANSWER_BYTES_MAX:
-                    raise ProviderFailed(f"the answer of {call.url} has more than 1 MiB")
+                    raise ProviderFailed(f"the response from {call.url} exceeds 1 MiB")
         except Disconnected:
             # A body that was cut is no JSON.
             if not answer.ends_with_connection():

@@ -138,7 +138,7 @@ class OidcClient:
         endpoints = await self._issuer.endpoints()
         names_itself = iss or endpoints.authorization_response_iss_parameter_supported
         if names_itself and iss != self._provider.issuer:
-            raise SignOnRefused(f"the answer is not from {self._provider.name}: begin again")
+            raise SignOnRefused(f"the response is not from {self._provider.name}: start again")
         form = {"grant_type": "authorization_code", "code": code, "redirect_uri": redirect_uri}
         form["code_verifier"] = secrets.verifier
         with self._breaker.step("token"):
@@ -146,8 +146,8 @@ class OidcClient:
             if isinstance(answer, _Refusal):
                 self._check_client(answer)
                 raise SignOnRefused(
-                    f"{self._provider.name} does not take its code, which works once and for a "
-                    f"short time ({answer}): begin again"
+                    f"{self._provider.name} rejected the authorization code, which is single-use "
+                    f"and expires quickly ({answer}): start again"
                 )
             return await self._person(answer, secrets.nonce)
 
@@ -155,7 +155,7 @@ class OidcClient:
         """Return the code that a person confirms in a browser. Raises SignOnRefused, too."""
         url = (await self._issuer.endpoints()).device_authorization_endpoint
         if url is None:
-            raise SignOnRefused(f"{self._provider.name} has no sign-on for terminals: {PASTE}")
+            raise SignOnRefused(f"{self._provider.name} does not support terminal login: {PASTE}")
         with self._breaker.step("device"):
             answer = await self._post(url, self._asking(secrets))
             if isinstance(answer, _Refusal):
@@ -164,7 +164,7 @@ class OidcClient:
             try:
                 parse_url(code.url)
             except ValueError as error:
-                raise ProviderFailed(f"the address of its page for the code {error}") from error
+                raise ProviderFailed(f"its verification URL {error}") from error
         return code
 
     async def poll(self, secrets: Secrets, device_code: str) -> Person:
@@ -177,9 +177,9 @@ class OidcClient:
                 return await self._person(answer, None)
         if answer.error in ("authorization_pending", "slow_down"):
             kind = SlowDown if answer.error == "slow_down" else SignOnPending
-            raise kind(f"nobody has confirmed the code at {self._provider.name} yet")
+            raise kind(f"the code has not been confirmed at {self._provider.name} yet")
         if answer.error in ("expired_token", "invalid_grant"):
-            raise SignOnRefused(f"the code has expired, or was used ({answer}): begin again")
+            raise SignOnRefused(f"the code has expired, or was used ({answer}): start again")
         raise self._no_device_grant(answer)
 
     async def log_out_url(self, back_to: str) -> str | None:
@@ -265,7 +265,7 @@ class OidcClient:
     async def _person(self, tokens: _Tokens, nonce: str | None) -> Person:
         provider = self._provider
         if not tokens.id_token:
-            raise ProviderFailed("it sends no ID token: allow the client the scope openid")
+            raise ProviderFailed("it sent no ID token: grant the client the openid scope")
         try:
             claims = await self._issuer.claims(tokens.id_token, provider.client_id)
             id_tokens.check_current(claims, self._clock.now())
@@ -274,7 +274,7 @@ class OidcClient:
             stated = id_tokens.text_of(claims, "nonce")
             if nonce is not None and not hmac.compare_digest(stated.encode(), nonce.encode()):
                 # Whoever has a code of their own may cause this.
-                raise SignOnRefused("the ID token has the nonce of another sign-on: begin again")
+                raise SignOnRefused("the ID token has the nonce of another sign-on: start again")
         except BadToken as bad:
             raise ProviderFailed(f"its ID token {bad}") from bad
         # Other people may need no userinfo, and may have the claims that this person lacks.
@@ -293,7 +293,7 @@ class OidcClient:
         if has_them or not is_needed or url is None or not tokens.access_token:
             return claims
         if not (tokens.access_token.isascii() and tokens.access_token.isprintable()):
-            raise ProviderFailed("its access token is not fit for a header")
+            raise ProviderFailed("its access token is not a valid HTTP header value")
         bearer = f"Bearer {tokens.access_token}"
         reply = await self._transport.fetch(HttpCall(url, provider.ca, authorization=bearer))
         if reply.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
@@ -302,21 +302,21 @@ class OidcClient:
             raise unexpected(reply, url)
         more = decoded(reply.body, dict[str, Any], url)
         if more.get("sub") != claims.get("sub"):
-            raise ProviderFailed(f"{url} speaks of another person than the ID token")
+            raise ProviderFailed(f"{url} returned a different subject than the ID token")
         return {**more, **claims}
 
     def _check_client(self, refusal: _Refusal) -> None:
         if refusal.error in _WRONG_CLIENT:
             raise ProviderFailed(
-                f"it refuses the client's id or secret ({refusal}); secrets expire: novacron "
-                f"identity-provider set {self._provider.name} --client-secret-file FILE"
+                f"it rejected the client ID or secret ({refusal}); the secret may have expired: "
+                f"novacron identity-provider set {self._provider.name} --client-secret-file FILE"
             )
 
     def _no_device_grant(self, refusal: _Refusal) -> SignOnRefused:
         name, cause = self._provider.name, str(refusal)
         if refusal.error in _WRONG_CLIENT and "AADSTS" in cause:
             cause += f"; {PUBLIC_FLOWS}"
-        return SignOnRefused(f"{name} refuses this sign-on of a terminal ({cause}): {PASTE}")
+        return SignOnRefused(f"{name} rejected the terminal login ({cause}): {PASTE}")
 
 
 def _auth_methods(endpoints: Endpoints, grant: str) -> list[_ClientAuth]:
@@ -333,5 +333,7 @@ def _auth_methods(endpoints: Endpoints, grant: str) -> list[_ClientAuth]:
 
 def _offered(url: str | None) -> str:
     if url is None:
-        raise ProviderFailed("it signs no people on: create it without a client, for programs")
+        raise ProviderFailed(
+            "it does not support user login: create it without a client, for service accounts"
+        )
     return url

@@ -70,12 +70,12 @@ class NoTransport:
     """Implements ``ProviderTransport`` for a simulated replica, which reaches nothing."""
 
     async def fetch(self, call: HttpCall) -> HttpReply:
-        raise ProviderFailed("a simulated cluster reaches no provider")
+        raise ProviderFailed("a simulated cluster cannot connect to a provider")
 
     async def reach(self, directory: Directory, ca: str) -> str:
-        raise ProviderFailed("a simulated cluster reaches no directory")
+        raise ProviderFailed("a simulated cluster cannot connect to a directory")
 
     async def bind(
         self, directory: Directory, ca: str, url: str, name: str, password: str
     ) -> Person:
-        raise ProviderFailed("a simulated cluster reaches no directory")
+        raise ProviderFailed("a simulated cluster cannot connect to a directory")

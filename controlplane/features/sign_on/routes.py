@@ -21,20 +21,20 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/sign-ons",
         people.begin_sign_on,
-        "Begin a sign-on at an identity provider; POST /sessions ends it",
+        "Start single sign-on (SSO) at an identity provider; POST /sessions completes it",
         handler=_begin,
         body=NewSignOn,
     ),
     post(
         "/me/actions/add-login",
         people.add_login,
-        "Begin a sign-on that joins a provider's login to the caller's account",
+        "Start a sign-on that links a provider's login to the caller's account",
         answers_once=True,
     ),
     get(
         "/me/provider-logout",
         people.show_provider_log_out,
-        "Get the page at which the caller logs out at their identity provider",
+        "Get the logout URL of the caller's identity provider",
     ),
     patch(
         _PROVIDER,
@@ -46,29 +46,29 @@ ROUTES: tuple[Route, ...] = (
     post(
         f"{_PROVIDER}/actions/test",
         providers.try_provider,
-        "Ask an identity provider from this replica, and say what fails",
+        "Test an identity provider from this replica",
         answers_once=True,
     ),
     post(
         f"{_PROVIDER}/actions/grant",
         providers.set_group_role,
-        "Give a provider's group a role in a tenant or in the cluster",
+        "Grant a provider's group a role in a tenant or in the cluster",
         body=GroupRoleOrder,
     ),
     post(
         f"{_PROVIDER}/actions/revoke",
         providers.set_group_role,
-        "End the role of a provider's group in a tenant or in the cluster",
+        "Revoke the role of a provider's group in a tenant or in the cluster",
     ),
     post(
         f"{_PROVIDER}/actions/unlock",
         directories.unlock_person,
-        "End the pause after a person's wrong passwords for a directory",
+        "Unlock a directory user after too many wrong passwords",
     ),
     post(
         providers.BACK_CHANNEL,
         people.log_out_by_provider,
-        "End the sessions that a provider's log-out token names",
+        "End the sessions named in a provider's back-channel logout token",
         form=True,
     ),
     post(
@@ -79,6 +79,6 @@ ROUTES: tuple[Route, ...] = (
     post(
         f"{_SERVICE_ACCOUNT}/actions/untrust",
         programs.end_trusts,
-        "End a service account's trust in a provider's tokens, and its sessions",
+        "Revoke a service account's trust in a provider's tokens, and its sessions",
     ),
 )

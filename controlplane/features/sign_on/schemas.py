@@ -52,11 +52,11 @@ class ProviderSettings(Struct, frozen=True, kw_only=True):
 
 
 class ProviderPatch(ProviderSettings, frozen=True, kw_only=True):
-    """Changes of a provider; the settings mean what they do for a new one, and an empty text
+    """Changes to a provider; the settings are the same as for a new one, and an empty string
     removes ``ca`` or ``keys``. Accounts, rules and trusts move with it to a new ``issuer``.
 
     That needs the ``client_secret`` again, and ``same_subjects``: the confirmation that the new
-    issuer is the same provider, and gives everybody the subject that they had.
+    issuer is the same provider, and keeps every user's subject.
     """
 
     issuer: Url | None = None
@@ -64,8 +64,9 @@ class ProviderPatch(ProviderSettings, frozen=True, kw_only=True):
 
 
 class NewProvider(ProviderSettings, frozen=True, kw_only=True):
-    """An ``issuer`` of OpenID Connect, or a directory (``ldap``). Without a ``client_id`` an issuer
-    serves programs only. ``subject_claim`` names a person for ever; by default it is ``sub``.
+    """An OpenID Connect ``issuer``, or a directory (``ldap``). Without a ``client_id`` an issuer
+    serves service accounts only. ``subject_claim`` identifies a user permanently; by default it is
+    ``sub``.
     """
 
     name: Name
@@ -75,24 +76,25 @@ class NewProvider(ProviderSettings, frozen=True, kw_only=True):
 
 
 class GroupRoleEnd(Struct, frozen=True, kw_only=True):
-    """The end of a group's role in a ``tenant`` or, without one, in the whole cluster."""
+    """Revokes a group's role in a ``tenant`` or, without one, in the whole cluster."""
 
     group: Text
     tenant: Reference | None = None
 
 
 class GroupRoleOrder(GroupRoleEnd, frozen=True, kw_only=True):
-    """A role for a group's people, from their next sign-on; ``label`` says what the group is."""
+    """A role for a group's members, from their next sign-on; ``label`` describes the group."""
 
     role: Role
     label: Label | None = None
 
 
 class ProviderSetup(Struct, frozen=True, kw_only=True):
-    """How a provider is asked; null or empty where its kind has no such thing.
+    """A provider's connection settings; null or empty where not applicable.
 
-    ``redirect_uris`` are to be registered there, for sign-ons and for the return after a log-out,
-    and so is ``back_channel_logout_uri``. Tokens of programs must be made for ``audience``.
+    ``redirect_uris`` must be registered at the provider, for sign-ons and for the return after a
+    logout, as must ``back_channel_logout_uri``. Tokens for service accounts must be issued for
+    ``audience``.
     """
 
     issuer: str | None
@@ -112,7 +114,7 @@ class ProviderSetup(Struct, frozen=True, kw_only=True):
 
 
 class IdentityProviderView(Struct, frozen=True, kw_only=True):
-    """Who does not see the whole cluster gets no ``setup``, and the ``rules`` of their tenant."""
+    """Callers without cluster-wide access get no ``setup``, and only their tenant's ``rules``."""
 
     id: str
     name: str
@@ -131,14 +133,14 @@ class IdentityProviderList(Struct, frozen=True, kw_only=True):
 
 
 class ProviderTestView(Struct, frozen=True, kw_only=True):
-    """A test that has passed: what one ``replica`` has found, in words."""
+    """The results of a successful test from one ``replica``."""
 
     replica: str
     notes: tuple[str, ...]
 
 
 class DirectoryUser(Struct, frozen=True, kw_only=True):
-    """A person's name at a directory, as they type it to log in; they need no account yet."""
+    """A user's login name in a directory; the user does not need an account yet."""
 
     user: Text
 
@@ -149,15 +151,15 @@ class LoginOption(Struct, frozen=True, kw_only=True):
 
 
 class LoginOptions(Struct, frozen=True, kw_only=True):
-    """The providers at which people log in."""
+    """The providers at which users log in."""
 
     providers: tuple[LoginOption, ...]
 
 
 class NewSignOn(Struct, frozen=True, kw_only=True):
-    """A sign-on to begin: in a ``browser``, or else by the device grant.
+    """Starts a sign-on: in a ``browser``, or else by the device grant.
 
-    ``hint`` is the person's name at the provider, if it is known.
+    ``hint`` is the user's name at the provider, if it is known.
     """
 
     provider: Reference
@@ -166,9 +168,10 @@ class NewSignOn(Struct, frozen=True, kw_only=True):
 
 
 class NewLogin(NewSignOn, frozen=True, kw_only=True):
-    """A sign-on that joins a provider's login to the caller's account.
+    """A sign-on that links a provider's login to the caller's account.
 
-    ``password`` is the present one, if the account has one. It ends, unless ``keep_password``.
+    ``password`` is the current password, if the account has one. It is removed, unless
+    ``keep_password``.
     """
 
     password: Password | None = None
@@ -179,11 +182,11 @@ class NewLogin(NewSignOn, frozen=True, kw_only=True):
 
 
 class SignOnView(Struct, frozen=True, kw_only=True):
-    """A sign-on that has begun. ``POST /sessions`` ends it, with the secret ``handle``.
+    """A sign-on in progress. ``POST /sessions`` completes it, with the secret ``handle``.
 
     A browser keeps the handle, goes to ``url``, and comes back to ``redirect_uri`` with ``state``
-    and a code. With the device grant a person confirms ``user_code`` at ``url``, while the client
-    asks every ``interval_s``. A directory has none of these: it needs a name and a password.
+    and a code. With the device grant the user confirms ``user_code`` at ``url``, while the client
+    polls every ``interval_s``. A directory has none of these: it needs a name and a password.
     """
 
     handle: str
@@ -206,7 +209,7 @@ class ProviderLogOutView(Struct, frozen=True, kw_only=True):
 
 
 class LogOutToken(Struct, frozen=True, kw_only=True):
-    """The form of OpenID Connect's back-channel log-out."""
+    """The form of OpenID Connect's back-channel logout."""
 
     logout_token: FileText
 
@@ -215,7 +218,7 @@ class LogOutToken(Struct, frozen=True, kw_only=True):
 
 
 class TrustEnd(Struct, frozen=True, kw_only=True):
-    """The end of the trust with exactly these ``claims``, or of all trusts in a provider."""
+    """Revokes the trust with exactly these ``claims``, or all trusts in a provider."""
 
     provider: Reference
     claims: TrustedClaims | None = None

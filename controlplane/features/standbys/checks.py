@@ -28,38 +28,38 @@ _PROBLEMS = {
     StandbyState.NO_NODE: (
         FindingCode.STANDBY_WITHOUT_NODE,
         FindingVerdict.FAILED,
-        "has no node for the copies of its standby",
-        f"make room on another node, or in the tenant's quota; {_SHOW}",
+        "has no node for its standby copies",
+        f"free capacity on another node, or in the tenant's quota; {_SHOW}",
     ),
     StandbyState.OVERDUE: (
         FindingCode.STANDBY_OVERDUE,
         FindingVerdict.FAILED,
-        f"has had no new copy for more than {INTERVALS_MAX} intervals of its standby",
+        f"has not been replicated for more than {INTERVALS_MAX} intervals",
         f"{_SHOW}; see docs/runbooks/standby-overdue.md",
     ),
     StandbyState.SAME_NODE: (
         FindingCode.STANDBY_SAME_NODE,
         FindingVerdict.FAILED,
-        "is on the node of its only standby copies, and would be lost with them",
-        f"wait for the whole copy to another node, or migrate the VM; {_SHOW}",
+        "is on the same node as its only standby copies, so a node failure would lose both",
+        f"wait for the full copy to another node, or migrate the VM; {_SHOW}",
     ),
     StandbyState.CANNOT_START: (
         FindingCode.STANDBY_CANNOT_START,
         FindingVerdict.FAILED,
-        "could not start from its standby",
-        "fix the node of its copies, or free capacity on another node: the copies move to one "
-        f"that can start the VM; {_SHOW}",
+        "would not be able to start from its standby copy",
+        "fix the standby node, or free capacity on another node: the copies move to one that can "
+        f"start the VM; {_SHOW}",
     ),
     StandbyState.OUTDATED: (
         FindingCode.STANDBY_OUTDATED,
         FindingVerdict.WARNING,
-        "has no standby copy of its present disks, and would not restart unasked",
+        "has no standby copy of its current disks, and would not restart automatically",
         f"wait for the next copy; {_SHOW}",
     ),
     StandbyState.FAILING: (
         FindingCode.STANDBY_FAILING,
         FindingVerdict.WARNING,
-        "has not got the last copy of its standby, which is tried again",
+        "its last replication failed, and will be retried",
         _SHOW,
     ),
 }
@@ -92,8 +92,10 @@ def check_reserved_nodes(state: ClusterState) -> Iterator[Issue]:
                 id=node.id,
                 name=node.name,
                 detail=f"is reserved for other tenants, but has standby copies of {some(vms)}",
-                remedy="the copies leave once another node has one: wait, or free capacity for "
-                "them; until then these VMs cannot start from them",
+                remedy=(
+                    "the copies are removed once another node has a copy: wait, or free capacity "
+                    "for them; until then these VMs cannot start from them"
+                ),
             )
 
 
@@ -111,7 +113,7 @@ def _of_vm(
     names = "" if check is None else reason_names(check, sees_nodes=sees_nodes)
     if names and found is StandbyState.CANNOT_START:
         detail = f"{detail}: {names}"
-    newest = f" (the newest copy is of {stamp(copies[-1].copy.at)})" if copies else ""
+    newest = f" (the newest copy is from {stamp(copies[-1].copy.at)})" if copies else ""
     problem = problems_of(state, covered, checks, sees_nodes=sees_nodes)
     yield Issue(
         code=code,
@@ -132,17 +134,19 @@ def _salvaged(state: ClusterState, scope: Scope) -> Iterator[Issue]:
         if volume.salvage is None or not volume.protected or not scope.shows(volume.tenant):
             continue
         remedy = (
-            "bring its node back"
+            "bring its node back online"
             if volume.salvage.tops
-            else f"take from it what you need, then novacron volume unprotect {NAME} and novacron "
-            f"volume rm {NAME}"
+            else (
+                f"copy the data that you need, then novacron volume unprotect {NAME} and novacron "
+                f"volume rm {NAME}"
+            )
         )
         yield Issue(
             code=FindingCode.VOLUME_SALVAGED,
             kind="volume",
             id=volume.id,
             name=volume.name,
-            detail="salvaged, with what a VM wrote last before it started from its standby",
+            detail="salvaged: contains a VM's last writes before it started from its standby copy",
             remedy=f"{remedy}; see docs/standbys.md",
             since=volume.created_at,
         )

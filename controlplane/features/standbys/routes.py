@@ -9,18 +9,18 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/standbys/{standby}",
         standbys.change_standby,
-        "Change a standby",
+        "Change a standby (replication job)",
         immutable=frozenset({"/name", "/vm"}),
     ),
     get(
         "/standby-summary",
         copies.get_standby_summary,
-        "List the VMs that standbys cover, with the state of their copies, the worst first",
+        "List replicated VMs with the state of their standby copies, worst first",
     ),
     get(
         "/vms/{vm}/standby",
         copies.get_vm_copies,
-        "Get a VM's standby, and the copies that other nodes keep of it",
+        "Get a VM's replication settings and standby copies",
     ),
     get(
         "/vms/{vm}/node-loss",
@@ -30,7 +30,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/vms/{vm}/actions/start-from-standby",
         starts.start_from_standby,
-        "Start a VM from a copy on another node, once it is stopped or its node is proven off",
+        "Start a VM from a copy on another node, once it is stopped or its node is confirmed off",
         plan=starts.plan_start_from_standby,
     ),
 )

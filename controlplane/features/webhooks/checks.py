@@ -24,9 +24,9 @@ _CODES = {
 }
 # They are labels of an alert, so they must not change with each answer.
 _CAUSES = {
-    DeliveryPhase.DOWN: "takes no messages",
-    DeliveryPhase.GONE: "wants no more messages (410)",
-    DeliveryPhase.STOPPED: f"has refused {REFUSED_MAX} messages",
+    DeliveryPhase.DOWN: "does not accept messages",
+    DeliveryPhase.GONE: "no longer accepts messages (410)",
+    DeliveryPhase.STOPPED: f"has rejected {REFUSED_MAX} messages",
 }
 
 
@@ -71,7 +71,7 @@ def _issues(
             kind=kind,
             id=subscription.id,
             name=subscription.name,
-            detail="can never get a message",
+            detail="matches no event kind",
             own=f": {view.why}",
             remedy=f"{command} rm {NAME}, and create it again with another --kind",
         )
@@ -81,9 +81,9 @@ def _issues(
             kind=kind,
             id=subscription.id,
             name=subscription.name,
-            detail="has got no new messages",
+            detail="has received no new messages",
             own=_particulars(view),
-            remedy=f"mend the receiver, then {command} test {NAME}",
+            remedy=f"fix the receiver, then {command} test {NAME}",
             verdict=FindingVerdict.FAILED,
             since=view.since,
         )
@@ -94,15 +94,19 @@ def _issues(
             kind=kind,
             id=subscription.id,
             name=subscription.name,
-            detail="its receiver has refused messages for good",
+            detail="its receiver has permanently rejected messages",
             own=f": {counted(len(new), 'new dead letter')}; the last one: {new[-1].why}",
-            remedy=f"see {command} dead-letters {NAME}, mend the receiver, then {command} replay "
-            f"{NAME} --dead-letters",
+            remedy=(
+                f"see {command} dead-letters {NAME}, fix the receiver, then {command} replay "
+                f"{NAME} --dead-letters"
+            ),
             since=new[0].at,
         )
 
 
 def _particulars(view: DeliveryView) -> str:
     since = f" since {minute(view.since)}" if view.since else ""
-    behind = f"; all from {minute(view.behind_since)} on waits" if view.behind_since else ""
+    behind = (
+        f"; all messages since {minute(view.behind_since)} are pending" if view.behind_since else ""
+    )
     return f"{since}: {view.why}{behind}"

@@ -72,6 +72,6 @@ class WebhookEndpoint:
             try:
                 self._secret = webhook.secret, secret_of(self._encryptor, webhook)
             except NovacronError as error:
-                why = "the replica that sends lacks the key of this webhook's secret"
+                why = "the sending replica lacks the key to decrypt this webhook's secret"
                 raise NotDelivered(why if webhook.tenant else f"{why}: {error}") from error
         return self._secret[1]

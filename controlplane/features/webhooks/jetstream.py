@@ -66,7 +66,7 @@ class JetStream:
             await self.close()
             if tls is None and isinstance(error, ssl.SSLError):
                 raise NotDelivered(
-                    f"{self._origin} wants TLS: begin the URL with nats://"
+                    f"{self._origin} requires TLS: begin the URL with nats://"
                 ) from error
             if isinstance(error, errors.Error | ValueError) and not isinstance(error, OSError):
                 raise NotDelivered(self._refusal(error)) from error
@@ -131,9 +131,9 @@ class JetStream:
         if not any(subject_matches(self._sink.subject, each) for each in config.subjects or ()):
             faults.append(f"lacks the subject {self._sink.subject}")
         if config.retention != api.RetentionPolicy.LIMITS:
-            faults.append("drops what was read, so it cannot say where to go on (retention)")
+            faults.append("discards consumed messages (retention), so delivery cannot be resumed")
         if max(config.max_bytes or 0, config.max_age or 0, config.max_msgs or 0) <= 0:
-            faults.append("has no bound on size or age")
+            faults.append("has no size or age limit")
         if faults:
             raise NotDelivered(
                 f"the stream {self._sink.stream} {', and '.join(faults)}: change or delete it, or "
@@ -148,13 +148,13 @@ class JetStream:
                 yield
                 _raise_if_cancelled()
         except TimeoutError:
-            why = self._why or f"has not answered within {TIME_LIMIT_S:g} s"
+            why = self._why or f"did not respond within {TIME_LIMIT_S:g} s"
             raise NotDelivered(f"{self._origin} {why}") from None
         except NoStreamResponseError:
-            raise StreamMoved(f"the stream {self._sink.stream} does not answer") from None
+            raise StreamMoved(f"the stream {self._sink.stream} does not respond") from None
         except APIError as error:
             if error.err_code == _WRONG_LAST_SEQUENCE:
-                raise StreamMoved(f"somebody else writes to {self._sink.stream}") from None
+                raise StreamMoved(f"another client publishes to {self._sink.stream}") from None
             if isinstance(error, ServiceUnavailableError) and not error.description:
                 raise NotDelivered(f"{self._origin} has no JetStream: start it with -js") from None
             if error.err_code == _SUBJECTS_OVERLAP:
@@ -162,7 +162,9 @@ class JetStream:
                     f"another stream at {self._origin} has the subject {self._sink.subject}: "
                     "create the sink with that stream's name as --stream"
                 ) from None
-            raise NotDelivered(f"{self._origin} refuses: {error.description}") from error
+            raise NotDelivered(
+                f"{self._origin} rejected the request: {error.description}"
+            ) from error
         except (errors.Error, OSError, ValueError) as error:
             raise NotDelivered(f"{self._origin} {self._why or f'fails: {error}'}") from error
         finally:
@@ -170,21 +172,27 @@ class JetStream:
 
     def _refusal(self, error: Exception) -> str:
         if isinstance(error, errors.SecureConnWantedError):
-            return f"{self._origin} offers no TLS: give it a certificate, or use nats+tcp://"
+            return (
+                f"{self._origin} does not offer TLS: install a certificate on it, or use "
+                "nats+tcp://"
+            )
         if "authorization violation" in str(error).lower():
             if not self._sink.user:
-                return f"{self._origin} wants a login: create the sink with a user and a password"
-            return f"{self._origin} refuses the user {self._sink.user} or its password"
-        return f"{self._origin} does not answer as NATS does: {error}"
+                return (
+                    f"{self._origin} requires authentication: create the sink with a user and a "
+                    "password"
+                )
+            return f"{self._origin} rejected the credentials of user {self._sink.user}"
+        return f"{self._origin} sent an invalid NATS response: {error}"
 
     async def _on_error(self, error: Exception) -> None:
         if self._is_connecting:
             raise error  # or the client would try again for two minutes
         if "permissions violation" in str(error):
-            self._give_up(f"denies the user {self._sink.user} a subject ({error})")
+            self._give_up(f"denies the user {self._sink.user} access to a subject ({error})")
 
     async def _on_closed(self) -> None:
-        self._give_up("has ended the connection")
+        self._give_up("closed the connection")
 
     def _give_up(self, why: str) -> None:
         self._why = self._why or why

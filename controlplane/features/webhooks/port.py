@@ -50,10 +50,10 @@ class NoWebhooks:
         return self
 
     async def post(self, keys: Sequence[bytes], message_id: str, body: bytes) -> None:
-        raise NotDelivered("this replica sends to no webhooks")
+        raise NotDelivered("this replica does not send to webhooks")
 
     async def probe(self) -> None:
-        raise NotDelivered("this replica sends to no webhooks")
+        raise NotDelivered("this replica does not send to webhooks")
 
     def close(self) -> None:
         """It has no connection."""

@@ -118,12 +118,12 @@ def position_in(end: StreamEnd, cell: str, sink: EventSink) -> Position | None:
     if writer is None or position is None:
         raise NotDelivered(
             f"message {end.found} of the stream {sink.stream} is not NovaCron's: remove it, and "
-            f"let nobody else publish to {sink.subject}"
+            f"allow no other client to publish to {sink.subject}"
         )
     if writer != _writer(cell, sink):
         raise NotDelivered(
-            f"the stream {sink.stream} belongs to another cell or sink ({writer[:100]}): create "
-            "this sink with another --stream, or delete that one"
+            f"the stream {sink.stream} belongs to another cluster or sink ({writer[:100]}): create "
+            "this sink with another --stream, or delete that stream"
         )
     return position
 

@@ -84,7 +84,7 @@ class NoSinks:
         return ""
 
     async def syslog(self, url: str) -> SyslogConnection:
-        raise NotDelivered("this replica sends to no sinks")
+        raise NotDelivered("this replica does not send to sinks")
 
     async def stream(self, sink: EventSink, password: str) -> StreamConnection:
-        raise NotDelivered("this replica sends to no sinks")
+        raise NotDelivered("this replica does not send to sinks")

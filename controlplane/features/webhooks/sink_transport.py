@@ -75,35 +75,37 @@ class NetworkSinks:
             async with asyncio.timeout(TIME_LIMIT_S):
                 found = await self._lookups.addresses(target.host)
         except OSError as error:
-            why = error.strerror or str(error) or "the resolver does not answer"
-            raise NotDelivered(f"the name {target.host} cannot be looked up: {why}") from error
+            why = error.strerror or str(error) or "the resolver does not respond"
+            raise NotDelivered(f"the name {target.host} cannot be resolved: {why}") from error
         usable = [each for each in found if is_usable(target.host, each)]
         if not usable:
             raise NotDelivered(
-                f"the name {target.host} means {', '.join(found)}, an address that only the "
-                "replica's machine or its network segment has: use that address in the URL, and "
-                "in hosts of [alerts], if it is meant"
+                f"the name {target.host} resolves to {', '.join(found)}, a loopback or link-local "
+                "address: if this is intended, use that address in the URL and in hosts of "
+                "[alerts]"
             )
         if not (target.has_tls or all(map(is_loopback, usable))):
-            raise NotDelivered(f"the name {target.host} leads away from loopback: use 127.0.0.1")
+            raise NotDelivered(
+                f"the name {target.host} does not resolve to a loopback address: use 127.0.0.1"
+            )
         return usable
 
 
 def _why(target: SinkUrl, error: OSError) -> str:
     if isinstance(error, ssl.SSLCertVerificationError):
         return (
-            f"the certificate of {target.origin} is not trusted ({error.verify_message}): give the "
-            "server a valid one, or name the file with its CA as ca in [alerts] of the replicas' "
-            "configuration"
+            f"the certificate of {target.origin} is not trusted ({error.verify_message}): install "
+            "a valid certificate on the server, or set ca to its CA file in [alerts] of the "
+            "replicas' configuration"
         )
     if isinstance(error, ssl.SSLError):
         return (
-            f"TLS with {target.origin} fails ({error.reason}): check that it has TLS at this port"
+            f"TLS with {target.origin} failed ({error.reason}): check that it uses TLS on this port"
         )
     if isinstance(error, TimeoutError):
         return (
-            f"{target.origin} does not answer: check firewalls, and that a {target.type.value} "
-            f"server {'with' if target.has_tls else 'without'} TLS has this port"
+            f"{target.origin} does not respond: check firewalls, and that a {target.type.value} "
+            f"server {'with' if target.has_tls else 'without'} TLS listens on this port"
         )
-    cause = os.strerror(error.errno) if error.errno else "it has ended the connection"
+    cause = os.strerror(error.errno) if error.errno else "it closed the connection"
     return f"{target.origin} cannot be reached: {cause}"

@@ -18,7 +18,7 @@ _PLAIN_SYSLOG_PORT = 514
 _URL = re.compile(r"(syslog|nats)(\+tcp)?://(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9.-]+)(:[0-9]{1,5})?/?")
 _FORM = (
     "must be syslog://HOST or nats://HOST, with :PORT unless that is 6514 or 4222; both use TLS, "
-    "and syslog+tcp:// and nats+tcp:// do without it"
+    "and syslog+tcp:// and nats+tcp:// are unencrypted"
 )
 
 
@@ -44,7 +44,7 @@ def origin_of(host: str, port: int) -> str:
 def parse_sink_url(url: str) -> SinkUrl:
     """Raises SinkRefused, whose text never repeats the URL: it may have a password."""
     if "@" in url:
-        raise SinkRefused("must have no user and no password: give them apart from the URL")
+        raise SinkRefused("must not contain a user or password: specify them separately")
     match = _URL.fullmatch(url)
     if match is None:
         raise SinkRefused(_FORM)
@@ -64,7 +64,7 @@ def sink_target(url: str, settings: AlertSettings) -> SinkUrl:
     if not (target.has_tls or target.host == "localhost" or is_loopback(target.host)):
         raise SinkRefused(
             f"must begin with {target.type.value}://, which uses TLS: only a server on loopback, "
-            "such as 127.0.0.1, may do without"
+            "such as 127.0.0.1, may be used without TLS"
         )
     if (target.host, target.port) not in set(map(allowed_origin, settings.hosts)):
         hosts = ", ".join(f'"{each}"' for each in (*settings.hosts, target.origin))

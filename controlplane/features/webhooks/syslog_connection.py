@@ -67,8 +67,8 @@ class TcpSyslog(asyncio.Protocol):
 
     def _ended(self) -> NotDelivered:
         return NotDelivered(
-            f"{self._target.origin} has ended the connection: see its log, and check that it takes "
-            + ("TLS without a client's certificate" if self._target.has_tls else "plain TCP")
+            f"{self._target.origin} closed the connection: see its log, and check that it accepts "
+            + ("TLS without a client certificate" if self._target.has_tls else "plain TCP")
         )
 
     @contextlib.asynccontextmanager

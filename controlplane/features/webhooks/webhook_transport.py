@@ -60,8 +60,9 @@ class HttpWebhooks:
             )
         if not is_named and not any(_is_below(target.host, name) for name in names):
             raise WebhookRefused(
-                f"leads to {target.origin}, which tenants' webhooks may not reach: ask a "
-                "cluster-admin to add it to the hosts of `novacron cluster settings --webhook-host`"
+                f"points to {target.origin}, which tenants' webhooks may not reach: ask a "
+                "cluster-admin to add it to the hosts of `novacron cluster settings "
+                "--webhook-host`"
             )
         return target
 

@@ -37,7 +37,7 @@ def describe(
         draft.in_use |= name + ".lck" in names.get(folder, ())
         draft.add_disk(f"disk{number}", file, "", SATA, functools.partial(_read, root, file, check))
     draft.guess_system(firmware=True, system=True)
-    draft.lose(losses.UEFI_VARIABLES.of("a disk does not hold them"), draft.uefi)
+    draft.lose(losses.UEFI_VARIABLES.of("a disk image does not contain them"), draft.uefi)
     return draft.finish()
 
 

@@ -66,7 +66,7 @@ def read_text(file: SourceFile) -> str:
 
 def check_length(length: int) -> None:
     if length > BYTES_MAX:
-        raise bad_definition(f"has more than {BYTES_MAX // MIB} MiB")
+        raise bad_definition(f"is larger than {BYTES_MAX // MIB} MiB")
 
 
 def bad_definition(cause: str) -> Unfit:
@@ -80,12 +80,14 @@ def parse_xml(text: str) -> ElementTree.Element:
     check_length(len(text))
     # The parser takes a text with zeros for UTF-16, in which a DTD would get past the search.
     if re.search(r"<!(?:DOCTYPE|ENTITY)|\x00", text):
-        raise bad_definition("has a DTD, entities or zero bytes, which no definition of a VM needs")
+        raise bad_definition(
+            "contains a DTD, entities or null bytes, which are not allowed in a VM definition"
+        )
     text = re.sub(r"^<\?xml[^>]*>", "", text.lstrip("\ufeff \t\r\n"))
     try:
         root = ElementTree.fromstring(text.encode("utf-8", "replace"))
     except ElementTree.ParseError as error:
-        raise bad_definition(f"is cut off or is no XML ({error})") from None
+        raise bad_definition(f"is truncated or is not XML ({error})") from None
     for element in root.iter():
         element.tag = element.tag.rpartition("}")[2]
         element.attrib = {name.rpartition("}")[2]: value for name, value in element.items()}

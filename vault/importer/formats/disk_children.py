@@ -63,7 +63,7 @@ class Children:
             raise Unfit(
                 "names_other_files",
                 f"{child} {verb} newer data of {name}: delete the VM's snapshots or checkpoints, "
-                "which merges them, and copy the disk again; move that file away if it is of "
+                "which merges them, and copy the disk again; move that file away if it belongs to "
                 "another disk",
             )
         cause = self._unread.get(os.path.dirname(key)) or self._unread_beside.get(_stem(key))
@@ -79,7 +79,7 @@ class Children:
                 own, parents = _read_machine(file) if is_machine else _read_header(file)
         except Unfit as error:
             if is_machine:
-                self._unread[folder] = f"{key} does not tell: {error.message}"
+                self._unread[folder] = f"{key} could not be checked: {error.message}"
             elif os.path.basename(folder) == SNAPSHOT_FOLDER:
                 self._unread[os.path.dirname(folder)] = error.message
             elif "cannot be read" in error.message and not format_by_suffix(key):

@@ -84,7 +84,7 @@ def open_disk(
         layout = read()
     size, used = layout.size_bytes, layout.used_bytes
     if not 0 < size <= BYTES_MAX:
-        raise Unfit("damaged", f"{place} claims a disk of {size} bytes: copy or export it again")
+        raise Unfit("damaged", f"{place} declares a disk of {size} bytes: copy or export it again")
     paths = list(dict.fromkeys((place.path, *layout.extents)))
     image = Image(disk_format, size, used and min(used, size), layout.options, paths)
     return Disk(image, layout.start, layout.snapshots)
@@ -133,8 +133,8 @@ def _read_chain(file: SourceFile, backing: Sequence[Tuple[str, str]], start_byte
             cause = f"does not name {backing[0][0]} as its backing file, but its definition does"
         raise Unfit(
             "names_other_files",
-            f"{file.place} {cause}: if the VM has snapshots, delete its snapshots; else merge the "
-            "files into one disk (virsh blockpull, qm disk move, or qemu-img convert)",
+            f"{file.place} {cause}: if the VM has snapshots, delete its snapshots; otherwise merge "
+            "the files into one disk (virsh blockpull, qm disk move, or qemu-img convert)",
         )
     path, disk_format = backing[0]
     below = open_disk(Place(path), disk_format, backing=backing[1:], start_bytes=start_bytes)
@@ -155,13 +155,15 @@ def format_by_suffix(name: str) -> str:
 def check_is_raw(place: Place, start: bytes) -> None:
     """Raise Unfit if a file that only its suffix calls raw has the magic of another format."""
     if start.startswith(_LUKS_MAGIC):
-        raise Unfit("encrypted", f"{place} is encrypted: make a plain copy (qemu-img convert)")
+        raise Unfit(
+            "encrypted", f"{place} is encrypted: create an unencrypted copy (qemu-img convert)"
+        )
     for at, magic, name in _MAGICS:
         if start.startswith(magic, at):
             raise Unfit(
                 "wrong_format",
-                f"{place} is named like a raw disk, but begins like a {name} file: if it is one, "
-                f"give it the suffix .{name}",
+                f"{place} is named like a raw disk, but has the header of a {name} file: if it is "
+                f"one, give it the suffix .{name}",
             )
 
 
@@ -177,7 +179,7 @@ def rbd_disk(path: str, size_bytes: int) -> Disk:
     parts = [re.sub(r"\\(.)", r"\1", part) for part in re.split(r"(?<!\\):", path)]
     names = parts[1].split("/")
     if len(names) not in (2, 3) or not all(names):
-        raise Unfit("unsupported", f"{parts[1]} is no image of Ceph: move it to other storage")
+        raise Unfit("unsupported", f"{parts[1]} is not a Ceph image: move it to other storage")
     rbd = {"driver": "rbd", "pool": names[0], "image": names[-1]}
     if len(names) == 3:
         rbd["namespace"] = names[1]

@@ -84,7 +84,7 @@ class Draft:
             sockets = -(-vcpus // vcpus_per_socket) if vcpus_per_socket else 0
             self._fields.update(vcpus=vcpus, sockets=sockets, memory_mib=memory_mib)
         else:
-            self.refuse(bad_definition("has no usable number of CPUs or size of memory"))
+            self.refuse(bad_definition("has no valid CPU count or memory size"))
 
     def set_uuid(self, text: str, swapped: bool = False) -> None:
         """``swapped``: the guest sees the bytes of each of the first three groups in reverse."""
@@ -93,7 +93,7 @@ class Draft:
             seen = guid_bytes(digits).hex() if swapped else digits.lower()
             self._fields["uuid"] = re.sub(r"(.{8})(.{4})(.{4})(.{4})", r"\1-\2-\3-\4-", seen)
         elif digits:
-            self.refuse(bad_definition(f"has the UUID {text!r}, which is none"))
+            self.refuse(bad_definition(f"has the invalid UUID {text!r}"))
 
     def guess_system(self, firmware: bool, system: bool) -> None:
         """Take what the definition does not name from the disks that were added."""
@@ -107,18 +107,18 @@ class Draft:
 
     def check_architecture(self, name: str) -> None:
         if name not in ("", "x86_64", "i686", "i386"):
-            message = f"it is a VM for {name}, and nodes run x86-64 guests only: install it again"
+            message = f"it is a VM for {name}, and nodes run x86-64 guests only: reinstall it"
             self.refuse(Unfit("architecture", message))
 
     def refuse_suspended(self) -> None:
-        message = "it is suspended, and its memory cannot come over: resume it, and shut it down"
+        message = "it is suspended, and its memory cannot be imported: resume it, and shut it down"
         self.refuse(Unfit("suspended", message))
 
     def refuse_encrypted(self) -> None:
         self.refuse(Unfit("encrypted", "it is encrypted: remove the encryption at the source"))
 
     def refuse_shared(self, ref: str) -> None:
-        message = f"other VMs may write to its disk {ref}: detach that, or end the sharing"
+        message = f"other VMs may write to its disk {ref}: detach the disk, or stop sharing it"
         self.refuse(Unfit("shared_disk", message))
 
     def add_disk(
@@ -166,8 +166,8 @@ class Draft:
         if other != ref:
             raise Unfit(
                 "bad_definition",
-                f"it has the same file as disk {other}, {image.paths[0]}: give each disk a file "
-                "with a name of its own, and correct the definition",
+                f"it has the same file as disk {other}, {image.paths[0]}: give each disk a "
+                "uniquely named file, and correct the definition",
             )
 
     def add_nic(
@@ -182,7 +182,7 @@ class Draft:
         self.lose(losses.CARD_MODEL.of(card), not model)
         digits = re.sub(r"[-:.]", "", mac.strip().lower())
         if digits and not re.fullmatch(r"[0-9a-f]{12}", digits):
-            self.refuse(bad_definition(f"has the MAC address {mac!r}, which is none"))
+            self.refuse(bad_definition(f"has the invalid MAC address {mac!r}"))
             digits = ""
         else:
             self.lose(losses.MAC.of(len(self._nics) + 1), not digits)
@@ -196,7 +196,7 @@ class Draft:
         first = self._disks[0] if self._disks else {}
         if first.get("bus") == SATA and SATA not in first["controller"].lower():
             loss = losses.WINDOWS_CONTROLLER if self.windows else losses.LINUX_CONTROLLER
-            self.lose(loss.of(first["controller"] or "not known"))
+            self.lose(loss.of(first["controller"] or "unknown"))
         self.lose(losses.DISK_IDS, self._has_disk_ids and not self.windows)
         self.lose(losses.WINDOWS_ADDRESSES, self.windows and self._nics)
         for position, nic in enumerate(self._nics, start=1):

@@ -41,9 +41,9 @@ _SIGNS = {
 }
 _SIGN_BYTES = 64 * 1024
 _OTHER_ARCHIVES = {
-    r"\.vma(\.(zst|gz|lzo))?$": "a backup of Proxmox: unpack it on a Proxmox host (vma extract)",
+    r"\.vma(\.(zst|gz|lzo))?$": "a Proxmox backup: unpack it on a Proxmox host (vma extract)",
     r"^tmp-disk-drive-.*\.raw$": "incomplete: let vma extract finish, or run it again",
-    r"\.xva$": "an export of XCP-ng: export the VM as OVA, or its disks as VHD",
+    r"\.xva$": "an XCP-ng export: export the VM as OVA, or its disks as VHD",
     r"\.(ova|vmdk|vhdx?|vdi|qcow2|raw|img)\.(gz|xz|bz2|zst|zip)$": "compressed: unpack it",
 }
 # File servers keep old versions and deleted files in these, and in hidden folders.
@@ -68,7 +68,9 @@ def find(root: str, wanted: Sequence[str] = ()) -> List[Described]:
     # Definitions come first, because they tell which disks are not bare.
     for key in definitions + candidates:
         if len(found) >= VMS_MAX:
-            tree.skip(".", f"has more than {VMS_MAX} VMs: make sources of its folders")
+            tree.skip(
+                ".", f"has more than {VMS_MAX} VMs: add its subdirectories as separate sources"
+            )
             break
         found += _describe(tree, key)
     found.sort(key=lambda each: str(each.vm["key"]))
@@ -86,7 +88,9 @@ def _join_disks(tree: "_Tree", wanted: Sequence[str], found: List[Described]) ->
 
     def check(key: str) -> None:
         if key not in bare:
-            raise Unfit("missing", f"{key} is missing, or belongs to a definition: name another")
+            raise Unfit(
+                "missing", f"{key} is missing, or belongs to a definition: specify another disk"
+            )
         tree.check_is_newest(key)
 
     splits = ((key, key.split(bare_disks.KEY_SEPARATOR)) for key in dict.fromkeys(wanted))
@@ -121,7 +125,10 @@ class _Tree:
                     raise Unfit("unreadable", f"{root} {cause}") from None
                 self.skip(folder, cause, "unreadable")
         if self._left < 0:
-            self.skip(".", f"has more than {ENTRIES_MAX} files: make sources of its folders")
+            self.skip(
+                ".",
+                f"has more than {ENTRIES_MAX} files: add its subdirectories as separate sources",
+            )
 
     def _list(self, folder: str) -> Iterable[str]:
         """Record a folder's entries, and return the folders among them. Links are not followed."""
@@ -139,7 +146,10 @@ class _Tree:
         folders = [os.path.join(folder, name) for name in shown if is_folder[name]]
         folders = [each for each in folders if not each.endswith(".lck")]
         if folders and folders[0].count("/") >= DEPTH_MAX:
-            self.skip(folder, f"has folders more than {DEPTH_MAX} deep: make a source of it")
+            self.skip(
+                folder,
+                f"has directories nested more than {DEPTH_MAX} deep: add it as a separate source",
+            )
             return []
         return folders
 
@@ -166,8 +176,8 @@ class _Tree:
         if SNAPSHOT_FOLDER in self.names[folder] and snapshots not in self.names:
             raise Unfit(
                 "unreadable",
-                f"{self.path(snapshots)} may hold newer data of it, and was not searched: make "
-                "that a readable folder, or delete the VM's snapshots and the folder",
+                f"{self.path(snapshots)} may hold newer data for it, and was not searched: make "
+                "that directory readable, or delete the VM's snapshots and the directory",
             )
         self._children = self._children or Children(self.root, self.keys)
         self._children.check_has_none(key)

@@ -52,7 +52,7 @@ def describe(text: str, path_of: Callable[[str], str], root: Optional[str] = Non
     with draft.collecting():
         domain = parse_xml(text)
         if domain.tag != "domain":
-            raise bad_definition("is not that of a domain")
+            raise bad_definition("is not a libvirt domain definition")
         _add_machine(draft, domain)
         _add_disks(draft, domain, functools.partial(_read_disk, path_of, root))
         _add_nics(draft, domain)
@@ -83,7 +83,7 @@ def _add_machine(draft: Draft, domain: Element) -> None:
     draft.windows = "microsoft.com/win" in system if system else has_hint
     draft.check_architecture(attribute(domain, "os/type", "arch"))
     if child_text(domain, "os/type") not in ("hvm", ""):
-        message = "it is a container or a paravirtual guest of Xen: install it again as a VM"
+        message = "it is a container or a paravirtualized Xen guest: reinstall it as a VM"
         draft.refuse(Unfit("architecture", message))
     if domain.find("launchSecurity") is not None:
         draft.refuse_encrypted()
@@ -141,8 +141,7 @@ def _read_disk(path_of: Callable[[str], str], root: Optional[str], disk: Element
     if disk.get("device") == "lun" or disk.get("type") == "nvme":
         raise Unfit(
             "raw_device",
-            "it is a device of its host that the guest controls: copy its data to a file, or "
-            "detach it",
+            "it is a passed-through host device: copy its data to a file, or detach it",
         )
     path = _path(disk, path_of)
     backing: List[Tuple[str, str]] = []
@@ -167,7 +166,9 @@ def _path(link: Element, path_of: Callable[[str], str]) -> str:
     """Return the path of a disk, or of one of its backing files."""
     place, kind = _place(link), link.get("type", "file")
     if link.find("encryption") is not None or link.find("source/encryption") is not None:
-        raise Unfit("encrypted", f"{place} is encrypted: make a plain copy (qemu-img convert)")
+        raise Unfit(
+            "encrypted", f"{place} is encrypted: create an unencrypted copy (qemu-img convert)"
+        )
     if kind not in ("file", "block", "volume") or link.find("source/slices") is not None:
         how = attribute(link, "source", "protocol") or kind
         raise Unfit(

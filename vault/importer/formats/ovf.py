@@ -63,9 +63,9 @@ def describe(key: str, kind: str, text: str, package: Package) -> List[Described
     envelope = parse_xml(text)
     systems = list(envelope.iter("VirtualSystem"))
     if envelope.tag != "Envelope" or not 0 < len(systems) <= _SYSTEMS_MAX:
-        raise bad_definition(f"is no OVF with 1 to {_SYSTEMS_MAX} virtual systems")
+        raise bad_definition(f"is not an OVF with 1 to {_SYSTEMS_MAX} virtual systems")
     if len({system.get("id") for system in systems}) < len(systems):
-        raise bad_definition("has two virtual systems with one id")
+        raise bad_definition("has two virtual systems with the same id")
     found = []
     for system in systems:
         own_id = re.sub(bare_disks.KEY_SEPARATOR + "+", "/", system.get("id", ""))
@@ -190,7 +190,11 @@ def _add_system(draft: Draft, system: Element) -> None:
     draft.uefi = firmware.lower().startswith(("efi", "uefi"))
     draft.guess_system(firmware=not firmware, system=_NO_SYSTEM.fullmatch(named) is not None)
     if draft.uefi:
-        cause = "the .nvram of its product has another format" if firmware else "its OVF lacks them"
+        cause = (
+            "the source hypervisor's .nvram format is not supported"
+            if firmware
+            else "its OVF lacks them"
+        )
         draft.lose(losses.UEFI_VARIABLES.of(cause))
         names = ("bootoptions.efisecurebootenabled", "uefi.secureboot.enabled")
         draft.lose(losses.SECURE_BOOT, any(settings.get(n, "").lower() == "true" for n in names))
@@ -335,7 +339,7 @@ def _find_file(file: Mapping[str, str], package: Package, is_only: bool) -> Plac
     if any(re.match(r"/|\.\.(/|$)|[A-Za-z][\w+.-]*:[/\\]", name) for name in names):
         raise Unfit(
             "outside_source",
-            f"{href} is outside its folder: put the file beside the .ovf, and correct its href",
+            f"{href} is outside its directory: put the file beside the .ovf, and correct its href",
         )
     for name in names:
         if name in package.places:

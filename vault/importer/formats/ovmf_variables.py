@@ -25,7 +25,7 @@ def take_variables(draft: Draft, read: Callable[[], Disk]) -> None:
     if store[40:44] != b"_FVH":
         cause = "they are empty, or on storage where they cannot be read now"
     elif len(store) != STORE_BYTES or int.from_bytes(store[32:40], "little") != STORE_BYTES:
-        cause = "they are not those of OVMF's firmware of 4 MiB"
+        cause = "they are not from 4 MiB OVMF firmware"
     elif len(packed) > PACKED_BYTES_MAX:
         cause = "there are too many"
     else:

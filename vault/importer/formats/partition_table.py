@@ -52,6 +52,6 @@ def check_partitions_fit(path: str, disk: Disk) -> None:
     if end * SECTOR > disk.image.size_bytes:
         raise Unfit(
             "cut_off",
-            f"{path} is cut off (it has {disk.image.size_bytes} bytes, and its partition table "
+            f"{path} is truncated (it has {disk.image.size_bytes} bytes, and its partition table "
             f"needs {end * SECTOR}): copy it again",
         )

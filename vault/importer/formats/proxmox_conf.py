@@ -114,7 +114,7 @@ def _parse(draft: Draft, text: str) -> Settings:
         elif colon and re.fullmatch(r"[a-z][a-z0-9_-]*", name):
             settings[name] = value.strip()
         else:
-            draft.refuse(bad_definition(f"has no setting in line {line_number}"))
+            draft.refuse(bad_definition(f"has an invalid setting in line {line_number}"))
     return settings
 
 
@@ -185,11 +185,10 @@ def _read_volume(
     if volume.startswith("/dev/"):
         raise Unfit(
             "raw_device",
-            f"{volume} is a device of its host: copy its data to a volume (qm disk import), or "
-            "detach it",
+            f"{volume} is a host device: copy its data to a volume (qm disk import), or detach it",
         )
     if not re.fullmatch(r"(/|[A-Za-z][\w.-]*:).+", volume):
-        raise bad_definition(f"names the volume {volume!r}, which is none")
+        raise bad_definition(f"has the invalid volume name {volume!r}")
     disk_format = drive.get("format") or disk_files.format_by_suffix(volume) or "raw"
     path, size = path_of(volume), _size(drive.get("size", ""))
     if root is None and path.startswith("/dev/") and not exists(path):
@@ -200,13 +199,13 @@ def _read_volume(
         )
     if root is None and path.startswith("rbd:"):
         if not size:
-            raise Unfit("bad_definition", f"{volume} has no size: have it measured (qm rescan)")
+            raise Unfit("bad_definition", f"{volume} has no size: rescan it (qm rescan)")
         return disk_files.rbd_disk(path, size)
     if not path.startswith("/"):
         raise Unfit(
             "unsupported",
-            f"{volume} is reached by {path.partition(':')[0]}, not as a file or device: move it to "
-            "other storage (qm disk move)",
+            f"{volume} is accessed through {path.partition(':')[0]}, not as a file or device: move "
+            "it to other storage (qm disk move)",
         )
     clone = _LINKED_CLONE.fullmatch(volume)
     backing = []
@@ -234,7 +233,7 @@ def _add_variables(draft: Draft, drive: Settings, read: Callable[[Settings, int]
     if drive.get("efitype") == "4m":
         take_variables(draft, functools.partial(read, drive, STORE_BYTES))
     elif drive:
-        draft.lose(losses.UEFI_VARIABLES.of("they are those of OVMF's firmware of 2 MiB"))
+        draft.lose(losses.UEFI_VARIABLES.of("they are from 2 MiB OVMF firmware"))
 
 
 def _add_nics(draft: Draft, settings: Settings) -> None:

@@ -27,18 +27,18 @@ class Qcow2:
         )
         self._snapshots = file.unpack(">I", 60)[0]
         if version not in (2, 3):
-            raise file.unsupported(f"is of version {version} of qcow")
+            raise file.unsupported(f"uses qcow version {version}")
         self._features, self._count_order = file.unpack(">Q16xI", 72) if version == 3 else (0, 4)
         if cipher:
             raise file.encrypted()
         if not 9 <= self._bits <= 21 or self._count_order > 6 or name_bytes > _NAME_BYTES_MAX:
-            raise file.damaged("its header has impossible numbers")
+            raise file.damaged("its header has invalid values")
         self._check_features()
         self._cluster = 1 << self._bits
         self._words = 2 if self._features & _SUBCLUSTERS else 1
         self._l2_count = self._cluster // (8 * self._words)
         if self._l1_count * self._l2_count * self._cluster < self._size:
-            raise file.damaged(f"its tables are too small for the {self._size} bytes it claims")
+            raise file.damaged(f"its tables are too small for the {self._size} bytes it declares")
         self.backing_file = decode_path(file.read(name_at, name_bytes)) if name_at else ""
 
     def _check_features(self) -> None:
@@ -46,7 +46,8 @@ class Qcow2:
         if self._features & _DATA_FILE:
             raise Unfit(
                 "names_other_files",
-                f"{place} keeps its data in another file: make one file of both (qemu-img convert)",
+                f"{place} keeps its data in another file: merge both into one file (qemu-img "
+                "convert)",
             )
         if self._features & _CORRUPT:
             raise Unfit("damaged", f"{place} is marked as corrupt: repair it (qemu-img check -r)")

@@ -73,7 +73,7 @@ def check_inside(path: str, root: Optional[str]) -> None:
     if root is not None and not is_inside(path, root):
         raise Unfit(
             "outside_source",
-            f"{path} leads out of {root}: put the file itself there, instead of a link or a path",
+            f"{path} points outside {root}: put the file itself there, instead of a link or a path",
         )
 
 
@@ -117,7 +117,7 @@ class SourceFile:
         self.need(offset + length)
         content = os.pread(self._descriptor, length, self.place.offset + offset)
         if len(content) < length:
-            raise self.cut_off("it ended while it was read")
+            raise self.cut_off("unexpected end of file")
         return content
 
     def read_up_to(self, offset: int, length: int) -> bytes:
@@ -131,7 +131,7 @@ class SourceFile:
         """Return ``count`` numbers; ``entry`` is their byte order and type, such as ">Q"."""
         table = array.array(entry[1])
         if count * table.itemsize > TABLE_BYTES_MAX:
-            raise self.damaged(f"it claims a table of {count} entries")
+            raise self.damaged(f"it declares a table of {count} entries")
         table.frombytes(self.read(offset, count * table.itemsize))
         if (entry[0] == "<") != (sys.byteorder == "little"):
             table.byteswap()
@@ -147,7 +147,7 @@ class SourceFile:
         return {"driver": "raw", "offset": self.place.offset, "size": size, "file": whole}
 
     def cut_off(self, detail: str) -> Unfit:
-        return Unfit("cut_off", f"{self.place} is cut off ({detail}): copy or export it again")
+        return Unfit("cut_off", f"{self.place} is truncated ({detail}): copy or export it again")
 
     def damaged(self, detail: str) -> Unfit:
         return Unfit("damaged", f"{self.place} is damaged ({detail}): copy or export it again")
@@ -163,7 +163,7 @@ class SourceFile:
         return Unfit(
             "unsupported",
             f"{self.place} {detail}, which QEMU cannot read: clone it to a plain disk with the "
-            "product that made it",
+            "product that created it",
         )
 
     def has_parent(self, remedy: str) -> Unfit:
@@ -174,7 +174,7 @@ class SourceFile:
 
     def encrypted(self) -> Unfit:
         return Unfit(
-            "encrypted", f"{self.place} is encrypted: decrypt it with the product that made it"
+            "encrypted", f"{self.place} is encrypted: decrypt it with the product that created it"
         )
 
 
@@ -188,7 +188,7 @@ def open_file(place: Place, root: Optional[str]) -> Iterator[SourceFile]:
         # Opening a pipe would block forever, and opening a tape or watchdog has side effects.
         mode = os.stat(encode_path(place.path)).st_mode
         if not (stat.S_ISREG(mode) or (stat.S_ISBLK(mode) and root is None)):
-            raise Unfit("unreadable", f"{place.path} is not a plain file: put its data into one")
+            raise Unfit("unreadable", f"{place.path} is not a regular file: put its data into one")
         descriptor = os.open(encode_path(place.path), os.O_RDONLY | os.O_NONBLOCK)
         try:
             yield SourceFile(place, descriptor)
@@ -201,6 +201,6 @@ def open_file(place: Place, root: Optional[str]) -> Iterator[SourceFile]:
     except OSError as error:
         raise Unfit(
             "unreadable",
-            f"{place.path} cannot be read ({error.strerror}): see that the source's user can "
+            f"{place.path} cannot be read ({error.strerror}): make sure that the source's user can "
             "read it",
         ) from None

@@ -29,12 +29,12 @@ def list_members(file: SourceFile) -> Dict[str, Place]:
         if not any(header):
             return members
         if _number(header[148:156]) != sum(header[:148] + b" " * 8 + header[156:]):
-            raise file.damaged("a header in it is wrong") if at else file.not_of_format("tar")
+            raise file.damaged("a header in it is invalid") if at else file.not_of_format("tar")
         kind, size = header[156:157], _number(header[124:136])
         if extended.get(b"size", b"").isdigit():
             size = int(extended[b"size"][:20])
         if size < 0:
-            raise file.damaged("a size in it is wrong")
+            raise file.damaged("a size in it is invalid")
         file.need(at + SECTOR + whole_sectors(size))
         if kind == _SPARSE or any(name.startswith(b"GNU.sparse") for name in extended):
             raise Unfit("unsupported", f"{file.place} has sparse members: unpack it (tar -xf)")

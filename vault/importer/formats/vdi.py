@@ -15,14 +15,14 @@ def read_vdi(file: SourceFile, start_bytes: int) -> Layout:
         raise file.not_of_format("VDI")
     version, kind = file.unpack("<I4xI", 0x44)
     if version != _VERSION:
-        raise file.unsupported("is of an old version of VDI")
+        raise file.unsupported("uses an old VDI version")
     table_at, data_at, sector, size, block_bytes, extra, count = file.unpack("<II12xI4xQIII", 0x154)
     if kind not in (_DYNAMIC, _FIXED) or any(file.read(0x1A8, 32)):
         raise file.has_parent("delete the VM's snapshots, or clone it (VBoxManage clonemedium)")
     if (sector, block_bytes, extra) != (SECTOR, MIB, 0) or (table_at | data_at) % SECTOR:
-        raise file.unsupported("has unusual blocks")
+        raise file.unsupported("has an unsupported block layout")
     if size > count * MIB:
-        raise file.damaged(f"its table is too small for the {size} bytes it claims")
+        raise file.damaged(f"its table is too small for the {size} bytes it declares")
     table = file.read_table("<I", table_at, count)
     blocks = [data_at + number * MIB for number in table if number < _DISCARDED]
     if blocks:

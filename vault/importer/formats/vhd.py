@@ -19,7 +19,7 @@ def read_vhd(file: SourceFile, start_bytes: int) -> Layout:
     if len(footer) < SECTOR or not footer.startswith(MAGIC):
         if file.read_up_to(0, len(MAGIC)) == MAGIC:
             raise file.cut_off("its footer is missing")
-        raise file.not_of_format("whole VHD")
+        raise file.not_of_format("complete VHD")
     size, cylinders, heads, sectors, kind, checksum = struct.unpack_from(">QHBBII", footer, 48)
     if checksum != ~(sum(footer) - sum(footer[64:68])) & _UNUSED or size % SECTOR:
         raise file.damaged("the checksum or the size in its footer is wrong")
@@ -57,9 +57,9 @@ def _read_dynamic(
     header_at = struct.unpack_from(">Q", footer, 16)[0]
     magic, table_at, count, block_bytes = file.unpack(">8s8xQ4xII", header_at)
     if magic != b"cxsparse" or block_bytes < SECTOR or block_bytes & (block_bytes - 1):
-        raise file.damaged("its second header is wrong")
+        raise file.damaged("its second header is invalid")
     if not size <= min(count * block_bytes, _BYTES_MAX):
-        raise file.damaged(f"its table is too small for the {size} bytes it claims")
+        raise file.damaged(f"its table is too small for the {size} bytes it declares")
     table = file.read_table(">I", table_at, count)
     bitmap_bytes = whole_sectors(-(-block_bytes // (8 * SECTOR)))
     blocks = [at * SECTOR + bitmap_bytes for at in table if at != _UNUSED]

@@ -38,7 +38,7 @@ def read_vhdx(file: SourceFile, start_bytes: int) -> Layout:
     if file.unpack("<I", items[_SECTOR_SIZE])[0] != SECTOR:
         raise file.unsupported("has logical sectors of 4 KiB")
     if not MIB <= block_bytes <= 256 * MIB or block_bytes & (block_bytes - 1) or size % SECTOR:
-        raise file.damaged("its metadata has impossible numbers")
+        raise file.damaged("its metadata has invalid values")
     count, per_chunk = -(-size // block_bytes), _CHUNK_BYTES // block_bytes
     table = file.read_table("<Q", regions[_BLOCK_TABLE], count + max(0, count - 1) // per_chunk)
     blocks = {n: entry - entry % MIB for n, entry in enumerate(table) if entry & 7 == _PRESENT}
@@ -68,13 +68,13 @@ def _check_log(file: SourceFile) -> None:
     headers = [file.read(at, _HEADER_BYTES) for at in (_PART, 2 * _PART)]
     valid = [each for each in headers if each.startswith(b"head") and _has_right_checksum(each)]
     if not valid:
-        raise file.damaged("both of its headers are wrong")
+        raise file.damaged("both of its headers are invalid")
     newest = max(valid, key=lambda header: struct.unpack_from("<Q", header, 8))
     if any(newest[48:64]):
         raise Unfit(
             "not_closed",
-            f"{file.place} is in use, or was copied while it was: shut its guest down and copy "
-            "it again, or apply its log (qemu-img check -r all)",
+            f"{file.place} is in use, or was copied while in use: shut its guest down and copy it "
+            "again, or apply its log (qemu-img check -r all)",
         )
 
 
@@ -93,7 +93,7 @@ def _read_regions(file: SourceFile) -> Dict[bytes, int]:
     entries = file.read(3 * _PART + 16, 32 * min(count, _ENTRIES_MAX))
     regions = dict(struct.iter_unpack("<16sQ8x", entries))
     if magic != b"regi" or not {_BLOCK_TABLE, _METADATA} <= set(regions):
-        raise file.damaged("its table of regions is wrong")
+        raise file.damaged("its region table is invalid")
     return regions
 
 
@@ -102,5 +102,5 @@ def _read_items(file: SourceFile, metadata_at: int) -> Dict[bytes, int]:
     entries = file.read(metadata_at + 32, 32 * min(count, _ENTRIES_MAX))
     items = {name: metadata_at + at for name, at in struct.iter_unpack("<16sI12x", entries)}
     if magic != b"metadata" or not {_PARAMETERS, _DISK_SIZE, _SECTOR_SIZE} <= set(items):
-        raise file.damaged("its table of metadata is wrong")
+        raise file.damaged("its metadata table is invalid")
     return items

@@ -31,7 +31,7 @@ _EXTENT = re.compile(
 _SETTING = re.compile(r"([A-Za-z0-9_.]+)[ \t]*=(.*)")
 _SPLIT_TYPES = ("monolithicFlat", "vmfs", "twoGbMaxExtentSparse", "twoGbMaxExtentFlat")
 _DEVICE_TYPES = ("fulldevice", "partitioneddevice", "vmfsraw", "vmfsrdm", "vmfspassthrough")
-_MERGE = "delete the VM's snapshots, which merges them, or make a full clone or an OVA of it"
+_MERGE = "delete the VM's snapshots, which merges them, or create a full clone or an OVA of it"
 
 
 class _Header(NamedTuple):
@@ -67,7 +67,8 @@ def read_vmdk(file: SourceFile, start_bytes: int) -> Layout:
     if "parentCID" not in text or len(re.findall(r"(?m)^RW ", text)) > 1:
         raise Unfit(
             "wrong_format",
-            f"{file.place} is one part of a split disk: name the small .vmdk that lists the parts",
+            f"{file.place} is one part of a split disk: specify the small .vmdk that lists the "
+            "parts",
         )
     return layout
 
@@ -107,7 +108,7 @@ def read_extents(file: SourceFile) -> List[Extent]:
         if extent:
             extents.append(_extent(file, declared, extent.groups()))
         elif line and not line.startswith("#") and not _SETTING.fullmatch(line):
-            raise file.damaged(f"line {number} of its descriptor is not understood")
+            raise file.damaged(f"line {number} of its descriptor cannot be parsed")
     if not extents or "parentCID" not in text:
         raise file.damaged("its descriptor is incomplete")
     # A descriptor that lost its last extents would else pass for that of a smaller disk.
@@ -115,7 +116,7 @@ def read_extents(file: SourceFile) -> List[Extent]:
         if "ddb." not in text:
             raise file.cut_off("its descriptor ends after the extents")
         if not any(f'createType="{kind}"' in text for kind in _SPLIT_TYPES):
-            raise file.unsupported("is a rare kind of VMDK")
+            raise file.unsupported("is an uncommon VMDK variant")
     return extents
 
 
@@ -165,7 +166,7 @@ def _extent(file: SourceFile, declared: str, fields: Tuple[str, ...]) -> Extent:
     if re.search(r"[/\\]", name) or name in (".", ".."):
         raise Unfit(
             "names_other_files",
-            f"{file.place} names {name}, which is not beside it: put that file into its folder, "
+            f"{file.place} names {name}, which is not beside it: put that file into its directory, "
             "and leave only its name in the descriptor",
         )
     return Extent(int(sectors) * SECTOR, kind == "SPARSE", name, int(at or 0) * SECTOR, encoding)
@@ -237,9 +238,9 @@ def _read_header(file: SourceFile) -> _Header:
         if header.magic != MAGIC or marker != (0, 3) or any(file.read(footer_at + SECTOR, 16)):
             raise file.cut_off("the footer of its stream is missing")
     if header.version > 3:
-        raise file.unsupported(f"is of version {header.version} of VMDK")
+        raise file.unsupported(f"uses VMDK version {header.version}")
     if not (header.sectors and 0 < header.table_entries <= 512 and 0 < header.grain_sectors < 4096):
-        raise file.damaged("its header has impossible numbers")
+        raise file.damaged("its header has invalid values")
     return header
 
 

@@ -70,7 +70,7 @@ def _parse(draft: Draft, text: str) -> Settings:
         if not line or line.startswith("#"):
             continue
         if not equals or not re.fullmatch(r'[^\s"]+', name) or (not quoted and '"' in value):
-            draft.refuse(bad_definition(f"has no setting in line {line_number}"))
+            draft.refuse(bad_definition(f"has an invalid setting in line {line_number}"))
             continue
         value = quoted.group(1) if quoted else value
         settings[name.lower()] = re.sub(
@@ -97,7 +97,7 @@ def _add_machine(draft: Draft, settings: Settings) -> None:
     vmware.set_uuid(draft, settings.get("uuid.bios", ""), version, smbios)
     draft.uefi = settings.get("firmware", "").lower() == "efi"
     if draft.uefi:
-        draft.lose(losses.UEFI_VARIABLES.of("VMware's .nvram has another format"))
+        draft.lose(losses.UEFI_VARIABLES.of("VMware's .nvram format is not supported"))
         draft.lose(losses.SECURE_BOOT, _is_on(settings, "uefi.secureboot.enabled"))
     if settings.get("checkpoint.vmstate"):
         draft.refuse_suspended()

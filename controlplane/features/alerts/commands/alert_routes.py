@@ -26,9 +26,7 @@ class CreateAlertRoute(Struct, frozen=True, kw_only=True, tag="create_alert_rout
         if self.route.form is not Form.STANDARD:
             require_level(transaction, STORAGE_LEVEL, "an alert route to a chat")
         if sum(1 for _ in transaction.all_of(AlertRoute)) >= ROUTES_MAX:
-            raise StateConflict(
-                f"there are {ROUTES_MAX} alert routes already, the most possible: delete one"
-            )
+            raise StateConflict(f"the limit of {ROUTES_MAX} alert routes is reached: delete one")
         return make_named(transaction, self.route, self.by)
 
 

@@ -32,8 +32,8 @@ class AddSilence(Struct, frozen=True, kw_only=True, tag="add_silence"):
         require_level(transaction, HARDWARE_LEVEL, "silences")
         if sum(1 for _ in transaction.all_of(Silence)) >= SILENCES_MAX:
             raise StateConflict(
-                f"there are {SILENCES_MAX} silences already, the most possible: end one "
-                "(novacron alert unsilence), or match more alerts with one"
+                f"the limit of {SILENCES_MAX} silences is reached: remove one (novacron alert "
+                "unsilence), or match more alerts with one"
             )
         named = replace(self.silence, name=self.silence.name or _free_name(transaction, self))
         return make_named(transaction, named, self.by)

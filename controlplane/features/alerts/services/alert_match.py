@@ -19,7 +19,7 @@ Match = Annotated[
     dict[Annotated[str, Meta(max_length=63)], OneLine],
     Meta(
         max_length=MATCH_MAX,
-        description="labels of alerts with their exact values; `rule` and `severity` count too",
+        description="alert labels and their exact values, including `rule` and `severity`",
     ),
 ]
 _SEVERITIES = tuple(each.value for each in Severity if each is not Severity.UNKNOWN)
@@ -39,12 +39,12 @@ def _fault(state: ClusterState, label: str, value: str, labels: set[str]) -> str
     """Return why a label has no alert; empty if it may have some."""
     if label == "rule":
         known = ", ".join(sorted(RULE_BY_NAME))
-        return "" if value in RULE_BY_NAME else f"there is no rule {value!r}; there are {known}"
+        return "" if value in RULE_BY_NAME else f"there is no rule {value!r}; the rules are {known}"
     if label == "severity":
         return "" if value in _SEVERITIES else f"must be one of {', '.join(_SEVERITIES)}"
     if label not in labels:
         known = ", ".join(("rule", "severity", *sorted(labels)))
-        return f"no such alert has this label; the labels are {known}"
+        return f"no matching alert has this label; the labels are {known}"
     # A shared pool belongs to no node.
     if label == "node" and value and state.node_id_by_name(value) is None:
         return f"there is no node {value!r}"

@@ -48,11 +48,11 @@ TEST_LIMIT_S = 30.0
 
 
 class NewAlertRoute(Struct, frozen=True, kw_only=True):
-    """Alerts that ``match``, by default all, are sent to mail addresses or to a webhook.
+    """Alerts that ``match``, by default all, are sent to email addresses or to a webhook.
 
     ``secret`` signs the messages to the webhook: ``whsec_`` and 24 to 64 bytes in base64. One is
-    made if none is given. With the ``form`` ``chat`` (Slack, Mattermost, Rocket.Chat, Google Chat)
-    or ``teams``, messages are lines for people and are not signed: the URL itself is the secret.
+    generated if none is given. With the ``form`` ``chat`` (Slack, Mattermost, Rocket.Chat, Google
+    Chat) or ``teams``, messages are readable text and are not signed: the URL itself is the secret.
     """
 
     name: Name
@@ -73,9 +73,9 @@ class NewAlertRoute(Struct, frozen=True, kw_only=True):
 
 
 class AlertRouteView(Struct, frozen=True, kw_only=True):
-    """``undelivered`` says why messages do not arrive; null once one has. ``secret`` is only in the
-    answer to the creation. The URL of ``webhook`` is shown without its query, and that of a
-    chat without its path.
+    """``undelivered`` says why delivery fails; null after a successful delivery. ``secret`` is
+    returned only on creation. The URL of ``webhook`` is shown without its query, and that of a chat
+    without its path.
     """
 
     id: str
@@ -118,7 +118,7 @@ async def create_alert_route(
     )
     faults = [*name_faults(new.name), *match_faults(context.state, new.match)]
     if bool(new.mail) == (new.webhook is not None):
-        message = "a route has either mail addresses or a webhook"
+        message = "specify either email addresses or a webhook"
         faults.append(FieldError("/webhook", "not_allowed", message))
     key = _key(new, faults)
     faults += context.ports[Receivers].faults(route)
@@ -169,15 +169,15 @@ def _key(new: NewAlertRoute, faults: list[FieldError]) -> bytes:
     """Return the key that will sign the webhook's messages; for a chat, its URL."""
     if new.form != "standard":
         if new.webhook is None:
-            faults.append(FieldError("/form", "not_allowed", "is only for a webhook"))
+            faults.append(FieldError("/form", "not_allowed", "applies only to a webhook"))
         if new.secret is not None:
-            message = "is not for a chat, which checks no signature: leave it out"
+            message = "must be omitted for a chat, which does not verify signatures"
             faults.append(FieldError("/secret", "not_allowed", message))
         return (new.webhook or "").encode()
     if new.secret is None:
         return random_bytes(KEY_BYTES)
     if new.webhook is None:
-        faults.append(FieldError("/secret", "not_allowed", "is only for a webhook"))
+        faults.append(FieldError("/secret", "not_allowed", "applies only to a webhook"))
         return b""
     try:
         return signing_key(new.secret)
@@ -204,8 +204,8 @@ ALERT_ROUTES = ResourceKind(
     listing=AlertRouteList,
     view=_view,
     delete=lambda route_id, by: DeleteAlertRoute(route_id=route_id, by=by),
-    deletes="Delete a route: its addresses hear of no further alert",
+    deletes="Delete an alert route",
     create=create_alert_route,
-    creates="Create a route: where matching alerts are sent",
+    creates="Create an alert route, which sends matching alerts by email or webhook",
     secrets=frozenset({"secret"}),
 )

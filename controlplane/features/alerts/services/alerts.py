@@ -44,7 +44,9 @@ async def get_alert(context: Context, principal: Principal, alert_id: str) -> Al
     """Return an alert by its id. Raises Forbidden, NotFound."""
     alert = context.state.find(Alert, alert_id)
     if alert is None:
-        raise NotFound(f"there is no alert {shown(alert_id)}: it may be over (see novacron events)")
+        raise NotFound(
+            f"there is no alert {shown(alert_id)}: it may be resolved (see novacron events)"
+        )
     return alert_view(alert, silences_of(context.state), context.clock.now())
 
 

@@ -37,7 +37,7 @@ class NewSilence(Struct, frozen=True, kw_only=True):
 
 
 class SilenceView(Struct, frozen=True, kw_only=True):
-    """Alerts that ``match`` are not sent before ``until``; ``by`` is who has silenced them."""
+    """Alerts that ``match`` are not sent before ``until``; ``by`` is the user who silenced them."""
 
     id: str
     name: str
@@ -64,7 +64,7 @@ async def add_silence(context: Context, principal: Principal, new: NewSilence) -
     require_level(context.state, HARDWARE_LEVEL, "silences")
     faults = [] if new.name is None else list(name_faults(new.name))
     if not new.match:
-        message = "would silence all alerts: name a rule, a severity or a node"
+        message = "would silence all alerts: specify a rule, a severity or a node"
         faults.append(FieldError("/match", "missing", message))
     faults += match_faults(context.state, new.match)
     if faults:
@@ -89,7 +89,7 @@ SILENCES = ResourceKind(
     listing=SilenceList,
     view=lambda _, stored: view_from(SilenceView, stored.record),
     delete=lambda silence_id, by: EndSilence(silence_id=silence_id, by=by),
-    deletes="End a silence: alerts that it matched, and that still fire, are sent",
+    deletes="Remove a silence; matching alerts that are still firing are sent",
     create=add_silence,
     creates="Silence alerts for a while; they are still listed",
 )

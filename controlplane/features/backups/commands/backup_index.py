@@ -37,8 +37,8 @@ class ForgetBackup(Struct, frozen=True, kw_only=True, tag="forget_backup"):
             journal = operation.saga
             if isinstance(journal, RestoreJournal | VerifyJournal) and journal.backup == backup.id:
                 raise StateConflict(
-                    f"{operation.id} is reading {backup.id}: wait for that, or cancel it (novacron "
-                    f"op cancel {operation.id})"
+                    f"{operation.id} is reading {backup.id}: wait for it to finish, or cancel it "
+                    f"(novacron op cancel {operation.id})"
                 )
         transaction.audit("backup.delete", backup.id, self.by, series.tenant)
         transaction.event(

@@ -14,7 +14,7 @@ from shared.records.backups import PLANS_MAX, BackupPlan, BackupTarget, Count
 
 
 class SchedulePatch(Struct, frozen=True, kw_only=True):
-    """What is left out, or null, stays."""
+    """Omitted or null fields are unchanged."""
 
     at: TimesOfDay | None = None
     days: Weekdays | None = None
@@ -23,7 +23,7 @@ class SchedulePatch(Struct, frozen=True, kw_only=True):
 
 
 class KeepPatch(Struct, frozen=True, kw_only=True):
-    """What is left out, or null, stays."""
+    """Omitted or null fields are unchanged."""
 
     last: Count | None = None
     daily: Count | None = None
@@ -58,9 +58,7 @@ class CreateBackupPlan(Struct, frozen=True, kw_only=True, tag="create_backup_pla
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, "backups")
         if sum(1 for _ in transaction.all_of(BackupPlan)) >= PLANS_MAX:
-            raise StateConflict(
-                f"there are {PLANS_MAX} backup plans already, the most possible: delete one"
-            )
+            raise StateConflict(f"the limit of {PLANS_MAX} backup plans is reached: delete one")
         _check_targets(transaction, self.plan)
         return make_named(transaction, self.plan, self.by)
 

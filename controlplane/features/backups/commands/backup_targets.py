@@ -46,9 +46,7 @@ class CreateBackupTarget(Struct, frozen=True, kw_only=True, tag="create_backup_t
         require_level(transaction, HARDWARE_LEVEL, "backups")
         _check_place(transaction, self.target.id, self.target.vault, self.target.url)
         if sum(1 for _ in transaction.all_of(BackupTarget)) >= TARGETS_MAX:
-            raise StateConflict(
-                f"there are {TARGETS_MAX} backup targets already, the most possible: delete one"
-            )
+            raise StateConflict(f"the limit of {TARGETS_MAX} backup targets is reached: delete one")
         return make_named(transaction, self.target, self.by)
 
 
@@ -93,7 +91,7 @@ class DeleteBackupTarget(Struct, frozen=True, kw_only=True, tag="delete_backup_t
         ]
         if sources:
             raise InUse(
-                f"backup target {target.name!r} takes the copies of the import sources "
+                f"backup target {target.name!r} stores the copies of the import sources "
                 f"{', '.join(sorted(sources))}: delete them first (novacron import source rm)"
             )
         delete_named(transaction, target, self.by)
@@ -174,4 +172,4 @@ def _check_place(transaction: Transaction, target_id: str, vault_id: str, url: s
     vault = transaction.resource(Vault, vault_id)
     for other in transaction.all_of(BackupTarget):
         if other.id != target_id and (other.vault, other.url) == (vault_id, url):
-            raise NameTaken(f"{url} on vault {vault.name} is backup target {other.name!r} already")
+            raise NameTaken(f"{url} on vault {vault.name} is already backup target {other.name!r}")

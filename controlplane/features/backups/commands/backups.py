@@ -73,7 +73,9 @@ class RequestBackup(Struct, frozen=True, kw_only=True, tag="request_backup"):
         for in_progress in transaction.operations_on(vm.id):
             if isinstance(in_progress.saga, BackupJournal) and in_progress.saga.target == target.id:
                 if in_progress.undoing:
-                    raise StateConflict(f"{in_progress.id} is being undone: try again after it")
+                    raise StateConflict(
+                        f"{in_progress.id} is being rolled back: retry when it has finished"
+                    )
                 return in_progress.id
         if why := backup_blocker(vm):
             raise StateConflict(f"cannot back up {vm.name!r}: {why}")
@@ -107,9 +109,9 @@ def backup_blocker(vm: Vm) -> str:
     if vm.deleting:
         return "it is being deleted"
     if is_watched(vm):
-        return f"NovaCron only watches it: manage it first (novacron vm manage {vm.name})"
+        return f"it is unmanaged: manage it first (novacron vm manage {vm.name})"
     if unknown := unrecorded_data(vm):
-        return f"the backup would lack what NovaCron does not know: {'; '.join(unknown)}"
+        return f"the backup would omit devices that NovaCron has no record of: {'; '.join(unknown)}"
     if not vm.spec.disks:
         return "it has no disks"
     if not may_have_run(vm):
@@ -154,11 +156,11 @@ def base_of(series: BackupSeries | None, vm: Vm) -> tuple[str, str]:
         return "", ""
     base = next((backup for backup in series.backups if backup.id == series.base), None)
     if base is None:
-        return "", "it is not known what has changed since the last backup"
+        return "", "the changes since the last backup are unknown"
     disks = vm.disks
     rewound = disks.rewound if disks.misleading is None else disks.misleading
     if rewound > series.base_change:
-        return "", "the disks have had other data since the last backup"
+        return "", "the disk contents were replaced since the last backup"
     if base.verification is not None and base.verification.problem:
         return "", "the last backup is damaged"
     return base.id, ""
@@ -228,7 +230,7 @@ def note_opened(opened: BackupJobState) -> Effect:
             whys = sorted(set(full.values()))
             why = whys[0] if len(whys) == 1 else "; ".join(f"{n}: {w}" for n, w in full.items())
             is_full = disks <= full.keys()
-            some = "" if is_full else f"disk {', '.join(sorted(full))} alone: "
+            some = "" if is_full else f"disk {', '.join(sorted(full))} only: "
             journal = replace(
                 journal, why_full=f"{some}{why}", base="" if is_full else journal.base
             )

@@ -88,7 +88,8 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
         """Raise StateConflict unless the VM's disks can be replaced now."""
         if vm.status.backup is not None:
             raise StateConflict(
-                f"{vm.status.backup.operation} backs up or restores {vm.name!r}: wait for that"
+                f"{vm.status.backup.operation} is backing up or restoring {vm.name!r}: wait for it "
+                "to finish"
             )
         check_same_disks(
             vm, self.sizes_gib, self.volumes, lambda found: transaction.find(Volume, found)
@@ -106,8 +107,8 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
             )
         if len(vm.disks.snapshots) >= SNAPSHOTS_MAX:
             raise StateConflict(
-                f"{vm.name!r} has {SNAPSHOTS_MAX} snapshots, the maximum, and its present disks "
-                "are kept as one: delete one first"
+                f"{vm.name!r} has {SNAPSHOTS_MAX} snapshots, the maximum, and its current disks "
+                "must be saved as another: delete one first"
             )
 
 
@@ -137,8 +138,8 @@ def check_same_disks(
     if volumes is None:
         if any(present[name].volume is not None for name in names if name in present):
             raise StateConflict(
-                "the replica that was asked runs an earlier release, which does not say whether "
-                f"the volumes of {vm.name!r} are those that were backed up: upgrade all replicas"
+                "the replica that received the request runs an earlier release, which cannot check "
+                f"that the volumes of {vm.name!r} are those in the backup: upgrade all replicas"
             )
         volumes = {}
     others: dict[str, str] = {}
@@ -151,16 +152,16 @@ def check_same_disks(
     if not others:
         return
     same = " ".join(f"--disk {name}" for name in sorted(set(names) - others.keys()))
-    also = f"restore the others alone ({same}), and " if same else ""
-    each = "each of these" if len(others) > 1 else "this one"
+    also = f"restore only the matching disks ({same}), and " if same else ""
+    each = "each differing disk" if len(others) > 1 else "the differing disk"
     differences = "; ".join(
         f"{name!r} was {_described(volumes.get(name), find)} and is {now}"
         for name, now in others.items()
     )
     raise StateConflict(
-        f"{vm.name!r} has other disks than in the backup: {differences}. Nothing "
-        f"has been changed: {also}{each} as a new volume (--volume NAME --disk {min(others)}), or "
-        "all as a new VM (--name NAME)"
+        f"{vm.name!r} has different disks than the backup: {differences}. Nothing has been "
+        f"changed: {also}{each} as a new volume (--volume NAME --disk {min(others)}), or all as a "
+        "new VM (--name NAME)"
     )
 
 
@@ -215,9 +216,7 @@ def _described(volume_id: str | None, find: FindVolume) -> str:
     if volume_id is None:
         return "a disk of the VM itself"
     volume = find(volume_id)
-    return (
-        f"a volume that is deleted ({volume_id})" if volume is None else f"volume {volume.name!r}"
-    )
+    return f"a deleted volume ({volume_id})" if volume is None else f"volume {volume.name!r}"
 
 
 def _place_of(vm: Vm, volume_id: str | None, find: FindVolume) -> str:
@@ -225,7 +224,7 @@ def _place_of(vm: Vm, volume_id: str | None, find: FindVolume) -> str:
     volume = None if volume_id is None else find(volume_id)
     if volume is None or volume.vm is None:
         return "not attached"
-    return f"its disk {volume.disk!r} now" if volume.vm == vm.id else "attached to another VM"
+    return f"now its disk {volume.disk!r}" if volume.vm == vm.id else "attached to another VM"
 
 
 def _grown(disk: DiskSpec, restored: RestoredDisk | None) -> DiskSpec:

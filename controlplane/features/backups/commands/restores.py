@@ -152,7 +152,9 @@ class RestoreDisk(Struct, frozen=True, kw_only=True, tag="restore_disk"):
         if vm.status.node is None:
             raise StateConflict(f"{vm.name!r} has no node yet: start it first")
         if any(disk.name == self.name for disk in vm.spec.disks):
-            raise NameTaken(f"{vm.name!r} already has a disk {self.name!r}: name the volume")
+            raise NameTaken(
+                f"{vm.name!r} already has a disk {self.name!r}: choose another volume name"
+            )
         return vm.status.node
 
 
@@ -310,9 +312,9 @@ def new_journal(
     """Return the journal of a restore. Raises StateConflict for a copy that is only for a trial."""
     if backup.many_moments and course.parent is None:
         raise StateConflict(
-            f"{backup.id} was copied while its guest ran, so that its parts do not fit together: "
-            f"try it (novacron backup verify {backup.id} --boot), or bring the VM over (novacron "
-            "import start)"
+            f"{backup.id} is not crash-consistent, because it was copied while the guest was "
+            f"running: test it (novacron backup verify {backup.id} --boot), or complete the import "
+            "(novacron import start)"
         )
     return RestoreJournal(
         target=series.target,
@@ -368,5 +370,5 @@ def open_restore(
 def _there(transaction: Transaction, kind: type[R], record_id: str) -> R:
     found = transaction.find(kind, record_id)
     if found is None:
-        raise StateConflict(f"{record_id} is gone")
+        raise StateConflict(f"{record_id} no longer exists")
     return found

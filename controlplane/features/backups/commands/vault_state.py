@@ -14,7 +14,8 @@ from shared.records.backups import BackupTarget, Vault
 # Of the free space: each backup changes it a little, and nobody decides by that.
 FREE_CHANGE = 0.05
 UNKNOWN_TARGET = (
-    "its vault does not know it: adopt it again with its passphrase (novacron backup target adopt)"
+    "it is not registered on its vault: adopt it again with its passphrase (novacron backup target "
+    "adopt)"
 )
 
 

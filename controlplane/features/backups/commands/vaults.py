@@ -46,7 +46,7 @@ class EnrolVault(Struct, frozen=True, kw_only=True, tag="enrol_vault"):
         known = transaction.by_name(Vault, self.name)
         if known is None:
             if sum(1 for _ in transaction.all_of(Vault)) >= VAULTS_MAX:
-                raise StateConflict(f"there are {VAULTS_MAX} vaults already, the most possible")
+                raise StateConflict(f"the limit of {VAULTS_MAX} vaults is reached")
             vault = Vault(
                 id="",
                 name=self.name,
@@ -72,9 +72,9 @@ class EnrolVault(Struct, frozen=True, kw_only=True, tag="enrol_vault"):
     def _use_token(self, transaction: Transaction) -> None:
         token = transaction.find(JoinToken, self.token_id)
         if token is None:
-            raise Unauthenticated(f"the join token is unknown or was withdrawn: {NEW_TOKEN}")
+            raise Unauthenticated(f"the join token is unknown or was revoked: {NEW_TOKEN}")
         if not token.vault:
-            raise Forbidden(f"the join token admits nodes, not vaults: {NEW_TOKEN}")
+            raise Forbidden(f"the join token is for nodes, not vaults: {NEW_TOKEN}")
         if token.vault != self.name:
             raise Forbidden(f"the join token is for vault {token.vault!r}, not for {self.name!r}")
         # A machine that has lost the answer asks again.
@@ -100,7 +100,7 @@ class RemoveVault(Struct, frozen=True, kw_only=True, tag="remove_vault"):
         ]
         if targets:
             raise InUse(
-                f"vault {vault.name!r} has the backup targets {', '.join(sorted(targets))}: let "
-                "another vault adopt them (novacron backup target adopt), or delete them"
+                f"vault {vault.name!r} has the backup targets {', '.join(sorted(targets))}: adopt "
+                "them on another vault (novacron backup target adopt), or delete them"
             )
         return delete_named(transaction, vault, self.by)

@@ -107,8 +107,8 @@ def note_unresponsive_guest(screenshot: str) -> Effect:
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         why = (
-            "all data is good and a guest of it ran, but neither qemu-guest-agent nor its serial "
-            "console answered: look at its picture in the web console"
+            "all data is intact and a test VM started, but neither qemu-guest-agent nor the serial "
+            "console responded: check the screenshot in the web console"
         )
         return replace(note_boot(screenshot=screenshot)(transaction, operation), notes=(why,))
 

@@ -55,7 +55,7 @@ class DeleteSurplusBackups:
                 try:
                     await self._delete(series, gone)
                 except Unavailable as error:
-                    log.info("surplus backups stay for now: %s", error)
+                    log.info("pruning of backups is postponed: %s", error)
                     away.add(series.target)
                     continue
             latest = self._term.state.get(BackupSeries, series.id)
@@ -87,7 +87,7 @@ class DeleteSurplusBackups:
         except Unavailable:
             raise
         except NovacronError as error:
-            log.warning("%s does not delete backups: %s", vault.name, error)
+            log.warning("%s cannot delete backups: %s", vault.name, error)
             return
         assert isinstance(answer, BackupsDeleted), "each request has one kind of answer"
         for backup in answer.deleted:

@@ -47,7 +47,7 @@ class OwnBackup(Struct, frozen=True):
 
 
 async def _nothing(cluster: Cluster, now: datetime) -> AsyncGenerator[bytes]:
-    raise Unavailable("this replica makes no backups of the control plane")
+    raise Unavailable("this replica does not back up the control plane")
     yield b""
 
 
@@ -103,8 +103,8 @@ class BackUpControlPlane:
                 packed += await self._term.offload(partial(packer.compress, piece))
                 if len(packed) > FILE_BYTES_MAX:
                     raise PayloadTooLarge(
-                        "the control plane's backup is too large for backup targets: make it with "
-                        "`novacron cluster backup`"
+                        "the control plane's backup is too large for backup targets: create it "
+                        "with `novacron cluster backup`"
                     )
         return bytes(packed + packer.flush())
 

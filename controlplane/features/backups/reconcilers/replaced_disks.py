@@ -36,11 +36,15 @@ class ForgetReplaced:
             try:
                 await self._term.applier.submit(command)
             except StateConflict as conflict:
-                log.info("%s: its replaced disks stay for now: %s", command.vm_id, conflict)
+                log.info(
+                    "%s: deletion of its replaced disks is postponed: %s", command.vm_id, conflict
+                )
             except NovacronError as error:
                 if error.retryable:
                     raise
-                log.warning("%s: its replaced disks stay for now: %s", command.vm_id, error)
+                log.warning(
+                    "%s: deletion of its replaced disks is postponed: %s", command.vm_id, error
+                )
 
 
 def unneeded(vm: Vm, now: datetime) -> str:

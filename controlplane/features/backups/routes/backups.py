@@ -18,19 +18,19 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/backups",
         backup_list.list_backups,
-        "List backups of VMs, also of deleted ones, newest first",
+        "List backups, including those of deleted VMs, newest first",
     ),
     get(_BACKUP, backup_list.get_backup, "Get one backup by its id"),
     get(
         f"{_BACKUP}/screenshot",
         backup_list.get_screenshot,
-        "Get the screen of the guest that a check has started from a backup",
+        "Get the screenshot from a backup's boot test",
         text=PNG,
     ),
     delete(
         _BACKUP,
         backup_list.delete_backup,
-        "Delete a backup, unless it is younger than its vault allows",
+        "Delete a backup, unless it is younger than the vault's minimum age",
     ),
     post(
         f"{_BACKUP}/actions/restore",
@@ -41,6 +41,6 @@ ROUTES: tuple[Route, ...] = (
     post(
         f"{_BACKUP}/actions/verify",
         verification.verify_backup,
-        "Check a backup: read all of it, and start a VM of it without a network",
+        "Verify a backup: read all data, and optionally boot a test VM without a network",
     ),
 )

@@ -120,9 +120,9 @@ async def _prepare(context: StepContext) -> Outcome:
         return Done(unchanged)
     _check_node(context, journal)
     if context.is_over_limit(QUEUE_LIMIT):
-        why = f"vault {vault.name!r} still works on earlier backups of the VM"
+        why = f"vault {vault.name!r} is still processing earlier backups of the VM"
         raise StepFailed(problem("vault_busy", why, retryable=True))
-    return await poll_again("the vault finishes earlier work on the VM's backups")
+    return await poll_again("the vault is finishing earlier jobs on the VM's backups")
 
 
 async def _undo_prepare(context: StepContext) -> Outcome:
@@ -130,7 +130,7 @@ async def _undo_prepare(context: StepContext) -> Outcome:
     over = context.is_over_limit(CLEAN_LIMIT)
     if over or await _end_vault_job(context, journal_of(context.operation)):
         return Done(unchanged)
-    return await poll_again("the vault does not answer")
+    return await poll_again("the vault does not respond")
 
 
 async def _open(context: StepContext) -> Outcome:
@@ -155,7 +155,7 @@ async def _open(context: StepContext) -> Outcome:
         return Done(note_opened(opened))
     _check_node(context, journal)
     if context.is_over_limit(ANSWER_LIMIT if job is None else OPEN_LIMIT):
-        why = "did not open the disks" if job is not None else "does not answer"
+        why = "did not open the disks" if job is not None else "did not respond"
         raise StepFailed(
             problem("disks_not_opened", f"the VM's node {why} in time", retryable=True)
         )
@@ -167,7 +167,7 @@ async def _undo_open(context: StepContext) -> Outcome:
     over = context.is_over_limit(CLEAN_LIMIT)
     if over or await _end_node_job(context, journal_of(context.operation)):
         return Done(unchanged)
-    return await poll_again("the VM's node is ending the backup")
+    return await poll_again("the VM's node is finishing the backup")
 
 
 async def _transfer(context: StepContext) -> Outcome:
@@ -216,7 +216,7 @@ async def _finish(context: StepContext) -> Outcome:
     journal = journal_of(context.operation)
     if context.is_over_limit(CLEAN_LIMIT) or await _end_node_job(context, journal):
         return Done(free_vm)
-    return await poll_again("the VM's node is ending the backup")
+    return await poll_again("the VM's node is finishing the backup")
 
 
 # The workflow.
@@ -265,19 +265,19 @@ def _why_node_lost(context: StepContext, vm: Vm) -> str:
     """Return why the VM's node counts as lost; empty if it is online or may return soon."""
     node = context.state.find(Node, vm.status.node or "")
     if node is None or node.is_off:
-        return "the VM's node is off: back the VM up once it runs again"
+        return "the VM's node is off: retry when the VM is running again"
     if node.unreachable_since is None:
         return ""
     since = max(node.unreachable_since, context.operation.created_at, context.parts.since)
     if context.parts.clock.now() - since > NODE_UNREACHABLE_LIMIT:
-        return f"node {node.name!r} does not answer: back the VM up once it does"
+        return f"node {node.name!r} is unreachable: retry when it is online"
     return ""
 
 
 def _check_node(context: StepContext, journal: BackupJournal) -> None:
     """Raise StepFailed if the VM's node is off: the VM may have to start elsewhere."""
     if context.is_off(journal.node):
-        raise StepFailed(problem("node_lost", "the VM's node went off during the backup"))
+        raise StepFailed(problem("node_lost", "the VM's node went down during the backup"))
 
 
 def _why_queued(context: StepContext, vm: Vm, vault: Vault) -> str:
@@ -374,7 +374,9 @@ def _checkpoints(context: StepContext, vm: Vm) -> tuple[str, ...]:
 
 async def _await_vault(context: StepContext, vault: Vault, error: NovacronError) -> Outcome:
     """Wait for a vault that became unreachable. The limit runs from when the delay was noted."""
-    why = f"vault {vault.name!r} does not answer; the backup goes on if it still reads"
+    why = (
+        f"vault {vault.name!r} does not respond; the backup continues if the vault is still reading"
+    )
     if why not in context.operation.notes:
         return Writes(note_delay(why))
     since = max(context.operation.updated_at, context.parts.since)

@@ -113,7 +113,7 @@ async def _fetch(context: StepContext) -> Outcome:
         return await poll_again(str(unavailable))
     if job.stage is Stage.FAILED:
         fault = await _damage(context, journal) or job.problem
-        raise StepFailed(fault or problem("restore_failed", "the node gives no reason"))
+        raise StepFailed(fault or problem("restore_failed", "the node reported no reason"))
     if job.stage is Stage.DONE:
         if not journal.follows:
             await _end_at_vault(context, journal)
@@ -142,11 +142,13 @@ async def _stop_fetching(context: StepContext) -> Outcome:
             else await poll_again(str(unavailable))
         )
     except StepFailed as refused:
-        log.warning("%s: its files stay on the node for now: %s", context.operation.id, refused)
+        log.warning(
+            "%s: deletion of its files on the node is postponed: %s", context.operation.id, refused
+        )
         return Done(note_fetching)
     if job.stage in (Stage.DONE, Stage.FAILED) or context.is_over_limit(CLEAN_LIMIT):
         return Done(note_fetching)
-    return await poll_again("the node is deleting what it has fetched")
+    return await poll_again("the node is deleting the partially restored disks")
 
 
 async def _use(context: StepContext) -> Outcome:
@@ -163,9 +165,9 @@ async def _use(context: StepContext) -> Outcome:
     if vm.disks.change < journal.change:
         return Writes(replace_disks)
     if disks_change(vm) and not reverts_disks(vm):
-        return Waits("the node has not taken note of the disks yet")
+        return Waits("the node has not acknowledged the disks yet")
     if not _has_restored(vm, journal):
-        why = "its node has refused the restored disks: see the agent's log there"
+        why = "its node rejected the restored disks: see the agent's log there"
         raise StepFailed(vm.status.fault or problem("disks_refused", why))
     return Done(release_vm)
 
@@ -177,7 +179,7 @@ async def _undo_use(context: StepContext) -> Outcome:
     if vm is None or not _is_in_place(context, journal) or vm.disks.change < journal.change:
         return Done(unchanged)
     if disks_change(vm):
-        return Waits("the node has not answered for the disks yet")
+        return Waits("the node has not reported on the disks yet")
     return AlreadyComplete(release_vm) if _has_restored(vm, journal) else Done(unchanged)
 
 
@@ -194,7 +196,7 @@ async def _run(context: StepContext) -> Outcome:
         return Done(unchanged)
     if context.is_over_limit(START_LIMIT):
         why = "" if vm.status.fault is None else f" ({vm.status.fault.detail})"
-        return Done(note(f"its disks are restored, but its guest does not run yet{why}"))
+        return Done(note(f"its disks are restored, but its guest is not running yet{why}"))
     return Waits("the guest is starting")
 
 
@@ -256,7 +258,9 @@ def _vm(context: StepContext) -> Vm:
     vm = context.state.find(Vm, context.operation.target)
     claim = None if vm is None else vm.status.backup
     if vm is None or claim is None or claim.operation != context.operation.id:
-        raise StepFailed(problem("not_found", "the VM was deleted, or taken from the restore"))
+        raise StepFailed(
+            problem("not_found", "the VM was deleted, or is no longer claimed by the restore")
+        )
     return vm
 
 
@@ -266,14 +270,16 @@ def check_destination(context: StepContext, journal: RestoreJournal) -> None:
         if context.state.find(Volume, context.operation.target) is None:
             raise StepFailed(problem("not_found", "the volume was deleted"))
     elif _vm(context).status.node != journal.node:
-        raise StepFailed(problem("node_lost", "the VM lost its node during the restore"))
+        raise StepFailed(
+            problem("node_lost", "the VM was unassigned from its node during the restore")
+        )
     stored = context.state.nodes.get(journal.node)
     if stored is None or stored.record.is_off:
         raise StepFailed(problem("node_lost", "the node was lost during the restore"))
     node = stored.record
     unreachable_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
     if node.state is NodeState.SILENT and unreachable_for > UNREACHABLE_LIMIT:
-        why = f"node {node.name} stopped answering during the restore"
+        why = f"node {node.name} became unreachable during the restore"
         raise StepFailed(problem("node_unreachable", why, retryable=True))
 
 
@@ -298,7 +304,9 @@ async def _offer(
         if target is not None and fault is not None and fault.code == NotFound.code:
             why = why_absent(target, journal.backup, fault.detail)
             raise StepFailed(problem(Unavailable.code, why, retryable=True))
-        raise StepFailed(offered.problem or problem("restore_failed", "the vault gives no reason"))
+        raise StepFailed(
+            offered.problem or problem("restore_failed", "the vault reported no reason")
+        )
     if not offered.tokens and not journal.fetching:
         raise Unavailable(f"vault {vault.name!r} is opening the target")
     return place, offered.tokens
@@ -355,7 +363,7 @@ async def _end_at_vault(context: StepContext, journal: RestoreJournal) -> None:
         vault = vault_of(context, journal.target)
         await ask_vault(context, vault, EndJob(work=context.operation.id), Accepted)
     except (NovacronError, StepFailed) as error:
-        log.info("the vault still offers the disks of %s: %s", journal.backup, error)
+        log.info("the vault still exports the disks of %s: %s", journal.backup, error)
 
 
 def _is_in_place(context: StepContext, journal: RestoreJournal) -> bool:

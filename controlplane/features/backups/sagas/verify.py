@@ -124,13 +124,17 @@ async def _boot(context: StepContext) -> Outcome:
         return Done(unchanged)
     if not journal.restore:
         if context.is_over_limit(UNREACHABLE_LIMIT):
-            raise StepFailed(problem("trial_failed", "no VM could be made of the backup in time"))
+            raise StepFailed(
+                problem("trial_failed", "timed out creating a test VM from the backup")
+            )
         return Writes(make_trial(await _trial(context, journal)))
     restore = context.state.find(Operation, journal.restore)
     if restore is not None and restore.phase != FOLLOW:
         if restore.phase == PLACE and context.is_over_limit(PLACE_LIMIT):
-            raise StepFailed(problem("unschedulable", "no node has had room to start the backup"))
-        return Waits("the VM of the backup is being restored")
+            raise StepFailed(
+                problem("unschedulable", "no node had the capacity to start a test VM")
+            )
+        return Waits("the test VM is being restored")
     vm = context.state.find(Vm, journal.trial)
     if vm is None or vm.deleting:
         raise StepFailed(problem("trial_failed", _why_no_trial(context, journal)))
@@ -153,7 +157,7 @@ async def _await_boot(context: StepContext) -> Outcome:
         return Done(unchanged)
     vm = context.state.find(Vm, journal.trial)
     if vm is None or vm.deleting:
-        raise StepFailed(problem("trial_failed", "somebody has deleted the VM of the backup"))
+        raise StepFailed(problem("trial_failed", "a user deleted the test VM"))
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING
     if runs and await _has_booted(context, vm):
@@ -161,7 +165,7 @@ async def _await_boot(context: StepContext) -> Outcome:
             note_boot(booted=True, screenshot=await _store_screenshot(context, journal, vm))
         )
     if not context.is_over_limit(BOOT_LIMIT):
-        return await poll_again("the guest has not answered yet")
+        return await poll_again("the guest has not responded yet")
     if runs:
         # Not a failure: many guests have neither a guest agent nor a serial console. The user can
         # judge by the screenshot.
@@ -170,7 +174,7 @@ async def _await_boot(context: StepContext) -> Outcome:
     why = "" if fault is None else f": {fault.detail}"
     node = context.state.find(Node, vm.status.node or "")
     where = "" if node is None else f" on node {node.name!r}"
-    detail = f"all data of the backup is good, but no guest of it could run{where}{why}"
+    detail = f"all data in the backup is intact, but the test VM could not run{where}{why}"
     raise StepFailed(problem("trial_failed", detail, retryable=True))
 
 
@@ -181,7 +185,7 @@ async def _record_result(context: StepContext) -> Outcome:
         return Writes(note_result)
     if journal.problem:
         raise StepFailed(
-            problem("backup_damaged", f"{journal.backup} is no good: {journal.problem}")
+            problem("backup_damaged", f"{journal.backup} failed verification: {journal.problem}")
         )
     return Done(unchanged)
 
@@ -207,8 +211,10 @@ VERIFYING = Saga(
 def _unchecked(fault: Problem | None) -> Problem:
     """Return the retryable problem for a verification that could not be carried out."""
     if fault is None:
-        return problem("check_failed", "the vault gives no reason", retryable=True)
-    return replace(fault, detail=f"the backup could not be checked: {fault.detail}", retryable=True)
+        return problem("check_failed", "the vault reported no reason", retryable=True)
+    return replace(
+        fault, detail=f"the backup could not be verified: {fault.detail}", retryable=True
+    )
 
 
 async def _end_job(context: StepContext) -> None:
@@ -262,8 +268,8 @@ def _why_no_trial(context: StepContext, journal: VerifyJournal) -> str:
         if isinstance(entry, FinishedOperation) and entry.operation.id == journal.restore:
             error = entry.operation.error
             if error is not None:
-                return f"no VM could be made of the backup: {error.detail}"
-    return f"no VM could be made of the backup: see {journal.restore}"
+                return f"cannot create a test VM from the backup: {error.detail}"
+    return f"cannot create a test VM from the backup: see {journal.restore}"
 
 
 async def _has_booted(context: StepContext, vm: Vm) -> bool:
@@ -303,6 +309,6 @@ async def _store_screenshot(context: StepContext, journal: VerifyJournal, vm: Vm
         )
         await ask_vault(context, vault_of(context, journal.target), request, Accepted)
     except NovacronError as error:
-        log.warning("there is no picture of %s: %s", vm.name, error)
+        log.warning("there is no screenshot of %s: %s", vm.name, error)
         return ""
     return name

@@ -33,8 +33,8 @@ ADOPT_LIMIT_S = 900.0
 
 
 class AdoptedBackupTarget(PlaceOfTarget, frozen=True, kw_only=True):
-    """A place where another vault, or a lost one, has kept backups, with the passphrase that was
-    shown when it was made. With the name of an existing target, ``vault`` takes that over.
+    """An existing target of another or a lost vault, with the passphrase shown at its creation. If
+    the name is that of a registered target, ``vault`` takes that target over.
     """
 
     passphrase: Annotated[str, Meta(min_length=1, max_length=1024)]

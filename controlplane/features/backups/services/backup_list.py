@@ -94,8 +94,8 @@ async def get_screenshot(context: Context, principal: Principal, reference: str)
     series, backup = await find_backup(context, principal, reference)
     if backup.verification is None or not backup.verification.screenshot:
         raise StateConflict(
-            f"no guest of {backup.id} has had its picture taken: start one (novacron backup verify "
-            f"{backup.id} --boot)"
+            f"{backup.id} has no screenshot: run a boot test (novacron backup verify {backup.id} "
+            "--boot)"
         )
     name = backup.verification.screenshot
     request = ReadFile(target=series.target, kind=SCREENSHOTS, name=name)
@@ -116,7 +116,7 @@ async def delete_backup(context: Context, principal: Principal, reference: str) 
     request = DeleteBackups(target=series.target, vm=series.vm, backups=(backup.id,))
     answer = await ask_vault(context, series.target, request, BackupsDeleted, DELETE_LIMIT_S)
     if why := answer.kept.get(backup.id):
-        raise StateConflict(f"the vault keeps {backup.id}: {why}")
+        raise StateConflict(f"the vault refuses to delete {backup.id}: {why}")
     view = backup_view(context.state, series, backup)
     await context.execute(command)
     return view

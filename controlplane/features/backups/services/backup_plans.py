@@ -49,9 +49,9 @@ VerifyDays = Annotated[int, Meta(ge=0, le=365)]
 class NewBackupPlan(Struct, frozen=True, kw_only=True):
     """Backs up matching VMs: those with all of ``labels``, in ``tenants``, by default any VM.
 
-    ``alarm_h``: an alert fires when a VM has had no good backup for so long. ``verify_days``: each
-    VM's newest backup is checked so often, 0 for never; ``boot``: a guest of it is started for
-    that.
+    ``alarm_h``: an alert fires when a VM has had no good backup for this many hours.
+    ``verify_days``: the interval at which each VM's newest backup is verified, 0 for never;
+    ``boot``: verification also boots a test VM.
     """
 
     name: Name
@@ -67,8 +67,8 @@ class NewBackupPlan(Struct, frozen=True, kw_only=True):
 
 
 class BackupPlanPatch(Struct, frozen=True, kw_only=True):
-    """What is left out, or null, stays; in ``schedule`` and ``keep`` too. Lists and ``labels`` are
-    replaced. A plan that is ``paused`` makes and deletes no backups.
+    """Omitted or null fields are unchanged, also in ``schedule`` and ``keep``. Lists and ``labels``
+    are replaced. A plan that is ``paused`` neither creates nor deletes backups.
     """
 
     description: OneLine | None = None
@@ -188,7 +188,7 @@ def plan_faults(plan: BackupPlan) -> Iterator[FieldError]:
     if not (keep.last or keep.daily or keep.weekly or keep.monthly):
         yield FieldError("/keep", "not_allowed", "would keep no backup at all")
     if plan.boot and not plan.verify_days:
-        yield FieldError("/boot", "not_allowed", "needs verify_days: how often backups are checked")
+        yield FieldError("/boot", "not_allowed", "requires verify_days, the verification interval")
 
 
 def _ids(
@@ -237,7 +237,7 @@ BACKUP_PLANS = ResourceKind(
     listing=BackupPlanList,
     view=_view,
     delete=lambda plan_id, by: DeleteBackupPlan(plan_id=plan_id, by=by),
-    deletes="Delete a backup plan; its backups stay until somebody deletes them",
+    deletes="Delete a backup plan; its backups are kept until deleted manually",
     create=create_backup_plan,
     creates="Create a backup plan: which VMs are backed up, when and where to",
 )

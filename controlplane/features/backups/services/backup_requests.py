@@ -44,7 +44,7 @@ def _target(state: ClusterState, vm: Vm, reference: str | None) -> str:
         found = state.named(BackupTarget, reference)
         if found is not None:
             return found.id
-        message = f"there is no backup target {shown(reference)}, only {names or 'none yet'}"
+        message = f"there is no backup target {shown(reference)}; available: {names or 'none yet'}"
         raise ValidationFailed((FieldError("/target", "not_found", message),))
     plans = sorted((stored.record for stored in state.all_of(BackupPlan)), key=lambda plan: plan.id)
     for plan in plans:
@@ -53,9 +53,11 @@ def _target(state: ClusterState, vm: Vm, reference: str | None) -> str:
     if len(every) == 1:
         return next(iter(every))
     message = (
-        f"no plan backs up {vm.name!r}: say which target: {names}"
+        f"no plan backs up {vm.name!r}, so specify a target: {names}"
         if every
-        else "there is no backup target yet: an administrator creates one (novacron backup target "
-        "create)"
+        else (
+            "there is no backup target yet: an administrator must create one (novacron backup "
+            "target create)"
+        )
     )
     raise ValidationFailed((FieldError("/target", "missing", message),))

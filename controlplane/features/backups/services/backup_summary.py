@@ -29,7 +29,7 @@ _NEVER = datetime.min.replace(tzinfo=UTC)
 
 
 class BackupLack(enum.StrEnum):
-    """The worst comes first, here as in the answer."""
+    """Ordered from worst to best, as in the response."""
 
     OVERDUE = "overdue"
     FAILING = "failing"
@@ -38,13 +38,13 @@ class BackupLack(enum.StrEnum):
 
 
 class LackingVm(Struct, frozen=True, kw_only=True):
-    """A VM without the backups that it should have in the targets ``target_names``; ``detail`` says
-    why, if that is known.
+    """A VM with missing backups in the targets ``target_names``; ``detail`` says why, if that is
+    known.
 
-    ``failing``: the last attempts have failed, or none can be made; the VM is not overdue yet.
-    ``no_backup_yet``: the VM or its plan is new, and its first good backup is still to come.
-    ``no_plan``: no plan covers the VM, and it has no good backup. ``last_at`` is when its newest
-    good backup was made, in the target with the oldest one; null if one has none.
+    ``failing``: the last attempts have failed, or no backup is possible; the VM is not overdue yet.
+    ``no_backup_yet``: the VM or its plan is new, and its first good backup is pending. ``no_plan``:
+    no plan covers the VM, and it has no good backup. ``last_at`` is when its newest good backup was
+    made, in the target with the oldest one; null if a target has none.
     """
 
     lack: BackupLack

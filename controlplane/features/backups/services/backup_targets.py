@@ -40,7 +40,7 @@ TargetUrl = Annotated[
     Meta(
         max_length=1024,
         pattern=r"^(/|ssh://)[\x21-\x7e]+$",
-        description="a directory of the vault, such as /backup, or ssh://USER@HOST/DIRECTORY",
+        description="a directory on the vault, such as /backup, or ssh://USER@HOST/DIRECTORY",
     ),
 ]
 
@@ -59,13 +59,15 @@ class PlaceOfTarget(Struct, frozen=True, kw_only=True):
 
 
 class NewBackupTarget(PlaceOfTarget, frozen=True, kw_only=True):
-    """An empty place for backups: a directory of the vault, or ``ssh://`` and a host with borg."""
+    """An empty location for backups: a directory on the vault, or an ``ssh://`` URL of a host with
+    borg.
+    """
 
 
 class BackupTargetView(Struct, frozen=True, kw_only=True):
-    """``problem`` is why no backup can go there now, or null. ``passphrase`` is only in the answer
-    to the creation: without it, backups are lost with the vault. Members of tenants see the name
-    and the problem.
+    """``problem`` is why the target is unusable, or null. ``passphrase`` is returned only on
+    creation: without it, backups are lost if the vault is lost. Members of tenants see the name and
+    the problem.
     """
 
     id: str
@@ -125,7 +127,9 @@ async def forget_target(context: Context, target: BackupTarget) -> None:
     try:
         await context.vaults(vault, ForgetTarget(target=target.id))
     except NovacronError as error:
-        log.warning("vault %s still knows backup target %s: %s", vault.name, target.name, error)
+        log.warning(
+            "vault %s has not unregistered backup target %s: %s", vault.name, target.name, error
+        )
 
 
 def checked_vault(context: Context, new: PlaceOfTarget) -> Vault:
@@ -134,7 +138,7 @@ def checked_vault(context: Context, new: PlaceOfTarget) -> Vault:
     faults = [*name_faults(new.name)]
     try:
         if urlsplit(new.url).password is not None:
-            message = "must not contain a password: let the vault log in with its SSH key"
+            message = "must not contain a password: the vault logs in with its SSH key"
             faults.append(FieldError("/url", "not_allowed", message))
     except ValueError:
         faults.append(FieldError("/url", "bad_format", "is not a URL: check its brackets"))
@@ -152,11 +156,11 @@ def _vault(context: Context, reference: str | None, faults: list[FieldError]) ->
     if found is not None:
         return found
     if not every:
-        message = "there is no vault yet: let one join (novacron backup vault join-token NAME)"
+        message = "there is no vault yet: add one (novacron backup vault join-token NAME)"
     elif wanted is None:
-        message = f"say which vault: {', '.join(every)}"
+        message = f"specify a vault: {', '.join(every)}"
     else:
-        message = f"there is no vault {shown(wanted)}, only {', '.join(every)}"
+        message = f"there is no vault {shown(wanted)}; available: {', '.join(every)}"
     code = "missing" if wanted is None else "not_found"
     faults.append(FieldError("/vault", code, message))
     return None
@@ -186,9 +190,9 @@ BACKUP_TARGETS = ResourceKind(
     listing=BackupTargetList,
     view=_view,
     delete=lambda target_id, by: DeleteBackupTarget(target_id=target_id, by=by),
-    deletes="Forget a backup target; its backups stay there, for who has the passphrase",
+    deletes="Remove a backup target; its backups are kept, and can be read with the passphrase",
     after_deletion=forget_target,
     create=create_backup_target,
-    creates="Create a backup target on a vault; the answer has its passphrase, only this once",
+    creates="Create a backup target on a vault; the passphrase is returned only once",
     narrowed=_narrowed,
 )

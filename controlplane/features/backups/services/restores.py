@@ -165,10 +165,10 @@ def _foreign_fields(order: RestoreOrder) -> Iterator[FieldError]:
         given = getattr(order, name)
         if name not in (*_FIELDS[order.into], *_COMMON_FIELDS) and given != getattr(usual, name):
             into = " or ".join(kind.value for kind, names in _FIELDS.items() if name in names)
-            message = f"is only for a restore into {into}"
+            message = f"applies only to a restore into {into}"
             yield FieldError(f"/{name}", "not_allowed", message)
     if order.at_once and not order.start:
-        yield FieldError("/at_once", "not_allowed", "needs a VM that starts (start)")
+        yield FieldError("/at_once", "not_allowed", "requires the VM to be started (start)")
 
 
 # A new VM.
@@ -207,11 +207,13 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     spec = without_deleted_references(state, tenant, spec)
     faults: list[FieldError] = []
     if order.keep_addresses and _has_old_guest(state, found.series, spec):
-        message = "the VM was imported, and its old guest may use them: see novacron import ls"
+        message = (
+            "the VM was imported, and its source VM may still use them: see novacron import ls"
+        )
         faults.append(FieldError("/keep_addresses", "not_allowed", message))
     if order.spec is not None:
         if order.spec.disks is not UNSET:
-            message = "the disks come from the backup: pool puts them into another storage pool"
+            message = "the disks come from the backup: use pool to choose another storage pool"
             faults.append(FieldError("/spec/disks", "not_allowed", message))
         spec = merged(spec, replace(order.spec, disks=UNSET))
     if order.pool is not None:
@@ -261,12 +263,12 @@ def _with_remedy(fault: FieldError, order: RestoreOrder) -> FieldError:
     if fault.pointer.startswith(_BY_POOL):
         if order.pool is not None:
             return replace(fault, pointer="/pool")
-        message = f"{fault.message}, which the backed-up VM used: name another one"
+        message = f"{fault.message}, which the backed-up VM used: specify another one"
         return replace(fault, pointer="/pool", message=message)
     field = fault.pointer.split("/")[2] if fault.pointer.startswith("/spec/") else ""
     if not field or (order.spec is not None and getattr(order.spec, field, UNSET) is not UNSET):
         return fault
-    message = f"{fault.message}; the backed-up VM had that: say otherwise in spec.{field}"
+    message = f"{fault.message}; this setting comes from the backup: override it in spec.{field}"
     return replace(fault, message=message)
 
 
@@ -313,7 +315,7 @@ def _deleted(state: ClusterState, series: BackupSeries) -> str:
     if state.vm_id_by_name(series.tenant, name) is None:
         return f"the VM {name!r} of this backup was deleted: {hint}"
     return (
-        f"this is a backup of an earlier VM {name!r}, not of the one that has its name now: {hint}"
+        f"this is a backup of an earlier VM {name!r}, not of the current VM with that name: {hint}"
     )
 
 

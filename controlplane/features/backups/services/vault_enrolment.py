@@ -22,7 +22,7 @@ from shared.text.machine_addresses import address_fault, in_url
 
 
 class VaultEnrolmentView(Struct, frozen=True, kw_only=True):
-    """``approved`` is always true: the token has named the vault."""
+    """``approved`` is always true: the token is specific to the vault."""
 
     approved: bool
     certificates: IssuedToVault
@@ -43,7 +43,7 @@ async def enrol_vault(context: Context, enrolment: VaultEnrolment) -> VaultEnrol
     stored = context.state.join_tokens.get(token.id)
     # Requests without a valid secret are refused here, so that they cost the leader nothing.
     if stored is None or not tokens.matches(token.secret, stored.record.sha256):
-        raise Unauthenticated(f"the join token is unknown or was withdrawn: {NEW_TOKEN}")
+        raise Unauthenticated(f"the join token is unknown or was revoked: {NEW_TOKEN}")
     plan = issuer.plan_vault(enrolment.request)
     await context.execute(
         EnrolVault(

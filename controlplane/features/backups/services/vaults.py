@@ -15,8 +15,8 @@ from shared.records.backups import Vault
 
 
 class VaultView(Struct, frozen=True, kw_only=True):
-    """``address`` is where nodes and replicas reach it. ``expires_at`` is the end of its
-    certificate. ``problem`` is why it cannot be used now; null if it can.
+    """``address`` is where nodes and replicas reach it. ``expires_at`` is when its certificate
+    expires. ``problem`` is why it cannot be used now; null if it can.
     """
 
     id: str

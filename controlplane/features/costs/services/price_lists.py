@@ -39,12 +39,12 @@ from shared.text.names import Name, OneLine
 
 
 class NewPriceList(Struct, frozen=True, kw_only=True):
-    """The prices from ``first_month`` on (UTC). A month that is over needs ``backdate``: the
-    costs of past months then change, and a list that begins in the same month is replaced.
+    """The prices from ``first_month`` on (UTC). A past month needs ``backdate``: the costs of past
+    months then change, and a list that begins in the same month is replaced.
 
-    Prices by the hour count while a VM runs, those by the month always. A flavor's price replaces
-    those of vCPUs and memory. The tables are by the name of a flavor, device or pool; those of
-    surcharges by a label with its value, as ``os=windows``.
+    Hourly prices apply while a VM runs; monthly prices always apply. A flavor's price replaces
+    those of vCPUs and memory. The tables are keyed by the name of a flavor, device or pool; those
+    of surcharges by a label with its value, as ``os=windows``.
     """
 
     name: Name
@@ -64,9 +64,9 @@ class NewPriceList(Struct, frozen=True, kw_only=True):
 
 
 class PriceListView(Struct, frozen=True, kw_only=True):
-    """It counts from ``first_month`` until the next list begins. Prices are decimal numbers in
-    strings, and null where the list has none. Totals have ``decimals`` digits after the point.
-    ``warnings`` name probable mistakes, and are only in the answer to the creation.
+    """A price list applies from ``first_month`` until the next list begins. Prices are decimal
+    numbers in strings, and null where the list has none. Totals have ``decimals`` decimal places.
+    ``warnings`` name probable mistakes, and are returned only on creation.
     """
 
     id: str
@@ -110,7 +110,7 @@ async def create_price_list(
     )
     faults = list(name_faults(new.name))
     if not any(prices_in(price_list)):
-        faults.append(FieldError("/vcpu_hour", "missing", "a list needs this or another price"))
+        faults.append(FieldError("/vcpu_hour", "missing", "a price list needs at least one price"))
     command = CreatePriceList(
         price_list=price_list, faults=tuple(faults), backdate=new.backdate, by=principal.author
     )
@@ -182,6 +182,6 @@ PRICE_LISTS = ResourceKind(
     delete=lambda list_id, by: DeletePriceList(price_list_id=list_id, by=by),
     deletes="Delete a price list whose first month is not over",
     create=create_price_list,
-    creates="Create a price list: what VMs and volumes cost from a month on",
+    creates="Create a price list for VMs and volumes, effective from a given month",
     narrowed=_narrowed,
 )

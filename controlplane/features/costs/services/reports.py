@@ -63,7 +63,7 @@ async def _rendered(
             days, tariff, first, seconds_of(now), by=query.by, tenant=tenant, bill=bill or 0
         )
         if bill and not any(line.ticks for line in costs.lines):
-            raise StateConflict(f"nothing has cost anything in {month}: no bill can be divided")
+            raise StateConflict(f"there are no costs in {month} by which to split a bill")
         return render(
             Report(
                 costs=costs,
@@ -86,11 +86,13 @@ def _faults(first: date, today: date, split: str | None, tariff: Tariff) -> Iter
     if split is None:
         return
     if tariff.price_list is None:
-        message = f"needs prices to divide by, and no price list counts in {month_of(first)}"
+        message = (
+            f"requires prices to split the bill by, but no price list applies to {month_of(first)}"
+        )
         yield FieldError("/split", "not_allowed", message)
     elif warning := ambiguity(split, tariff.decimals):
         yield FieldError("/split", "bad_format", warning)
     elif (Fraction(split) * 10**tariff.decimals).denominator != 1:
         currency = tariff.price_list.currency
-        message = f"must have at most {tariff.decimals} digits after the point, as {currency} has"
+        message = f"must have at most {tariff.decimals} decimal places for {currency}"
         yield FieldError("/split", "bad_format", message)

@@ -117,9 +117,9 @@ def _addition_faults(
     try:
         # West of Greenwich, today may be the day before.
         if _day_of(query, today) < today - ONE_DAY:
-            yield FieldError("/on", "out_of_range", f"is past: give {today} or a later day")
+            yield FieldError("/on", "out_of_range", f"is in the past: specify {today} or later")
     except ValueError:
-        yield FieldError("/on", "bad_format", f"is no day: give one such as {today}")
+        yield FieldError("/on", "bad_format", f"is not a valid date, such as {today}")
 
 
 def _day_of(query: ForecastQuery, today: date) -> date:

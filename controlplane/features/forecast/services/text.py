@@ -17,12 +17,12 @@ def outlook_text(
     if is_full:
         return "full now"
     if not horizon_days:
-        return "too few days for a forecast" if probable is None else f"full on {probable}"
+        return "not enough history for a forecast" if probable is None else f"full on {probable}"
     if probable is not None:
         return f"probably full on {probable}, at the earliest on {earliest}"
     if earliest is not None:
         return f"probably not full within {_span(horizon_days)}, at the earliest on {earliest}"
-    return f"not full within {_span(horizon_days)}, without new projects"
+    return f"not full within {_span(horizon_days)} at the current trend"
 
 
 def _span(days: int) -> str:
@@ -34,47 +34,53 @@ def notes_on(
 ) -> Iterator[str]:
     """Yield what a reader has to know of these forecasts."""
     if not forecasts:
-        yield "No node has reported its room yet."
+        yield "No node has reported its capacity yet."
         return
     oldest = max(forecasts, key=lambda each: each.known_days)
     yield from _on_ledger(oldest, lead_days)
     if any(forecast.horizon_days < oldest.horizon_days for forecast in forecasts):
-        yield "Pools and groups of nodes that are younger than the ledger look less far ahead."
+        yield "Newer pools and node groups have less history, so their forecasts are shorter."
     if any(forecast.spare for forecast in forecasts):
         where = "of each group " if query.by else ""
-        yield f"The largest node {where}is kept spare, and is in no limit (scheduler.spare_nodes)."
+        yield (
+            f"The largest node {where}is reserved as a spare and excluded from the limits "
+            "(scheduler.spare_nodes)."
+        )
     if query.add is not None:
         yield from _on_addition(forecasts, query, added_on)
     elif oldest.horizon_days:
-        yield "The dates hold without new projects: add the VMs of those that you know of."
+        yield "The dates assume the current trend. Add planned VMs to include new projects."
 
 
 def _on_ledger(oldest: ForecastView, lead_days: int) -> Iterator[str]:
     known, horizon = oldest.known_days, oldest.horizon_days
     if not horizon:
-        yield f"A forecast needs {DAYS_MIN} whole days in the ledger, which has {known}."
+        yield f"A forecast needs {DAYS_MIN} full days of history; the cluster has {known}."
         return
     if horizon == HALF_YEAR:
-        yield "No forecast looks further ahead than half a year."
+        yield "Forecasts cover at most half a year."
     else:
-        yield f"No forecast looks further ahead than {horizon} days, half of the ledger's {known}."
+        yield f"Forecasts cover at most {horizon} days, half of the {known} days of history."
     if known < YEAR - 1:
-        yield "With less than a year of figures, the truth lies outside of the range more often."
+        yield "With less than a year of history, actual values fall outside the range more often."
     if missing := oldest.past.count(None):
-        yield f"Days without figures: {missing}. They are bridged by a straight line."
+        yield f"Days without data: {missing}. They are interpolated linearly."
     yield f'"Order by" is {lead_days} days before the earliest date (forecast.lead_days).'
     if horizon < lead_days:
-        yield "A delivery takes longer than the forecast looks ahead: it cannot warn in time yet."
+        yield "The delivery time exceeds the forecast period, so warnings may come too late."
 
 
 def _on_addition(
     forecasts: Sequence[ForecastView], query: ForecastQuery, on: date
 ) -> Iterator[str]:
     where = ", in each group" if query.by else ""
-    yield f"Counted on top from {on}{where}: {query.add} of flavor {query.flavor}."
+    yield f"Planned VMs added from {on}{where}: {query.add} of flavor {query.flavor}."
     if any(forecast.pool and forecast.added for forecast in forecasts):
-        yield f"Their first disks count in the pool {DEFAULT_POOL}."
+        yield f"Their first disks are counted in pool {DEFAULT_POOL}."
     else:
-        yield f"Their disks are not counted: that takes a flavor's size and a pool {DEFAULT_POOL}."
+        yield (
+            "Their disks are not counted: this needs a flavor with a disk size and a pool "
+            f"{DEFAULT_POOL}."
+        )
     if on > max((forecast.ahead[-1].day for forecast in forecasts if forecast.ahead), default=on):
-        yield f"{on} is further ahead than the forecast looks, so they change no date."
+        yield f"{on} is beyond the forecast period, so the planned VMs change no date."

@@ -88,7 +88,7 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
     def _made(self, transaction: Transaction) -> Import:
         if transaction.count(Import) >= IMPORTS_MAX:
             raise StateConflict(
-                f"there are {IMPORTS_MAX} imports already: end some (novacron import rm)"
+                f"the limit of {IMPORTS_MAX} imports is reached: remove some (novacron import rm)"
             )
         made = make_named(transaction, replace(self.wanted, id=""), self.by)
         return transaction.resource(Import, made)
@@ -134,7 +134,7 @@ def why_disk_in_use(imports: Iterable[Import], source_id: str, key: str) -> str:
         used_keys = keys_in(other.key) if other.source == source_id else ()
         if used_keys and used_keys[0] != keys[0] and (shared := sorted({*keys} & {*used_keys})):
             return (
-                f"{shared[0]} is a disk of the import {other.name!r}: end that first "
+                f"{shared[0]} is a disk of the import {other.name!r}: remove that import first "
                 f"(novacron import rm {other.name})"
             )
     return ""

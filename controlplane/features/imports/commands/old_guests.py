@@ -46,7 +46,7 @@ class NoteOldGuest(Struct, frozen=True, kw_only=True):
     def decide(self, transaction: Transaction) -> None:
         record = self.record
         if transaction.find(Import, record.id) != record:
-            raise StateConflict(f"{record.name!r} has changed since its source was asked")
+            raise StateConflict(f"{record.name!r} has changed since its source was queried")
         if self.power is OldPower.OFF:
             _lift_hold(transaction, record, self.by)
         elif self.power is OldPower.UNKNOWN:
@@ -103,17 +103,20 @@ class EndImport(Struct, frozen=True, kw_only=True, tag="end_import"):
     def _why_not(self, transaction: Transaction, record: Import) -> str:
         vm = vm_of(transaction, record)
         if vm is not None and hold_of(vm) is Hold.RESTORED:
-            return f"it is not known which guest may run: see novacron import show {record.name}"
+            return (
+                "it is unknown which of the two VMs may run: see novacron import show "
+                f"{record.name}"
+            )
         if is_confirmed(record, transaction.now):
             return ""
         if record.runs is Runs.NEITHER:
             return (
-                f"its old guest may be off and locked: start it (novacron import back "
+                "its source VM may be off and locked: start it (novacron import back "
                 f"{record.name}, or {to_start(source_of(transaction, record), record)}), or leave "
-                "it so (--confirm-off)"
+                "it off (--confirm-off)"
             )
         if record.runs is Runs.NEW and self.off_for != record.vm:
-            return "its old guest is not known to be off: try again"
+            return "its source VM is not confirmed off: retry"
         return ""
 
 

@@ -60,7 +60,7 @@ class RollBackImport(Struct, frozen=True, kw_only=True, tag="import_back"):
         if in_progress is not None and in_progress.kind == BACK and not in_progress.undoing:
             return in_progress.id
         if why := why_busy(transaction, record) or _why_no_rollback(transaction, record):
-            raise StateConflict(f"cannot take {record.name!r} back: {why}")
+            raise StateConflict(f"cannot roll back {record.name!r}: {why}")
         check_all_known(transaction)
         operation = new_saga(
             transaction,
@@ -82,17 +82,22 @@ class RollBackImport(Struct, frozen=True, kw_only=True, tag="import_back"):
 def _why_no_rollback(transaction: Transaction, record: Import) -> str:
     vm = transaction.find(Vm, record.vm)
     if record.runs is Runs.OLD and hold_of(vm) is not Hold.RESTORED:
-        return "its old guest has the right to run already"
+        return "its source VM is already the active one"
     if holder := holder_of_uuid(transaction.all_of(Vm), record.blueprint.uuid, record.vm):
-        return f"VM {holder.name!r} has its UUID, and may be the same guest: delete that first"
+        return (
+            f"VM {holder.name!r} has the same UUID, and may be the same guest: delete that VM first"
+        )
     for nic in record.blueprint.spec.nics:
         twin = transaction.find(Vm, transaction.vm_id_by_mac(nic.mac or "") or "")
         if twin is not None and twin.id != record.vm:
-            return f"VM {twin.name!r} has its MAC, and may be the same guest: delete that first"
+            return (
+                f"VM {twin.name!r} has the same MAC address, and may be the same guest: delete "
+                "that VM first"
+            )
     if vm is not None and vm.status.unproven is not None:
         return unknown_node(vm)
     if vm is not None and vm.status.migration is not None:
-        return f"{vm.status.migration.operation} migrates it: wait until that has ended"
+        return f"{vm.status.migration.operation} is migrating it: wait for the migration to finish"
     return ""
 
 
@@ -107,17 +112,17 @@ def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
         return ""
     attempt, status = vm.status.attempt, vm.status
     if status.unproven is not None or status.migration is not None or may_run_elsewhere(vm):
-        return "it may run on another node"
+        return "it may be running on another node"
     if attempt is None:
         return ""
     if attempt.state is not AttemptState.ENDED:
-        return "its node has not said that its guest has ended"
+        return "its node has not confirmed that the guest has stopped"
     node = records.find(Node, attempt.node)
     if node is None or node.boot_id != attempt.boot_id or (attempt.alone and attempt.ran):
         return ""
     if node.unreachable_since is None and now - attempt.permitted_at >= LATE_START_MAX:
         return ""
-    return "its node may still carry out a start that had failed"
+    return "its node may still retry a failed start"
 
 
 def stop_imported_vm(transaction: Transaction, operation: Operation) -> Operation:

@@ -27,9 +27,9 @@ class CreateImportSource(Struct, frozen=True, kw_only=True, tag="create_import_s
         transaction.resource(BackupTarget, self.source.target)
         others = list(transaction.all_of(ImportSource))
         if same := next((each for each in others if each.url == self.source.url), None):
-            raise NameTaken(f"{same.url} is import source {same.name!r} already")
+            raise NameTaken(f"{same.url} is already import source {same.name!r}")
         if len(others) >= SOURCES_MAX:
-            raise StateConflict(f"there are {SOURCES_MAX} import sources already: delete one")
+            raise StateConflict(f"the limit of {SOURCES_MAX} import sources is reached: delete one")
         return make_named(transaction, self.source, self.by)
 
 
@@ -67,7 +67,7 @@ class DeleteImportSource(Struct, frozen=True, kw_only=True, tag="delete_import_s
         source = transaction.resource(ImportSource, self.source_id)
         if names := [each.name for each in transaction.all_of(Import) if each.source == source.id]:
             raise InUse(
-                f"import source {source.name!r} has {named('imports', names)}: end them first "
+                f"import source {source.name!r} has {named('imports', names)}: remove them first "
                 "(novacron import rm)"
             )
         return delete_named(transaction, source, self.by)
@@ -80,5 +80,5 @@ def with_defaults(
     both = {**source.networks, **networks}
     merged = {there: here for there, here in both.items() if here is not None}
     if len(merged) > NETWORKS_MAX:
-        raise StateConflict(f"a source remembers at most {NETWORKS_MAX} networks")
+        raise StateConflict(f"a source can have at most {NETWORKS_MAX} network mappings")
     return replace(source, networks=merged, pool=pool or source.pool)

@@ -98,9 +98,11 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
         check_index_limit(transaction, record)
         transaction.resource(Tenant, record.for_tenant)
         if self.handover.without_source and not record.rest:
-            raise StateConflict(f"{record.name!r} has no copy of its disks at rest")
+            raise StateConflict(
+                f"{record.name!r} has no copy that was taken while the source VM was off"
+            )
         if holder := holder_of_uuid(transaction.all_of(Vm), self.blueprint.uuid):
-            raise StateConflict(f"VM {holder.name!r} has the UUID {self.blueprint.uuid} already")
+            raise StateConflict(f"VM {holder.name!r} already has the UUID {self.blueprint.uuid}")
 
     def _vm(self, transaction: Transaction, record: Import) -> Vm:
         blueprint = self.blueprint
@@ -220,8 +222,9 @@ def note_old_released(note: str, *, has_run: bool = True) -> Effect:
 def manual_start_advice(transaction: Transaction, record: Import, why: str) -> str:
     """Return what a person has to do for an old guest that could not be started."""
     return (
-        f"the old guest may be off and locked, and could not be started ({why}): repeat that with "
-        f"novacron import back {record.name}, or {to_start(source_of(transaction, record), record)}"
+        f"the source VM may be off and locked, and could not be started ({why}): retry with "
+        f"novacron import back {record.name}, or "
+        f"{to_start(source_of(transaction, record), record)}"
     )
 
 
@@ -229,7 +232,7 @@ def note_release_failed(why: str) -> Effect:
     """Say in the operation's error that neither guest may run, and what to do."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
-        assert operation.error is not None, "it is being undone"
+        assert operation.error is not None, "it is being rolled back"
         remedy = manual_start_advice(transaction, _import(transaction, operation), why)
         error = replace(operation.error, detail=f"{operation.error.detail}; {remedy}")
         return replace(operation, error=error, notes=())

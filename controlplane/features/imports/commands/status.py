@@ -62,23 +62,28 @@ def why_busy(records: Records, record: Import) -> str:
     operation = records.find(Operation, record.operation)
     if operation is None:
         return ""
-    verb = {COPY: "copies it", START: "starts it"}.get(operation.kind, "takes it back")
+    verb = {COPY: "is copying it", START: "is starting it"}.get(
+        operation.kind, "is rolling it back"
+    )
     cancel = "" if operation.undoing else f", or cancel it (novacron op cancel {operation.id})"
-    return f"{operation.id} {verb}: wait until that has ended{cancel}"
+    return f"{operation.id} {verb}: wait for it to finish{cancel}"
 
 
 def why_already_imported(records: Records, record: Import) -> str:
     """Return why a VM cannot be copied or started, since it has come over; empty if it can."""
     vm = vm_of(records, record)
     if vm is not None and vm.deleting:
-        return f"the VM {vm.name!r} of the last try is being deleted: try again in a moment"
+        return f"the VM {vm.name!r} from the last attempt is being deleted: retry in a moment"
     if vm is not None and hold_of(vm) is not Hold.NONE:
         return (
-            f"the VM {vm.name!r} of the last try is still here, with all that was written to it: "
+            f"the VM {vm.name!r} from the last attempt still exists, with all data written to it: "
             f"delete it first ({deletion_of(records, vm)})"
         )
     if vm is not None or record.runs is Runs.NEW:
-        return f"it has been started here: the way back is novacron import back {record.name}"
+        return (
+            "it was already started in this cluster: to roll back, run novacron import back "
+            f"{record.name}"
+        )
     return ""
 
 
@@ -95,22 +100,24 @@ def why_unstoppable(
     if source.kind is SourceKind.FILES:
         if guest.power in (OldPower.RUNNING, OldPower.PAUSED):
             return (
-                "its files are locked, as by a guest that runs: shut that down, or delete the "
-                "lock files that a crash has left"
+                "its files are locked, probably by a running guest: shut the guest down, or delete "
+                "stale lock files left by a crash"
             )
-        nobody = "nobody can be asked whether its old guest is off: see to that, and say so"
+        nobody = (
+            "with files, NovaCron cannot check that the source VM is off: shut it down and confirm"
+        )
         return "" if confirmed else f"{nobody} (--confirm-off)"
     if guest.power is OldPower.PAUSED:
-        return "its old guest is paused, and cannot shut down: resume it"
+        return "its source VM is paused, and cannot shut down: resume it"
     if guest.power is OldPower.UNKNOWN:
-        return f"{source.name!r} cannot tell whether its old guest runs: look there"
+        return f"{source.name!r} cannot report whether the source VM is running: check on that host"
     if guest.locked and record.runs is not Runs.NEITHER:
         return (
-            "it is locked, by a migration there or by another import: make sure that it runs "
-            f"nowhere else; then, {to_start(source, record)}"
+            "it is locked, by a migration at the source or by another import: make sure that it is "
+            f"not running elsewhere; then, {to_start(source, record)}"
         )
     if confirmed and guest.power is OldPower.RUNNING:
-        return "its old guest runs: without --confirm-off it is asked to shut down"
+        return "its source VM is running: omit --confirm-off to shut it down"
     return ""
 
 
@@ -119,8 +126,8 @@ def why_different_vm(record: Import, found: FoundVm) -> str:
     if not record.blueprint.uuid or found.uuid.lower() in ("", record.blueprint.uuid):
         return ""
     return (
-        f"{found.key} is another VM now than the one that was copied as {record.name!r}, by its "
-        f"UUID: end that import (novacron import rm {record.name})"
+        f"{found.key} has a different UUID than the VM that was copied as {record.name!r}: remove "
+        f"that import (novacron import rm {record.name})"
     )
 
 
@@ -129,12 +136,15 @@ def why_old_cannot_start(record: Import, found: FoundVm) -> str:
     if why := why_different_vm(record, found):
         return why
     if found.guest.power is OldPower.UNKNOWN:
-        return "its source cannot tell how the old VM is: has it moved elsewhere?"
+        return (
+            "the source cannot report the VM's state: check whether the VM has moved to another "
+            "host"
+        )
     faults = [
         obstacle.message for obstacle in found.obstacles if obstacle.code in _KEEP_FROM_STARTING
     ]
     if faults and found.guest.power is not OldPower.RUNNING:
-        return f"the old VM could not start: {'; '.join(faults)}"
+        return f"the source VM could not start: {'; '.join(faults)}"
     return ""
 
 

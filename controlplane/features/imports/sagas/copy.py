@@ -81,4 +81,4 @@ async def end_copy(context: StepContext, backup: str) -> Outcome:
     """Have the vault end a copy. It keeps what it has for the next one."""
     if await SourceCalls(context).has_ended(backup):
         return Done(note_delay(""))
-    return await poll_again("the vault does not answer")
+    return await poll_again("the vault does not respond")

@@ -81,20 +81,20 @@ async def _stop(context: StepContext) -> Outcome:
     is_over = context.is_over_limit(timedelta(seconds=journal.shutdown_s) + STOP_LIMIT)
     if not journal.asked:
         if vm is not None and vm.status.migration is not None:
-            why = f"{vm.status.migration.operation} migrates the VM: try again after it"
+            why = f"{vm.status.migration.operation} is migrating the VM: retry when it has finished"
             raise StepFailed(problem("state_conflict", why))
         if is_over:
-            why = "the VM here takes no shutdown at the moment: see novacron vm show, and try again"
+            why = "the imported VM cannot be shut down now: see novacron vm show, then retry"
             raise StepFailed(problem("state_conflict", why, retryable=True))
         return Writes(stop_imported_vm)
     if vm is not None and journal.was_running and vm.spec.power is not Power.STOPPED:
-        raise StepFailed(problem("superseded", "somebody has started the VM here again"))
+        raise StepFailed(problem("superseded", "a user started the imported VM again"))
     if not (why := why_not_ended(context.state, vm, context.parts.clock.now())):
         return Done(hand_back)
     if is_over:
         detail = (
-            f"the old guest was not started, since the one here may still run ({why}): bring its "
-            "node back, or confirm that it is off (novacron node confirm-off)"
+            f"the source VM was not started, because the imported VM may still be running ({why}): "
+            "bring its node back online, or confirm that it is off (novacron node confirm-off)"
         )
         raise StepFailed(problem("node_unreachable", detail, retryable=True))
     # Neither guest runs during this wait, which can take minutes, so show the reason to the user.
@@ -113,11 +113,11 @@ async def _start_old(context: StepContext) -> Outcome:
     calls = SourceCalls(context)
     by_hand = to_start(calls.source, calls.record)
     if calls.source.kind is SourceKind.FILES:
-        return Done(note_rolled_back(f"nothing runs here any more: {by_hand}"))
+        return Done(note_rolled_back(f"the imported VM is no longer running: {by_hand}"))
     try:
         await calls.release(start=True)
     except (Unavailable, StepFailed) as error:
-        advice = f"to start the old guest by hand, {by_hand}"
+        advice = f"to start the source VM manually, {by_hand}"
         waits = await await_source(context, error, RELEASE_LIMIT, advice)
         return waits or Writes(fail_with_instructions(str(error)))
     return Done(note_rolled_back(""))
@@ -131,6 +131,6 @@ ROLLING_BACK = Saga(
         # Guards against both guests running: the transaction checks the proof again, and sets a
         # hold on the imported VM that refuses every later start.
         Step(name="stop", action=_stop, undo=_undo_stop, no_return=True),
-        Step(name="start", action=_start_old, why="the old guest may have been started"),
+        Step(name="start", action=_start_old, why="the source VM may have been started"),
     ),
 )

@@ -84,7 +84,7 @@ class SourceCalls:
         )
         guest = self.guest_in(await self.ask(request, GuestsSeen))
         if guest.locked or (start and guest.power not in (OldPower.RUNNING, OldPower.PAUSED)):
-            why = f"{self.source.name!r} says that it is {guest.power.value}"
+            why = f"{self.source.name!r} reports that it is {guest.power.value}"
             raise StepFailed(problem("old_not_started", why + " and locked" * guest.locked))
         return guest
 
@@ -120,7 +120,9 @@ class SourceCalls:
         )
         state = await self.ask(request, VaultJobState)
         if state.stage is Stage.FAILED:
-            raise StepFailed(state.problem or problem("copy_failed", "the vault gives no reason"))
+            raise StepFailed(
+                state.problem or problem("copy_failed", "the vault reported no reason")
+            )
         if state.stage is Stage.WORKING and state.bytes_done:
             _report(self._context, state)
         return state

@@ -81,7 +81,7 @@ async def _place(context: StepContext) -> Outcome:
         return Waits("the VM has no connected node yet")
     placed = condition(vm, PLACED)
     why = (placed and placed.message) or "its node is not connected"
-    raise StepFailed(problem("unschedulable", f"the old guest was left alone, since {why}"))
+    raise StepFailed(problem("unschedulable", f"the source VM was not stopped, because {why}"))
 
 
 async def _undo_place(context: StepContext) -> Outcome:
@@ -120,12 +120,14 @@ async def _start_old(context: StepContext) -> Outcome:
         fault = context.operation.error
         has_run = fault is not None and fault.code == "old_guest_runs"
         return Done(
-            note_old_released(f"nothing runs here: {to_start(source, record)}", has_run=has_run)
+            note_old_released(
+                f"the imported VM is not running: {to_start(source, record)}", has_run=has_run
+            )
         )
     try:
         guest = await calls.release(start=record.was_running)
     except (Unavailable, StepFailed) as error:
-        advice = f"to start the old guest by hand, {to_start(source, record)}"
+        advice = f"to start the source VM manually, {to_start(source, record)}"
         # Do not wait for a source that the user has confirmed to be off.
         limit = timedelta() if handover.confirmed else RELEASE_LIMIT
         return await await_source(context, error, limit, advice) or Done(
@@ -134,10 +136,10 @@ async def _start_old(context: StepContext) -> Outcome:
     if not record.was_running:
         return Done(note_old_released("", has_run=guest.stamp != handover.stamp))
     if handover.is_off or guest.stamp != handover.stamp:
-        return Done(note_old_released("the old guest was started again"))
+        return Done(note_old_released("the source VM was started again"))
     if context.is_over_limit(WATCH_LIMIT):
-        return Done(note_old_released("the old guest has run all the time"))
-    watching = "the old guest still runs; if it goes off within 10 minutes, it is started again"
+        return Done(note_old_released("the source VM was never stopped"))
+    watching = "the source VM is still running; if it stops within 10 minutes, it will be restarted"
     if watching not in context.operation.notes:
         return Writes(note_delay(watching))
     return await poll_again(watching)
@@ -166,19 +168,19 @@ async def _use(context: StepContext) -> Outcome:
         if handover.confirmed and unavailable.code == SourceUnreachable.code:
             return Done(hand_over)
         advice = (
-            "if that machine is dead and stays off, say so: novacron import start "
+            "if that machine is permanently off, confirm this: novacron import start "
             f"{calls.record.name} --confirm-off"
         )
         if waits := await await_source(context, unavailable, CONFIRM_LIMIT, advice):
             return waits
         raise StepFailed(problem_of(unavailable)) from unavailable
     if handover.without_source:
-        why = f"{calls.source.name!r} answers again: start without --confirm-off"
+        why = f"{calls.source.name!r} is reachable again: start without --confirm-off"
         raise StepFailed(problem("source_answers", why))
     if not _is_off(calls, handover, guest) or guest.stamp != handover.stamp:
-        why = "somebody has started or unlocked the old guest since it was stopped"
+        why = "the source VM was started or unlocked after it was stopped"
         if guest.power is OldPower.UNKNOWN and guest.stamp == handover.stamp:
-            why = f"{calls.source.name!r} cannot tell any more that the old guest is off"
+            why = f"{calls.source.name!r} can no longer confirm that the source VM is off"
         raise StepFailed(problem("old_guest_runs", why))
     return Done(hand_over)
 
@@ -242,16 +244,16 @@ async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Han
     if is_waiting(context):
         return Writes(note_delay(""))
     if handover.asked_at is None:
-        raise StepFailed(problem("old_guest_runs", "the old guest is not off any more"))
+        raise StepFailed(problem("old_guest_runs", "the source VM is no longer off"))
     if context.is_over_limit(timedelta(seconds=handover.shutdown_s)):
         why = (
-            f"the old guest has not shut down within {handover.shutdown_s} s, and is never forced: "
-            "give it more time (--shutdown-timeout), or shut it down yourself first"
+            f"the source VM did not shut down within {handover.shutdown_s} s, and is never forced "
+            "off: give it more time (--shutdown-timeout), or shut it down yourself first"
         )
         raise StepFailed(problem("old_guest_runs", why))
     if context.parts.clock.now() - handover.asked_at > SHUTDOWN_RETRY:
         return await _ask_to_shut_down(calls)
-    return await poll_again("the old guest is shutting down")
+    return await poll_again("the source VM is shutting down")
 
 
 def _check_unchanged(record: Import, found: FoundVm) -> None:
@@ -261,5 +263,5 @@ def _check_unchanged(record: Import, found: FoundVm) -> None:
     sizes = {disk.ref: disk.size_bytes for disk in record.blueprint.disks}
     is_same = sizes.keys() == {disk.ref for disk in found.disks}
     if not is_same or any(disk.size_bytes > sizes[disk.ref] for disk in found.disks):
-        why = "the disks of the old VM have changed since the start was planned: start it again"
+        why = "the disks of the source VM have changed since the start was planned: retry the start"
         raise StepFailed(problem("source_failed", why))

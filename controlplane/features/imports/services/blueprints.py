@@ -51,13 +51,15 @@ _SATA_FOR_LINUX = (
     "rescue entry once, and run dracut -f --regenerate-all"
 )
 _NO_NICS = Loss(
-    what="its NICs, which a disk does not describe",
+    what="its NICs, which a disk image does not describe",
     means="the VM has no network: add each NIC with its old MAC (--nic NETWORK,mac=MAC)",
 )
 _NEW_CARDS = Loss(
     what="the guest's settings for the NICs that you add",
-    means="the guest finds new cards: make Linux match its settings by MAC address first, and set "
-    "fixed addresses in Windows again at the console",
+    means=(
+        "the guest detects new NICs: on Linux, match the network settings by MAC address first; on "
+        "Windows, set static addresses again at the console"
+    ),
 )
 
 
@@ -107,7 +109,9 @@ def translate(state: ClusterState, found: FoundVm, options: ImportOptions) -> Tr
     try:
         spec = msgspec.convert(msgspec.to_builtins(spec), VmSpec)
     except msgspec.ValidationError as error:
-        faults.append(FieldError("/vm", "not_allowed", f"no VM here can be like it: {error}"))
+        faults.append(
+            FieldError("/vm", "not_allowed", f"its configuration is not supported: {error}")
+        )
         return Translation(losses=found.losses, faults=tuple(faults))
     blueprint = Blueprint(
         spec=spec,
@@ -144,11 +148,14 @@ def conflicts(
     The NICs from ``first_added`` on are those of ``Choices.nics``.
     """
     if state.vm_id_by_name(tenant, name) is not None:
-        message = f"there is a VM {name!r} already: copy this one under another name (--name)"
+        message = f"a VM {name!r} already exists: copy this one under another name (--name)"
         yield FieldError("/name", "duplicate", message)
     vms = (stored.record for stored in state.vms.values())
     if holder := holder_of_uuid(vms, blueprint.uuid):
-        message = f"VM {holder.name!r} has its UUID already: delete that, or change the UUID there"
+        message = (
+            f"VM {holder.name!r} already has the same UUID: delete that VM, or change the UUID at "
+            "the source"
+        )
         yield FieldError("/vm", "duplicate", message)
     known = {f"/spec/nics/{index}/network" for index in unmapped}
     for fault in new_vm_faults(state, tenant, NewVm(name=name, spec=blueprint.spec)):
@@ -194,7 +201,7 @@ class _Draft:
         self.losses += _renamed(found.nics, nics, hardware.nic_model)
         nics += self._added_nics()
         for address in self._addresses * (not self.unmapped):
-            message = f"{address} is in the subnet of none of its networks here"
+            message = f"{address} is not in the subnet of any of its target networks"
             self._faults.append(FieldError("/choices/addresses", "not_allowed", message))
         return VmSpec(
             vcpus=vcpus,
@@ -239,7 +246,7 @@ class _Draft:
             message = f"there is no flavor {wanted!r}: see novacron flavor ls"
             self._faults.append(FieldError("/choices/flavor", "not_found", message))
         elif not found.obstacles:
-            message = "nothing says how many CPUs and how much memory it has: give it a --flavor"
+            message = "its CPU count and memory size are unknown: specify --flavor"
             self._faults.append(FieldError("/choices/flavor", "missing", message))
         return found.vcpus or 1, found.memory_mib or KIB
 
@@ -248,7 +255,9 @@ class _Draft:
         bus = first.bus
         if firmware is Firmware.UEFI and bus in UNSEEN_BY_UEFI:
             remedy = _SATA_FOR_WINDOWS if windows else _SATA_FOR_LINUX
-            means = f"UEFI here cannot boot from it, so the disks are on SATA. {remedy}"
+            means = (
+                f"NovaCron's UEFI firmware cannot boot from it, so the disks are on SATA. {remedy}"
+            )
             self.losses.append(Loss(what=f"controller {first.controller}", means=means))
             bus = DiskBus.SATA
         if unlike := [disk.ref for disk in others if disk.bus is not first.bus]:
@@ -259,7 +268,7 @@ class _Draft:
     def _nic_model(self) -> NicModel:
         nics = self._found.nics
         if unlike := [nic.mac for nic in nics if nic.model is not nics[0].model]:
-            means = f"all NICs are {nics[0].model}; Windows takes them for new ones"
+            means = f"all NICs are {nics[0].model}; Windows detects them as new devices"
             self.losses.append(Loss(what=f"the model of NIC {', '.join(unlike)}", means=means))
         if nics:
             return nics[0].model
@@ -273,8 +282,8 @@ class _Draft:
         if name is None:
             self.unmapped += (number,)
             message = (
-                f"say which network here stands for {nic.network!r}: "
-                f"--network {shlex.quote(f'{nic.network}=NAME')}"
+                f"map the source network {nic.network!r}: --network "
+                f"{shlex.quote(f'{nic.network}=NAME')}"
             )
             self._faults.append(FieldError("/networks", "missing", message))
         else:
@@ -309,11 +318,13 @@ class _Draft:
             self._addresses.remove(address)
         elif not network.nat and network.ovn is None:
             effect = (
-                "blocks all others" if network.guarded else "may give the guest's to another VM"
+                "blocks all other addresses"
+                if network.guarded
+                else "may assign the guest's address to another VM"
             )
             means = (
-                f"network {network.name!r} records an address of its own for the NIC, and "
-                f"{effect}: name the one that the guest has (--address)"
+                f"network {network.name!r} assigns its own address to the NIC, and {effect}: "
+                "specify the guest's address (--address)"
             )
             self.losses.append(Loss(what=f"its address in {network.name}", means=means))
         return address
@@ -321,7 +332,9 @@ class _Draft:
 
 def _notes(found: FoundVm, choices: Choices) -> Iterator[str]:
     """Yield what the plan has to assume, since the source does not tell."""
-    guess = "nothing names its {}, so its partition table decides: {} (change it with {})"
+    guess = (
+        "its {} is not specified, and was inferred from the partition table: {} (change it with {})"
+    )
     if "firmware" in found.guessed and choices.firmware is None:
         yield guess.format("firmware", found.firmware.upper(), "--firmware")
     if "system" in found.guessed and choices.windows is None:
@@ -366,7 +379,10 @@ def _renamed(
 ) -> Iterator[Loss]:
     for old, name in zip(there, _guest_names(here, model), strict=True):
         if old.guest_name and old.guest_name != name:
-            means = f"Linux calls it {name or 'otherwise'} here: configure it by its MAC first"
+            means = (
+                f"Linux names it {name or 'differently'} after the import: configure it by MAC "
+                "address first"
+            )
             yield Loss(what=f"the name {old.guest_name}", means=means)
 
 
@@ -408,7 +424,7 @@ def _cpus(vcpus: int, sockets: int) -> str:
 
 
 def _listed(*words: str | None) -> str:
-    return ", ".join(filter(None, words)) or "not known"
+    return ", ".join(filter(None, words)) or "unknown"
 
 
 def _of_request(fault: FieldError, first_added: int) -> FieldError:

@@ -112,7 +112,7 @@ async def _copy(
     require_level(context.state, STORAGE_LEVEL, "imports")
     chosen = new.choices
     if new.disks or KEY_SEPARATOR in new.vm or (chosen.nics, chosen.boot_all_disks) != (None, None):
-        require_level(context.state, TOPOLOGY_LEVEL, "further disks, NICs or a boot order")
+        require_level(context.state, TOPOLOGY_LEVEL, "additional disks, NICs or a boot order")
     check_capacity(context)
     source = find_item(context, principal, IMPORT_SOURCES, new.source).record
     found, known = await find_vm_to_copy(context, source, new)
@@ -234,14 +234,16 @@ def _without_source(
         (each for each in (series.backups if series else ()) if each.id == record.rest), None
     )
     if copy is None:
-        why = "no copy was made after its guest had stopped, so that it cannot start without that"
+        why = (
+            "it cannot start without the source, because no copy was taken after the guest stopped"
+        )
         raise SourceUnreachable(f"{away}; {why}")
     at = f"{copy.at:%Y-%m-%d %H:%M} UTC"
     if not confirmed:
         raise SourceUnreachable(
-            f"{away}; if that machine is dead and stays off, --confirm-off starts the copy of {at}"
+            f"{away}; if that machine is permanently off, --confirm-off starts the copy from {at}"
         )
-    note = f"it starts from the copy of {at}; the old VM cannot be locked: keep its machine off"
+    note = f"it starts from the copy of {at}; the source VM cannot be locked: keep its machine off"
     plan = replace(_recorded(context, record, START), notes=(note,))
     if vm_of(context.state, record) is not None:
         return plan  # The command says what is to be done with it.
@@ -272,7 +274,9 @@ async def plan_rollback(
     plan = replace(
         _recorded(context, record, BACK),
         at_source=to_release(source, record),
-        notes=("what was written here stays in the VM here, which never starts again",),
+        notes=(
+            "data written since the import stays in the imported VM, which cannot be started again",
+        ),
     )
     vms = await source_vms(context, source, record.key)
     found = next((vm for vm in vms if vm.key == record.key), None)
@@ -321,7 +325,7 @@ async def _end(context: Context, record: Import, by: Author) -> Command[str]:
     needs_answer = record.runs is Runs.NEW and not is_confirmed(record, context.clock.now())
     if not needs_answer or context.state.find(Operation, record.operation) is not None:
         return EndImport(import_id=record.id, by=by)
-    remedy = "if its old guest is off for good, say so (--confirm-off)"
+    remedy = "if its source VM is permanently off, confirm this (--confirm-off)"
     try:
         power = await _old_power(context, record)
     except (SourceUnreachable, SourceFailed) as error:
@@ -331,7 +335,9 @@ async def _end(context: Context, record: Import, by: Author) -> Command[str]:
     _check_not_running(record, power)
     # Of files, a person has said so at the start.
     if power is OldPower.UNKNOWN and source_of(context.state, record).kind is not SourceKind.FILES:
-        raise StateConflict(f"the source cannot tell whether {record.old_name!r} runs: {remedy}")
+        raise StateConflict(
+            f"the source cannot report whether {record.old_name!r} is running: {remedy}"
+        )
     return EndImport(import_id=record.id, off_for=record.vm, by=by)
 
 
@@ -360,7 +366,7 @@ async def _old_power(
 def _check_not_running(record: Import, power: OldPower | None) -> None:
     if power in _RUNS:
         raise StateConflict(
-            f"the old guest of {record.name!r} runs: shut it down there, or go back to it "
+            f"the source VM of {record.name!r} is running: shut it down, or roll back to it "
             f"(novacron import back {record.name})"
         )
 
@@ -397,7 +403,7 @@ def _view(context: Context, versioned: Versioned[Import]) -> ImportView:
     # A page of a list may be older than the source's deletion.
     source = state.find(ImportSource, record.source)
     if source is None:
-        raise Unavailable("an import has just been deleted with its source: list them again")
+        raise Unavailable("an import was just deleted together with its source: retry")
     series, vm, phase = series_of(state, record), vm_of(state, record), phase_of(state, record)
     operation, tenant = (
         state.find(Operation, record.operation),
@@ -426,6 +432,8 @@ IMPORTS = ResourceKind(
     view=_view,
     delete=lambda import_id, by: EndImport(import_id=import_id, by=by),
     checked_deletion=_end,
-    deletes="End an import and its way back, once the old guest is off; no VM is deleted",
+    deletes=(
+        "End an import once the source VM is off; rollback is then impossible, and no VM is deleted"
+    ),
     after_deletion=_drop_unfinished,
 )

@@ -18,13 +18,13 @@ def limit_faults(found: FoundVm, spec: VmSpec) -> Iterator[FieldError]:
         ("NICs", len(spec.nics), NICS_MAX),
     ):
         if count > most:
-            cause = f"it has {count} {noun}, and a VM here at most {most}"
+            cause = f"it has {count} {noun}, but the limit is {most}"
             yield FieldError("/vm", "not_allowed", f"{cause}: remove {count - most}{there}")
-    remedy = "change that at the source, or give it a --flavor"
+    remedy = "change that at the source, or specify --flavor"
     if spec.vcpus > VCPUS_MAX:
-        cause = f"it has {spec.vcpus} vCPUs, and a VM here at most {VCPUS_MAX}"
+        cause = f"it has {spec.vcpus} vCPUs, but the limit is {VCPUS_MAX}"
         yield FieldError("/vm", "not_allowed", f"{cause}: {remedy}")
     if not MEMORY_MIB_MIN <= spec.memory_mib <= MEMORY_MIB_MAX:
         allowed = f"{MEMORY_MIB_MIN} to {MEMORY_MIB_MAX}"
-        cause = f"it has {spec.memory_mib} MiB of memory, and a VM here {allowed}"
+        cause = f"it has {spec.memory_mib} MiB of memory, but the allowed range is {allowed}"
         yield FieldError("/vm", "not_allowed", f"{cause}: {remedy}")

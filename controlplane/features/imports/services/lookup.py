@@ -47,8 +47,8 @@ def _matches(listed: Sequence[FoundVm], wanted: str) -> list[FoundVm]:
 
 def _ambiguous(pointer: str, matches: Sequence[FoundVm]) -> FieldError:
     keys = ", ".join(vm.key for vm in matches)
-    called = f"{len(matches)} VMs there are called {matches[0].name!r}"
-    return FieldError(pointer, "ambiguous", f"{called}: name one by its key ({keys})")
+    called = f"{len(matches)} VMs at the source are named {matches[0].name!r}"
+    return FieldError(pointer, "ambiguous", f"{called}: select one by its key ({keys})")
 
 
 def _only(listed: Sequence[FoundVm], source: ImportSource, wanted: str) -> FoundVm:
@@ -67,7 +67,7 @@ def _joined_key(listed: Sequence[FoundVm], first: FoundVm, disks: Sequence[str])
     """Return the key of a bare disk with further ones. Raises ValidationFailed."""
     keys, faults = keys_in(first.key)[:1], []
     if disks and first.kind != BARE_DISK:
-        message = f"{first.name!r} has a definition, which names its disks: add the disk there"
+        message = f"{first.name!r} has a definition file that lists its disks: add the disk there"
         faults.append(FieldError("/disks", "not_allowed", message))
     for number, wanted in enumerate(disks):
         pointer = f"/disks/{number}"
@@ -78,7 +78,7 @@ def _joined_key(listed: Sequence[FoundVm], first: FoundVm, disks: Sequence[str])
         elif len(matches) > 1:
             faults.append(_ambiguous(pointer, matches))
         elif matches[0].key in keys:
-            message = f"{matches[0].key} is named twice: name each disk once"
+            message = f"{matches[0].key} is specified twice: specify each disk once"
             faults.append(FieldError(pointer, "duplicate", message))
         else:
             keys.append(matches[0].key)

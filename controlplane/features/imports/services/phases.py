@@ -50,27 +50,28 @@ def advice(state: ClusterState, record: Import, phase: ImportPhase) -> str:
         return "; ".join(operation.notes)
     if record.old_runs_since is not None and phase is ImportPhase.HELD:
         return (
-            f"the old guest runs, and may have taken over before the restore: confirm that ({back})"
+            "the source VM is running, and the import may have been rolled back before the "
+            f"restore: confirm the rollback ({back})"
         )
     if record.old_runs_since is not None:
-        return f"the old guest runs, too: shut it down there, or go back to it ({back})"
+        return f"the source VM is also running: shut it down, or roll back to it ({back})"
     if phase is ImportPhase.HELD and vm is not None and may_be_freed(vm):
         return (
-            f"the VM here may start once {source.name!r} has said that the old guest is off and "
-            f"locked; otherwise choose the guest here (novacron import confirm-off {name}), or the "
-            f"old one ({back})"
+            f"the imported VM may start once {source.name!r} reports that the source VM is off and "
+            f"locked; otherwise choose the imported VM (novacron import confirm-off {name}), or "
+            f"the source VM ({back})"
         )
     if phase is ImportPhase.HELD:
         return (
-            "its start was under way, and the old guest may be off and locked: start that again "
-            f"({back}), and delete the VM here, whose disks are not whole"
+            "its start was in progress, and the source VM may be off and locked: restart the "
+            f"source VM ({back}), and delete the imported VM, whose disks are incomplete"
         )
     if phase is ImportPhase.BACK and vm is not None:
-        return f"to try again, delete the VM here first ({deletion_of(state, vm)})"
+        return f"to retry, delete the imported VM first ({deletion_of(state, vm)})"
     key = shlex.quote(record.key)
     return {
         ImportPhase.NOT_COPIED: f"copy it: novacron import copy {source.name} {key}",
-        ImportPhase.COPIED: f"bring it over: novacron import start {name}",
-        ImportPhase.STARTED: f"keep it here ({end}), or go back ({back})",
-        ImportPhase.STRANDED: f"neither guest may run: {back}, or {to_start(source, record)}",
+        ImportPhase.COPIED: f"switch over: novacron import start {name}",
+        ImportPhase.STARTED: f"keep the imported VM ({end}), or roll back ({back})",
+        ImportPhase.STRANDED: f"both VMs may be off: {back}, or {to_start(source, record)}",
     }.get(phase, "")

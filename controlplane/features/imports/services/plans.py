@@ -209,7 +209,7 @@ def _with_target_space(
     if is_first and target.free_bytes is not None and target.free_bytes < view.copy_bytes:
         note = (
             f"backup target {target.name!r} has only {target.free_bytes / GIB:.1f} GiB free: the "
-            "copy fits only if its data can be compressed that far"
+            "copy fits only if its data compresses enough"
         )
         return replace(view, notes=(*view.notes, note))
     return view

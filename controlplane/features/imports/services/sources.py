@@ -174,11 +174,11 @@ def _checked_target(
 
 def _no_target(wanted: str | None, every: list[str]) -> FieldError:
     if not every:
-        message = "copies go into a backup target, and there is none yet: see docs/backup.md"
+        message = "copies are stored in a backup target, and there is none yet: see docs/backup.md"
     elif wanted is None:
-        message = f"say which backup target takes the copies: {', '.join(every)}"
+        message = f"specify a backup target for the copies: {', '.join(every)}"
     else:
-        message = f"there is no backup target {shown(wanted)}, only {', '.join(every)}"
+        message = f"there is no backup target {shown(wanted)}; available: {', '.join(every)}"
     return FieldError("/target", "missing" if wanted is None else "not_found", message)
 
 
@@ -187,8 +187,8 @@ async def _line_for(context: Context, target_id: str, url: str, host_key: str) -
     read = await ask_vault(context, target_id, ReadHostKey(url=url), HostKeyRead)
     if read.host_key != host_key:
         message = (
-            f"the machine shows the key {_fingerprint(read.host_key)}, not "
-            f"{_fingerprint(host_key)}: find out there which one is its own"
+            f"the host presents the key {_fingerprint(read.host_key)}, not "
+            f"{_fingerprint(host_key)}: verify the fingerprint on that host"
         )
         raise ValidationFailed((FieldError("/host_key", "not_allowed", message),))
     return read.authorized_line
@@ -221,7 +221,7 @@ IMPORT_SOURCES = ResourceKind(
     listing=ImportSourceList,
     view=_view,
     delete=lambda source_id, by: DeleteImportSource(source_id=source_id, by=by),
-    deletes="Forget an import source that has no imports; nothing there changes",
+    deletes="Remove an import source that has no imports; the source host is not changed",
     create=create_import_source,
-    creates="Create an import source: a Proxmox VE or libvirt machine, or one with files",
+    creates="Create an import source: a Proxmox VE or libvirt host, or a directory of files",
 )

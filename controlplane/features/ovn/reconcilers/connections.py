@@ -43,7 +43,7 @@ class Connections:
         if facts is not None and facts.fault:
             return "node_fault", f"its node cannot connect guests: {facts.fault}"
         if node.ovn_behind_since is not None:
-            return "node_behind", "its node does not take in changes of overlay networks"
+            return "node_behind", "its node does not apply overlay network changes"
         return "waiting", NOT_CONNECTED_YET
 
     def why_not_awaited(self, vm: Vm, destination: Node) -> str:
@@ -64,7 +64,7 @@ class Connections:
         )
         if is_awaited and writer.has_applied(destination.name, vm):
             return ""
-        return "the destination does not take in changes of overlay networks"
+        return "the destination does not apply overlay network changes"
 
     def _bindings(self, vm: Vm) -> list[Binding]:
         writer = self._service.writer

@@ -78,7 +78,7 @@ class ReplicateOvnDatabase:
                     await self._databases.copy(source)
             except Unavailable as error:
                 if str(error) != self._last_error:
-                    log.warning("cannot copy OVN's south database from %s: %s", source, error)
+                    log.warning("cannot copy OVN's southbound database from %s: %s", source, error)
                 self._last_error = str(error)
             await asyncio.sleep(AGAIN_S)
 

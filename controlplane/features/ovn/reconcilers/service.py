@@ -102,7 +102,7 @@ class ServeOvn:
             await self._serve()
         except Unavailable as error:
             was_steady = self.condition is OvnState.SERVING and loop.time() - began_s > STEADY_S
-            log.warning("OVN's databases do not serve, and are started again: %s", error)
+            log.warning("OVN's databases are unavailable, and are being restarted: %s", error)
             if was_steady:
                 self._note(OvnState.STARTING)
             else:

@@ -110,7 +110,7 @@ class WiringWriter:
         if now_s - self._forgotten_s >= FORGET_S:
             for name in [node for node in self.nodes if not may_have_tunnels(self._state, node)]:
                 self._forgotten_s = now_s
-                log.debug("taking the tunnels of %s away: it is not in overlay networks", name)
+                log.debug("removing the tunnels of %s: it is not in overlay networks", name)
                 await central.forget(name)
         self._note_answers()
 

@@ -30,9 +30,9 @@ class BeginAutomaticRun(Struct, frozen=True, kw_only=True):
     def decide(self, transaction: Transaction) -> str:
         cluster = _cluster(transaction)
         if cluster.rebalance != self.settings:
-            raise StateConflict("the settings of rebalancing have changed")
+            raise StateConflict("the load balancing settings have changed")
         if self.window in cluster.balancer.windows:
-            raise StateConflict(f"the window of {self.window} has had its run")
+            raise StateConflict(f"a rebalancing has already run in the window of {self.window}")
         operation_id = self.request.decide(transaction)
         if self.window is not None:
             cluster = _cluster(transaction)

@@ -17,13 +17,13 @@ PAUSE_AFTER_LOSS = timedelta(minutes=15)
 def why_paused(cluster: Cluster | None, now: datetime) -> str:
     """Return why no move begins at present; empty if moves may begin."""
     if is_recovering(cluster):
-        return "no move begins until the cluster has recovered from its restore"
+        return "moves are paused until the cluster has recovered from its restore"
     lost_at = None if cluster is None else cluster.node_lost_at
     # A loss far in the future is from a leader whose clock was wrong.
     if lost_at is None or abs(now - lost_at) >= PAUSE_AFTER_LOSS:
         return ""
     until = lost_at + PAUSE_AFTER_LOSS
-    return f"a node was lost: no move begins for 15 minutes, until {until:%Y-%m-%d %H:%M} UTC"
+    return f"a node was lost: moves are paused for 15 minutes, until {until:%Y-%m-%d %H:%M} UTC"
 
 
 def why_over(cluster: Cluster | None, order: RebalanceOrder, now: datetime) -> str:
@@ -34,7 +34,7 @@ def why_over(cluster: Cluster | None, order: RebalanceOrder, now: datetime) -> s
     if settings.mode is not RebalanceMode.AUTO:
         return "rebalance.mode is no longer auto"
     if order.relieves:
-        return "" if settings.relieves else "rebalance.relief was switched off"
+        return "" if settings.relieves else "rebalance.relief was disabled"
     due = last_due(settings.schedule, now)
     is_open = due is not None and now < due + window(settings.schedule)
     return "" if is_open else "the window for automatic moves has closed"

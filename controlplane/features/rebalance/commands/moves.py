@@ -105,9 +105,9 @@ def _check_move(transaction: Transaction, move: PlannedMove, check: NodeCheck) -
         raise StateConflict(why)
     vm = transaction.vm(move.vm)
     if vm.status.node != move.source:
-        raise StateConflict("it is no longer on the node that it was to leave")
+        raise StateConflict("it is no longer on the planned source node")
     if transaction.operations_on(vm.id):
-        raise StateConflict("another operation on it is under way")
+        raise StateConflict("another operation on it is in progress")
     check(transaction, vm, move.destination)
 
 
@@ -130,7 +130,7 @@ def why_unreachable(records: ClusterState | Transaction, move: PlannedMove) -> s
         if node is None:
             return f"node {node_id} was removed"
         if node.unreachable_since is not None:
-            return f"node {node.name} does not answer"
+            return f"node {node.name} is unreachable"
     return ""
 
 
@@ -170,7 +170,7 @@ def withdraw_move(position: int) -> Effect:
         move = journal_of(operation).moves[position]
         child = transaction.find(Operation, move.operation)
         if child is None or not waits_for_slot(child):
-            raise StateConflict(f"{move.operation} no longer waits")
+            raise StateConflict(f"{move.operation} is no longer pending")
         CancelOperation(operation_id=child.id, by=Author(operation.by)).decide(transaction)
         return with_moves(operation, {position: replace(move, outcome=WITHDRAWN)})
 
@@ -194,10 +194,10 @@ def abandon_move(position: int, why: str) -> Effect:
         if child is None:
             return operation
         if is_past_return(child):
-            ended = closed(move, f"{why}: its migration has yet to clean up", MoveState.DONE)
+            ended = closed(move, f"{why}: its migration is still cleaning up", MoveState.DONE)
         else:
             CancelOperation(operation_id=child.id, by=Author(operation.by)).decide(transaction)
-            ended = closed(move, f"{why}: its migration ends by itself")
+            ended = closed(move, f"{why}: its migration is left to finish")
         return with_moves(operation, {position: ended})
 
     return effect
@@ -213,7 +213,7 @@ def note_end(transaction: Transaction, operation: Operation) -> Operation:
     _event(transaction, "cluster.rebalanced", operation, done=done, dropped=dropped, failed=failed)
     if done == len(journal.moves):
         return replace(operation, notes=journal.warnings)
-    note = f"{done} of {len(journal.moves)} moves were made: {dropped} dropped, {failed} failed"
+    note = f"{done} of {len(journal.moves)} moves completed: {dropped} dropped, {failed} failed"
     return replace(operation, notes=(note, *journal.warnings))
 
 

@@ -70,7 +70,7 @@ def check_order(records: ClusterState | Transaction, order: RebalanceOrder) -> C
         if vm is None:
             raise NotFound(f"there is no VM {order.for_vm}")
         if why := why_no_capacity_needed(records, vm):
-            raise StateConflict(f"{vm.name!r} needs no room: {why}")
+            raise StateConflict(f"no capacity needs to be freed for {vm.name!r}: {why}")
     return cluster
 
 
@@ -80,7 +80,7 @@ def why_no_capacity_needed(records: Records, vm: Vm) -> str:
         return "it is being deleted"
     if vm.spec.power is Power.STOPPED:
         return "it is stopped; start it first, so that it waits for a node"
-    return "it has its place on a node" if has_place(records, vm) else ""
+    return "it is already placed on a node" if has_place(records, vm) else ""
 
 
 def has_place(records: Records, vm: Vm) -> bool:
@@ -94,6 +94,6 @@ def _one_at_a_time(other: Operation) -> str:
     if other.undoing:
         return f"the rebalancing {other.id} is ending: try again when its moves have finished"
     return (
-        f"{other.id} already rebalances the cluster: wait for it, or cancel it (novacron op "
-        f"cancel {other.id}) and try again"
+        f"{other.id} is already rebalancing the cluster: wait for it, or cancel it (novacron op "
+        f"cancel {other.id}) and retry"
     )

@@ -111,5 +111,5 @@ def _of_rules(situation: Situation, broken: Sequence[BrokenRule]) -> RebalanceAd
 
 
 def _in_words(situation: Situation, broken: BrokenRule) -> str:
-    stays = f", and stays: {broken.kept_by}" if broken.kept_by else ""
+    stays = f", and cannot move: {broken.kept_by}" if broken.kept_by else ""
     return f"{broken.name} on {situation.nodes[broken.node].name}: {broken.reason}{stays}"

@@ -75,7 +75,10 @@ async def _plan(context: StepContext) -> Outcome:
     plan = await context.parts.offload(lambda: plan_balance(situation))
     if order.for_vm and not plan.room_on and not _why_finished(context):
         raise StepFailed(
-            _no_capacity(context, " ".join(plan.notes) or "no moves free enough of a node")
+            _no_capacity(
+                context,
+                " ".join(plan.notes) or "no combination of moves frees enough capacity on a node",
+            )
         )
     warnings = tuple(note for note in plan.notes if note in WARNINGS)
     return Done(note_plan(plan.moves, plan.room_on, left_out=plan.left_out, warnings=warnings))
@@ -97,7 +100,7 @@ async def _move(context: StepContext) -> Outcome:
     if not any(move.state in OPEN for move in journal.moves):
         return Done(note_end) if finished or not journal.room_on else _await_place(context)
     if not waiting:
-        return Waits("its last migrations are under way")
+        return Waits("its last migrations are in progress")
     obsolete = {
         at: why for at, move in waiting.items() if (why := why_obsolete(context.state, move))
     }
@@ -149,7 +152,7 @@ async def _begin_next(context: StepContext) -> Outcome:
     """Start, defer or drop the first due move for which a migration slot is free."""
     moves, parts = journal_of(context.operation).moves, context.parts
     if any(_is_unsettled(context, move, child) for _, move, child in _migrations(context)):
-        return Waits("a migration has yet to book its room, or to end")
+        return Waits("waiting for a migration to reserve capacity or to finish")
     queue = MigrationQueue(context.state, parts.limits)
     for position, waits_for in due_moves(moves):
         move = moves[position]
@@ -162,7 +165,7 @@ async def _begin_next(context: StepContext) -> Outcome:
         if context.unconnected():
             break  # The check counted a node as unreachable that may still connect.
         return Writes(defer_move(position, waits_for) if waits_for else drop_moves({position: why}))
-    return Waits("its moves wait for slots, or for earlier moves")
+    return Waits("its moves are waiting for migration slots or earlier moves")
 
 
 async def _check(context: StepContext, move: PlannedMove) -> str:
@@ -237,9 +240,11 @@ def _why_finished(context: StepContext) -> str:
         return why_over(context.state.cluster(), order, _now(context))
     vm = context.state.find(Vm, order.for_vm)
     if vm is not None and has_place(context.state, vm):
-        return f"{vm.name!r} has its place"
+        return f"{vm.name!r} is placed"
     if why := "it was deleted" if vm is None else why_no_capacity_needed(context.state, vm):
-        raise StepFailed(problem("superseded", f"{_vm_name(context)} needs no room now: {why}"))
+        raise StepFailed(
+            problem("superseded", f"{_vm_name(context)} no longer needs capacity: {why}")
+        )
     return ""
 
 
@@ -255,7 +260,7 @@ def _why_capacity_stays_used(context: StepContext) -> str:
             return f"{move.name!r} did not move: {move.outcome}"
     node = context.state.find(Node, journal.room_on)
     if node is None or node.cordoned or _is_long_unreachable(context, node):
-        return f"node {journal.room_on if node is None else node.name} takes no VMs at present"
+        return f"node {journal.room_on if node is None else node.name} currently accepts no VMs"
     return ""
 
 
@@ -263,14 +268,14 @@ def _await_place(context: StepContext) -> Waits:
     """Hold the freed capacity until the scheduler places the order's VM. Raises StepFailed."""
     if _now(context) - max(context.operation.updated_at, context.parts.since) > PLACE_LIMIT:
         raise StepFailed(_no_capacity(context, "it still does not fit after the moves"))
-    return Waits(f"{_vm_name(context)} has yet to get its place")
+    return Waits(f"{_vm_name(context)} is not placed yet")
 
 
 def _no_capacity(context: StepContext, why: str) -> Problem:
     return problem(
         "room_not_made",
-        f"no room was made for {_vm_name(context)}: {why.rstrip('.')}; novacron vm explain says "
-        "what it lacks",
+        f"no capacity was freed for {_vm_name(context)}: {why.rstrip('.')}; novacron vm explain "
+        "shows what it needs",
     )
 
 
@@ -280,8 +285,8 @@ def _failed(journal: RebalanceJournal) -> Problem:
         for _, move in _in_state(journal, MoveState.FAILED)
     )
     detail = (
-        f"{FAILURES_MAX} migrations in a row have failed, so no further one was begun: mend the "
-        "cause (novacron migration ls --state failed), and rebalance again"
+        f"{FAILURES_MAX} migrations in a row failed, so no more were started: fix the cause "
+        "(novacron migration ls --state failed), and rebalance again"
     )
     return problem("rebalance_failed", detail, errors[-FAILURES_MAX:])
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Iterator
+from datetime import timedelta
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -43,6 +44,7 @@ from controlplane.services.context import (
     write_permission,
 )
 from controlplane.services.history.operations import any_operation
+from controlplane.services.issue import counted
 from controlplane.services.pages import cut, walk
 from controlplane.services.schemas.views import operation_view
 from controlplane.services.scope import authorize, needs, needs_either, scope_fingerprint, shown
@@ -70,7 +72,7 @@ RESULT_PREFIXES = (APPLIED, DISMISSED)
 # Recommendations held against the records before other tasks run: about 3 ms.
 SCAN_STEP = 500
 _SEE_LIST = "see novacron recommendation ls"
-_NOT_UPGRADED = "Recommendations begin when the upgrade is finalized."
+_NOT_UPGRADED = "Recommendations are available once the upgrade is finalized."
 
 
 class _Current(Struct, frozen=True):
@@ -148,11 +150,11 @@ async def apply_recommendation(
     action = views.action_of(found.premise.kind)
     if action is RecommendedAction.NONE or not isinstance(record, Vm):
         commands = "; ".join(views.commands_for(context.state, found, record))
-        raise StateConflict(f"apply never deletes: if nobody needs the data, run {commands}")
+        raise StateConflict(f"apply never deletes: if the data is no longer needed, run {commands}")
     if current.dismissed is not None:
         raise StateConflict(
-            f"{current.dismissed.by} has dismissed this recommendation: take that back first "
-            f"(novacron recommendation dismiss --undo {reference})"
+            f"{current.dismissed.by} has dismissed this recommendation: undo that first (novacron "
+            f"recommendation dismiss --undo {reference})"
         )
     size, after = None, found.after
     if action is RecommendedAction.SHUT_DOWN:
@@ -202,7 +204,7 @@ async def _applied(context: Context, result: str) -> AppliedView:
         detail = "its guest is asked to shut down"
     elif (size := vm.next_size) is not None:
         words = views.size_words(size.vcpus, size.memory_mib, size.flavor)
-        detail = f"it gets {words} at its next start"
+        detail = f"it will have {words} at its next start"
     else:
         detail = f"it has {views.size_words(vm.spec.vcpus, vm.spec.memory_mib, vm.flavor)}"
     return AppliedView(
@@ -261,7 +263,7 @@ async def _find(context: Context, principal: Principal, reference: str) -> tuple
         return made, current
     if found is None:
         raise NotFound(f"{record.name!r} has no such recommendation now: {_SEE_LIST}")
-    why = why_outdated(found.premise, record) or "cannot get the recommended flavor any more"
+    why = why_outdated(found.premise, record) or "can no longer use the recommended flavor"
     raise NotFound(f"the recommendation is outdated, because {record.name!r} {why}: {_SEE_LIST}")
 
 
@@ -324,24 +326,26 @@ def _notes(principal: Principal, made: Survey) -> Iterator[str]:
     """Yield what could not be evaluated; replica names need cluster-wide read access."""
     if made.unanswered and principal.sees_cell:
         yield (
-            f"No figures came from replica {', '.join(made.unanswered)}: VMs whose figures are "
-            "there get no recommendation about their use."
+            f"Replica {', '.join(made.unanswered)} returned no metrics: VMs whose metrics it "
+            "stores get no usage-based recommendations."
         )
     elif made.unanswered:
-        yield "A part of the figures cannot be read now, so recommendations may be missing."
+        yield "Some metrics cannot be read now, so recommendations may be missing."
     counts = made.without_figures.items()
     if count := sum(number for tenant, number in counts if principal.scope.shows(tenant)):
         vms = (
-            "1 VM that ran all the time lacks"
+            "1 continuously running VM lacks"
             if count == 1
-            else f"{count} VMs that ran all the time lack"
+            else f"{count} continuously running VMs lack"
         )
-        yield f"{vms} more than a day of figures, and cannot be judged by use."
+        yield f"{vms} more than a day of metrics, so usage cannot be evaluated."
     if made.unknown_s:
         days = math.ceil(made.unknown_s / DAY_S)
-        time = "less than a day" if made.unknown_s < DAY_S else f"{min(days, DAYS)}"
-        sizes = ", nor which VMs have kept their size" if made.unknown_s > DAY_S else ""
+        time = "less than a day" if made.unknown_s < DAY_S else counted(min(days, DAYS), "day")
+        sizes = "VM sizes, " if made.unknown_s > DAY_S else ""
+        complete_on = made.as_of.date() + timedelta(days=days)
         yield (
-            f"The ledger lacks {time} of the last 30 days, so it cannot say which VMs were off and "
-            f"which volumes unattached all the time{sizes}."
+            f"Recommendations need {DAYS} days of history ({time} missing), so {sizes}stopped VMs "
+            "and unattached volumes are not evaluated yet. "
+            f"The history will be complete on {complete_on} at the earliest."
         )

@@ -23,15 +23,15 @@ async def check_still_idle(context: Context, vm: Vm) -> None:
     now_s = context.clock.now().timestamp()
     quarters = await context.figures.points(vm.id, now_s - LOOKBACK_S, QUARTER_MIN)
     latest = (await context.figures.latest((vm.id,))).get(vm.id)
-    anyway = f"to shut it down all the same, run novacron vm shutdown {vm.name}"
+    anyway = f"to shut it down anyway, run novacron vm shutdown {vm.name}"
     usage = usage_in(_at_least_a_minute(quarters), vm.spec.vcpus, int(now_s // DAY_S))
     if not is_quiet(usage) or (latest is not None and latest.cpu_percent > ACTIVE_CPU_PERCENT):
         raise StateConflict(f"{vm.name!r} has been busy in the last 24 hours: {anyway}")
     missing = LOOKBACK_S // (QUARTER_MIN * MINUTE_S) - usage.quarters
     if missing > MISSING_QUARTERS_MAX or latest is None or now_s - latest.at > SAMPLE_AGE_MAX_S:
         raise StateConflict(
-            f"it is unknown whether {vm.name!r} is still idle, because figures of its last hours "
-            f"are missing: try again later, or {anyway}"
+            f"it is unknown whether {vm.name!r} is still idle, because its metrics for the last "
+            f"hours are missing: retry later, or {anyway}"
         )
 
 

@@ -150,17 +150,17 @@ def _figures(usage: Usage, memory_mib: int) -> UsageFigures:
 def _use_reason(found: Recommendation, figures: UsageFigures) -> str:
     kind, held = found.premise.kind, found.before
     if kind is Kind.TOO_SMALL:
-        return f"above 90 % of its vCPUs in {figures.hot_percent:g} % of the time, in 30 days"
+        return f"CPU use above 90 % for {figures.hot_percent:g} % of the last 30 days"
     if kind is Kind.IDLE:
         network, disks = figures.network_bytes_per_day, figures.disk_bytes_per_day
         return (
-            f"at most {figures.busiest_cpu_percent:g} % of a CPU in 30 days, and in a day at most "
-            f"{math.ceil(network / MIB)} MiB of traffic and {math.ceil(disks / MIB)} MiB on its "
-            "disks"
+            f"at most {figures.busiest_cpu_percent:g} % of one CPU in 30 days, and at most "
+            f"{math.ceil(network / MIB)} MiB of network traffic and {math.ceil(disks / MIB)} MiB "
+            "of disk I/O per day"
         )
     cpus = f"at most {round(figures.busiest_cpu_percent / 100, 2):g} of {held.vcpus} vCPUs"
     if figures.memory_used_mib is None:
-        return f"{cpus} in 30 days; its guest does not report its memory"
+        return f"{cpus} in 30 days; its guest does not report memory use"
     return f"{cpus} and {_memory(figures.memory_used_mib)} of {_memory(held.memory_mib)} in 30 days"
 
 
@@ -168,7 +168,7 @@ def _disk_reason(found: Recommendation) -> str:
     if found.premise.kind is Kind.OFF:
         return "off for at least 30 days"
     if found.premise.kind is Kind.UNATTACHED:
-        return "no VM has had it for at least 30 days"
+        return "unattached for at least 30 days"
     count, oldest = len(found.snapshots), min(snapshot.created_at for snapshot in found.snapshots)
     if count == 1:
         return f"a snapshot is older than 30 days: from {oldest:%Y-%m-%d}"
@@ -178,12 +178,12 @@ def _disk_reason(found: Recommendation) -> str:
 def _advice(found: Recommendation) -> str:
     kind, after = found.premise.kind, found.after
     if kind in SIZE_KINDS:
-        return f"give it {size_words(after.vcpus, after.memory_mib, after.flavor)}"
+        return f"resize to {size_words(after.vcpus, after.memory_mib, after.flavor)}"
     if kind is Kind.IDLE:
         return "shut it down, unless it is a spare"
     if kind is Kind.OLD_SNAPSHOTS:
         return f"delete {'the snapshot' if len(found.snapshots) == 1 else 'these snapshots'}"
-    return "delete it, if nobody needs its data"
+    return "delete it if its data is no longer needed"
 
 
 def _memory(mib: int) -> str:

@@ -305,7 +305,7 @@ async def _compare_checksums(context: StepContext, current: CurrentCheck, vm: Vm
         return Waits(f"the serial console cannot be opened: {error}")
     if answer is None:
         power = vm.status.power_seen.value
-        return Waits(f"the guest is {power} and does not answer on its console{_fault_of(vm)}")
+        return Waits(f"the guest is {power} and does not respond on its console{_fault_of(vm)}")
     if answer[1] is None:
         raise CheckFailed(DISK_ERROR, "the guest got an I/O error from its disk")
     passed = (check.kind for check in current.case.checks if check.state is CheckState.PASSED)

@@ -102,7 +102,7 @@ def _checks(
     """Return the checks of a case; one that lacks its destination is skipped."""
     no_target = "the cluster has no backup target"
     no_pool = "the node has no second usable pool"
-    no_node = "no other node that takes VMs has the pool"
+    no_node = "no other node that accepts VMs has the pool"
     destinations = {
         CheckKind.BACKUP: (target, no_target),
         CheckKind.MOVE_DISK: (other_pool, no_pool),

@@ -31,16 +31,17 @@ _BY_CODE = {
         f"the guest was restarted or its memory damaged: do not use this operation, and {_BUG}"
     ),
     codes.VM_CHANGED: (
-        f"repeat the test while nobody drains the node or changes its VMs; otherwise {_LOGS}"
+        "repeat the test while the node is not being drained and its VMs are not being changed; "
+        f"otherwise {_LOGS}"
     ),
-    "cancelled": "somebody cancelled the check's operation: repeat the test",
-    "superseded": "somebody changed the test VM: repeat the test",
+    "cancelled": "a user cancelled the check's operation: repeat the test",
+    "superseded": "a user changed the test VM: repeat the test",
 }
 _BY_KIND = {
     CheckKind.START: f"run novacron-agent doctor on {{node}}, and {_LOGS}",
     CheckKind.CONSOLE: f"check that {{node}} reaches every replica on TCP port 8444, and {_LOGS}",
     CheckKind.SNAPSHOT: f"check that pool {{pool}} has free space, and {_LOGS}",
-    CheckKind.MERGE: f"{_LOGS}; for 'Permission denied', see AppArmor in the manual's known faults",
+    CheckKind.MERGE: f"{_LOGS}; for 'Permission denied', see AppArmor in docs/known-faults.md",
     CheckKind.BACKUP: _VAULT,
     CheckKind.MOVE_DISK: _MOVE,
     CheckKind.MOVE_BACK: _MOVE,

@@ -44,7 +44,7 @@ class Guess(Struct, frozen=True, kw_only=True):
         if known is None or known.expires_at <= now:
             known = Guesses(id=self.id, count=0, expires_at=now)
         if known.waits_until is not None and known.waits_until > now:
-            raise TooManyAttempts("another login of this name is under way: try again soon", 1)
+            raise TooManyAttempts("another login with this name is in progress: retry soon", 1)
         allowed = settings.wrong_passwords
         if self.may_have_alias:
             # Both names together get what a known person gets with the spare try.
@@ -53,9 +53,9 @@ class Guess(Struct, frozen=True, kw_only=True):
         if is_spare and (known.spare_used or not self.is_at_home):
             left_s = (known.expires_at - now).total_seconds()
             raise TooManyAttempts(
-                "too many wrong passwords in a row: so that the directory does not lock the "
-                f"account, try again in {math.ceil(left_s / 60)} min, or ask an administrator "
-                "(novacron identity-provider unlock)",
+                "too many wrong passwords in a row: to avoid an account lockout in the directory, "
+                f"retry in {math.ceil(left_s / 60)} min, or ask an administrator (novacron "
+                "identity-provider unlock)",
                 left_s,
             )
         return replace(
@@ -79,8 +79,8 @@ class CountGuess(Struct, frozen=True, kw_only=True, tag="count_guess"):
         is_new_stranger = known is None and not self.guess.is_known
         if is_new_stranger and transaction.count(Guesses) >= STRANGERS_MAX:
             raise TooManyAttempts(
-                "passwords are being guessed for thousands of names: people who log in for the "
-                "first time have to try again later"
+                "password guessing was detected for thousands of names: first-time users must "
+                "retry later"
             )
         counted = self.guess.counted(known, sign_on_settings(transaction), transaction.now)
         transaction.put(counted)
@@ -134,11 +134,11 @@ class ResetGuesses(Struct, frozen=True, kw_only=True, tag="reset_guesses"):
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
-        require_level(transaction, TOPOLOGY_LEVEL, "ending a pause after wrong passwords")
+        require_level(transaction, TOPOLOGY_LEVEL, "unlocking a login after wrong passwords")
         known = transaction.find(Guesses, self.id)
         if known is None or known.expires_at <= transaction.now:
             raise NotFound(
-                "no wrong passwords are counted for this name: give it as the person types it"
+                "no failed logins are recorded for this name: enter it exactly as the user does"
             )
         transaction.delete(Guesses, known.id)
         transaction.audit("identity_provider.unlock", self.provider_id, self.by)

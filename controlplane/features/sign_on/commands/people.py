@@ -63,9 +63,9 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
     def decide(self, transaction: Transaction) -> str:
         provider = transaction.find(IdentityProvider, self.provider_id)
         if provider is None:
-            raise SignOnRefused("the provider was deleted at this moment")
+            raise SignOnRefused("the provider was just deleted")
         if any(each.ends(self._signed_on) for each in transaction.all_of(LogOut)):
-            raise SignOnRefused(f"{provider.name} has logged you out at this moment: begin again")
+            raise SignOnRefused(f"{provider.name} has just logged you out: start again")
         known = self._account(transaction, provider)
         if known is not None and known.disabled:
             raise SignOnRefused("the account is disabled: ask an administrator")
@@ -114,11 +114,13 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
             return known
         user = transaction.find(User, self.joining.user)
         if user is None or transaction.find(Session, self.joining.session) is None:
-            raise SignOnRefused("the login that began this has ended: log in, and begin again")
+            raise SignOnRefused(
+                "the session that started this request has ended: log in, and start again"
+            )
         if known is not None and known.id != user.id:
             raise SignOnRefused(
                 f"this login of {provider.name} already belongs to the user {known.name}: an "
-                f"administrator can delete that one (novacron user rm {known.name})"
+                f"administrator can delete that user (novacron user rm {known.name})"
             )
         if known is None and user.login_at(provider.id) is not None:
             raise SignOnRefused(f"{user.name} already has another login of {provider.name}")

@@ -45,7 +45,7 @@ class AddTrust(Struct, frozen=True, kw_only=True, tag="add_trust"):
         ]
         others = [trust for trust in trusts if trust not in same]
         if len(others) >= TRUSTS_MAX:
-            raise Conflict(f"{account.name} has {TRUSTS_MAX} trusts: end some first")
+            raise Conflict(f"{account.name} has {TRUSTS_MAX} trusts: remove some first")
         made = replace(new, id=same[0].id if same else transaction.new_id("trust"))
         changed = replace(account, trusts=(*others, made), updated_at=transaction.now)
         return put_changed(transaction, changed, "trust", "trusted", self.by)
@@ -90,7 +90,7 @@ class OpenProgramSession(Struct, frozen=True, kw_only=True, tag="open_program_se
     def decide(self, transaction: Transaction) -> str:
         now = transaction.now
         if has_lost_provider(transaction, self.session):
-            raise SignOnRefused("the trust has ended at this moment")
+            raise SignOnRefused("the trust was just removed")
         ends = [
             each.expires_at
             for each in transaction.all_of(Session)

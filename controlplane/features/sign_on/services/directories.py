@@ -46,7 +46,7 @@ from shared.records.sign_on import Directory, Guesses, IdentityProvider, Person
 # A password is sent right after it was counted, or not at all: its answer must come before the next
 # one may go.
 SENT_WITHIN_S = ANSWER_WITHIN.total_seconds() / 4
-_NAME_FORMAT = "has the letters a to z, digits and . - _ ', such as ada or ada@example.com"
+_NAME_FORMAT = "may contain the letters a to z, digits and . - _ ', such as ada or ada@example.com"
 
 
 async def person_in_directory(
@@ -58,7 +58,7 @@ async def person_in_directory(
     """
     name = plain_name(given)
     if name is None:
-        raise SignOnRefused(f"a name of the directory {_NAME_FORMAT}")
+        raise SignOnRefused(f"a directory user name {_NAME_FORMAT}")
     if not password or "\0" in password:
         raise WrongPassword("the password is empty")
     directory = provider.directory
@@ -83,7 +83,7 @@ async def unlock_person(
     """
     provider, name = find_provider(context, reference), plain_name(order.user)
     if provider.directory is None:
-        raise StateConflict(f"{provider.name} is no directory: it counts wrong passwords itself")
+        raise StateConflict(f"{provider.name} is not a directory: it handles lockouts itself")
     if name is None:
         raise ValidationFailed((FieldError("/user", "bad_format", _NAME_FORMAT),))
     guess = _guess(context, provider.directory, whole_name(provider.directory, name), "")
@@ -108,7 +108,7 @@ async def _bound(
     asked_at_s = context.clock.boottime_s()
     mark = await context.execute(CountGuess(guess=guess))
     if context.clock.boottime_s() - asked_at_s > SENT_WITHIN_S:
-        raise Unavailable("the cluster has answered slowly: try again in half a minute")
+        raise Unavailable("the cluster responded too slowly: retry in 30 seconds")
     try:
         person = await contact.bind(url, name, password)
     except (FailedAfterBind, RefusedAfterBind):

@@ -48,7 +48,7 @@ def pending_sign_on(context: Context, handle: str) -> PendingSignOn:
         decrypted = encryptor.decrypt(Ciphertext(key_id, base64.urlsafe_b64decode(data)), _OWNER)
         pending = unpack(decrypted, PendingSignOn)
     except (ValueError, RecordUnreadable, Unavailable):
-        raise SignOnRefused("this sign-on was not begun here: begin again") from None
+        raise SignOnRefused("this sign-on was not started here: start again") from None
     if pending.expires_at <= context.clock.now():
-        raise SignOnRefused("the sign-on has taken too long: begin again")
+        raise SignOnRefused("the sign-on timed out: start again")
     return pending

@@ -45,7 +45,9 @@ async def _finish(
     require_sign_on(context.state)
     pending = pending_sign_on(context, answer.handle)
     if pending.browser != new.browser:
-        raise SignOnRefused("a sign-on ends where it began: in a browser, or in a terminal")
+        raise SignOnRefused(
+            "a sign-on must be completed where it was started: in a browser or in a terminal"
+        )
     provider = find_provider(context, pending.provider)
     if provider.directory is not None:
         check_fields(new, needed=("sign_on", "user", "password"), allowed=PASSWORD_FIELDS)
@@ -67,7 +69,9 @@ async def _at_directory(
     joining: Joining | None = None,
 ) -> Login:
     if provider.directory is None:
-        message = "is no directory, and takes no password here: begin a sign-on (POST /sign-ons)"
+        message = (
+            "is not a directory, and accepts no password here: use single sign-on (POST /sign-ons)"
+        )
         raise ValidationFailed((FieldError("/provider", "not_allowed", message),))
     name, password = new.user or "", new.password or ""
     assert isinstance(context.execute, ConditionalWrite), "a login is the request of a client"

@@ -80,7 +80,7 @@ async def add_login(context: Context, principal: Principal, new: NewLogin) -> Si
     # A stolen session must not give the thief permanent access.
     if user.password:
         if new.password is None:
-            message = "is required: the present password of your account"
+            message = "is required: the current password of your account"
             raise ValidationFailed((FieldError("/password", "missing", message),))
         await proven_user(context, principal, new.password)
     elif not _has_just_signed_on(context, principal):
@@ -115,7 +115,7 @@ async def log_out_by_provider(
     """
     provider = find_provider(context, reference)
     if provider.kind is not ProviderKind.OIDC:
-        raise MalformedRequest(f"nobody signs on at {provider.name} with OpenID Connect")
+        raise MalformedRequest(f"{provider.name} is not an OpenID Connect provider for users")
     try:
         with context.ports[Providers].asking(provider) as contact:
             claims = await contact.issuer.claims(form.logout_token, provider.client_id)
@@ -154,12 +154,12 @@ async def person_at(
         try:
             context.passwords.polls.take(secrets.state)
         except TooManyAttempts:
-            raise SlowDown("ask no more often than interval_s says") from None
+            raise SlowDown("poll at most once every interval_s seconds") from None
         with _console_hint(pending.joining), context.ports[Providers].asking(provider) as contact:
             return await contact.oidc.poll(secrets, pending.device_code)
     is_own = hmac.compare_digest((answer.state or "").encode(), secrets.state.encode())
     if not is_own or not answer.code:
-        raise SignOnRefused("the provider's answer is not that of this sign-on: begin again")
+        raise SignOnRefused("the provider's response does not match this sign-on: start again")
     with context.passwords.attempt(address), context.ports[Providers].asking(provider) as contact:
         return await contact.oidc.redeem(
             secrets, pending.redirect_uri, answer.code, answer.iss or ""
@@ -203,7 +203,9 @@ async def _begin(
     joining: Joining | None,
 ) -> SignOnView:
     if provider.kind is ProviderKind.PROGRAMS:
-        raise StateConflict(f"{provider.name} serves programs only: it has no client for people")
+        raise StateConflict(
+            f"{provider.name} is for service accounts only: it has no client for user login"
+        )
     now, secrets = context.clock.now(), Secrets(new_secret(), new_secret(), new_secret())
     pending = PendingSignOn(
         provider=provider.id,
@@ -253,11 +255,11 @@ def _console_hint(joining: Joining | None) -> Iterator[None]:
 def _without_role(provider: IdentityProvider, person: Person) -> str:
     shown = ", ".join(map(printable, person.groups[: 2 * NAMED_MAX]))
     more = ", …" if len(person.groups) > 2 * NAMED_MAX else ""
-    came = f"your groups {shown}{more} have none" if shown else "no groups came with you"
+    came = f"your groups {shown}{more} have none" if shown else "the provider sent no groups"
     login = shlex.quote(f"{provider.name}:{printable(person.subject)}")
     return (
         f"you have signed on at {provider.name}, but have no role here: {came}. An administrator "
-        f"can give a group one (novacron identity-provider grant {provider.name} GROUP ROLE --in "
-        f"TENANT), or let in just you (novacron user create USER --login {login}, then novacron "
-        "user grant)"
+        f"can grant a role to a group (novacron identity-provider grant {provider.name} GROUP ROLE "
+        f"--in TENANT), or add you individually (novacron user create USER --login {login}, then "
+        "novacron user grant)"
     )

@@ -86,7 +86,7 @@ async def exchange_token(
 async def _proven(context: Context, token: str) -> dict[str, Claims]:
     """Return a token's claims by the providers that have made it; issuers may share a name."""
     proven: dict[str, Claims] = {}
-    failure: Exception = BadToken("is from an issuer that is no identity provider here")
+    failure: Exception = BadToken("is from an issuer that is not a configured identity provider")
     try:
         issuer = id_tokens.stated_issuer(token)
     except BadToken as bad:
@@ -119,8 +119,8 @@ def _trusting(
         found = own or [each for each in found if _is_among(context, tenant, each[0].roles)]
     if len(found) > 1:
         raise SignOnRefused(
-            f"service accounts {shown(reference)} of several tenants trust the token: name yours "
-            "(novacron --tenant NAME)"
+            f"service accounts {shown(reference)} of several tenants trust the token: specify your "
+            "tenant (novacron --tenant NAME)"
         )
     if not found:
         # The same for an account that does not exist.
@@ -158,14 +158,14 @@ def _trust_faults(provider: IdentityProvider, order: TrustOrder) -> Iterator[Fie
         if "*" in name + value:
             message = (
                 f"{shown(f'{name}={value}')} would match no token, since claims are compared "
-                "exactly and * is no wildcard: add one trust for each value, or use another claim, "
-                "such as environment"
+                "exactly and * is not a wildcard: add one trust for each value, or use another "
+                "claim, such as environment"
             )
             yield FieldError("/claims", "not_allowed", message)
     if not names_an_owner(provider.issuer, order.claims):
         message = (
-            f"needs one that says whose program it is, such as {owner_claims(provider.issuer)}: "
-            f"otherwise everybody who gets a token of {provider.name} could log in"
+            f"needs a claim that identifies the owner, such as {owner_claims(provider.issuer)}: "
+            f"otherwise anyone with a token from {provider.name} could log in"
         )
         yield FieldError("/claims", "missing", message)
 

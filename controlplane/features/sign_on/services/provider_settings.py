@@ -23,9 +23,9 @@ from shared.text.pem import certificates
 _OWN = {
     ProviderKind.OIDC: (
         ("client_id", "client_secret", "subject_claim", "groups_claim", "scopes"),
-        "a provider for people, which has an issuer and a client's id",
+        "a provider for users, which has an issuer and a client ID",
     ),
-    ProviderKind.PROGRAMS: (("keys",), "an issuer without a client, which serves programs"),
+    ProviderKind.PROGRAMS: (("keys",), "an issuer without a client, used by service accounts"),
     ProviderKind.DIRECTORY: (("ldap", "base", "person"), "a directory"),
 }
 
@@ -46,17 +46,24 @@ def move_errors(
 ) -> Iterator[FieldError]:
     """Yield what stands against moving a provider to another issuer."""
     if provider.directory is not None:
-        yield FieldError("/issuer", "not_allowed", "is not for a directory: change its servers")
+        yield FieldError(
+            "/issuer", "not_allowed", "does not apply to a directory: change its servers"
+        )
         return
     yield from issuer_faults(issuer)
     if not update.same_subjects:
-        message = "must be true for a new issuer: whoever has a subject there gets its account"
+        message = (
+            "must be true for a new issuer: its users get the existing accounts that have the same "
+            "subject"
+        )
         yield FieldError("/same_subjects", "missing", message)
     if provider.secret and update.client_secret is None:
-        message = "is required for a new issuer: the stored secret is sent to no other one"
+        message = (
+            "is required for a new issuer: the stored secret is never sent to a different issuer"
+        )
         yield FieldError("/client_secret", "missing", message)
     if provider.keys and update.keys is None:
-        message = "is required for a new issuer: give its keys, or an empty text to fetch them"
+        message = "is required for a new issuer: specify its keys, or an empty string to fetch them"
         yield FieldError("/keys", "missing", message)
 
 
@@ -113,7 +120,7 @@ def _certificates(text: str, faults: list[FieldError]) -> str:
         found = "".join(certificates(text.encode(), "it"))
         x509.load_pem_x509_certificates(found.encode())
     except (TextUnreadable, ValueError, x509.InvalidVersion):
-        message = "must hold a certificate as PEM (-----BEGIN CERTIFICATE-----)"
+        message = "must contain a PEM certificate (-----BEGIN CERTIFICATE-----)"
         faults.append(FieldError("/ca", "bad_format", message))
         return ""
     return found

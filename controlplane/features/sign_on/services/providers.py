@@ -121,8 +121,8 @@ async def set_group_role(
     provider = find_provider(context, reference)
     if provider.kind is ProviderKind.PROGRAMS:
         raise StateConflict(
-            f"{provider.name} serves programs only, which have the roles of their service "
-            f"account: novacron service-account trust ACCOUNT {provider.name} --claim KEY=VALUE"
+            f"{provider.name} is for service accounts only, which have their own roles: novacron "
+            f"service-account trust ACCOUNT {provider.name} --claim KEY=VALUE"
         )
     command = SetGroupRole(
         provider_id=provider.id, group=order.group, tenant=tenant, role=None, by=principal.author
@@ -164,17 +164,21 @@ def audience_of(context: Context) -> str:
 async def _tried(context: Context, contact: Contact) -> tuple[str, ...]:
     provider = contact.provider
     if provider.directory is not None:
-        return (f"{await contact.reach()} answers, and its certificate is trusted",)
+        return (f"{await contact.reach()} responds, and its certificate is trusted",)
     await contact.probe()
     count = len(await contact.issuer.keys())
-    source = "it is not asked: it has" if provider.keys else f"{provider.issuer} answers, and has"
+    source = (
+        "it is not contacted: it has" if provider.keys else f"{provider.issuer} responds, and has"
+    )
     notes = [f"{source} {count} {'key' if count == 1 else 'keys'}"]
     if provider.kind is ProviderKind.OIDC:
         await contact.oidc.check_secret(public_url(context) + LOGIN_PAGE)
-        notes.append("it does not refuse the client; only a sign-on proves the secret and groups")
+        notes.append(
+            "it did not reject the client; only a real login verifies the secret and groups"
+        )
         endpoints = await contact.issuer.endpoints()
         if endpoints.device_authorization_endpoint is None:
-            notes.append(f"it has no sign-on for terminals: people {PASTE.removesuffix(' here')}")
+            notes.append(f"it does not support terminal login: users {PASTE.removesuffix(' here')}")
         elif endpoints.entra_cloud:
             notes.append(PUBLIC_FLOWS)
     return tuple(notes)
@@ -226,7 +230,7 @@ IDENTITY_PROVIDERS = ResourceKind(
     listing=IdentityProviderList,
     view=_view,
     delete=lambda provider_id, by: DeleteProvider(provider_id=provider_id, by=by),
-    deletes="Delete an identity provider: its sessions, roles and trusts end at once",
+    deletes="Delete an identity provider: its sessions, roles and trusts are revoked immediately",
     create=create_provider,
     creates="Create an identity provider: OpenID Connect, or a directory",
     secrets=frozenset({"client_secret"}),

@@ -46,7 +46,7 @@ async def _check_at_directory(
         person = await person_in_directory(context, address, provider, name, password)
     except (WrongPassword, SignOnRefused) as refused:
         # A client would take their status for the end of its session.
-        raise Forbidden(f"{provider.name} refuses {name}: {refused}") from refused
+        raise Forbidden(f"{provider.name} rejected {name}: {refused}") from refused
     login = user.login_at(provider.id)
     if login is None or person.subject != login.subject:
-        raise Forbidden(f"{name} is now somebody else at {provider.name}: log in again")
+        raise Forbidden(f"{name} is now a different user at {provider.name}: log in again")

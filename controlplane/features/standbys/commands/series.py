@@ -183,5 +183,5 @@ def _new_series(transaction: Transaction, vm: Vm, standby_id: str) -> StandbySer
 def _present(transaction: Transaction, series_id: str) -> StandbySeries:
     series = transaction.find(StandbySeries, series_id)
     if series is None or series.superseded or series.deleting:
-        raise StateConflict(f"{series_id} gets no copies any more")
+        raise StateConflict(f"{series_id} no longer receives copies")
     return series

@@ -43,8 +43,8 @@ class CreateStandby(Struct, frozen=True, kw_only=True, tag="create_standby"):
         require_level(transaction, STORAGE_LEVEL, "standbys")
         if transaction.count(Standby) >= STANDBYS_MAX:
             raise StateConflict(
-                f"there are {STANDBYS_MAX} standbys already, the most possible: let one cover "
-                "several VMs by a label"
+                f"the limit of {STANDBYS_MAX} standbys is reached: use a label to cover several "
+                "VMs with one standby"
             )
         standby_id = make_named(transaction, self.standby, self.by)
         standby = transaction.resource(Standby, standby_id)
@@ -97,7 +97,7 @@ def _check_vm(transaction: Transaction, standby: Standby) -> None:
     for other in transaction.all_of(Standby):
         if other.vm == vm.id and other.id != standby.id:
             raise StateConflict(
-                f"{vm.name!r} has the standby {other.name!r} already: change that one (novacron "
+                f"{vm.name!r} already has the standby {other.name!r}: change that one (novacron "
                 f"standby set {other.name})"
             )
 

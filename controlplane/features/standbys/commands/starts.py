@@ -78,7 +78,9 @@ class RequestStandbyStart(Struct, frozen=True, kw_only=True, tag="request_standb
         for in_progress in transaction.operations_on(vm.id):
             if isinstance(in_progress.saga, StandbyJournal):
                 if self.copy_id not in ("", in_progress.saga.copy) or in_progress.undoing:
-                    raise StateConflict(f"{in_progress.id} starts {vm.name!r} from a copy already")
+                    raise StateConflict(
+                        f"{in_progress.id} is already starting {vm.name!r} from a copy"
+                    )
                 return in_progress.id
         copy_ref = chosen_copy(vm, transaction.standby_series_of(vm.id), self.copy_id)
         journal = StandbyJournal(series=copy_ref.series.id, copy=copy_ref.copy.id, asked=self.asked)
@@ -122,7 +124,7 @@ def chosen_copy(vm: Vm, series: list[StandbySeries], copy_id: str) -> StandbyCop
         raise StateConflict(f"no other node has a copy of the disks of {vm.name!r}")
     found = [copy for copy in copies if copy_id in ("", copy.copy.id)]
     if not found:
-        raise NotFound(f"{vm.name!r} has no copy {copy_id} any more: see novacron vm explain")
+        raise NotFound(f"{vm.name!r} no longer has the copy {copy_id}: see novacron vm explain")
     return found[-1]
 
 
@@ -133,7 +135,7 @@ def why_held(vm: Vm) -> str:
     if vm.status.unproven is not None:
         return unknown_node(vm)
     if vm.status.backup is not None and vm.status.backup.restores:
-        return f"{vm.status.backup.operation} restores its disks: wait until that has ended"
+        return f"{vm.status.backup.operation} is restoring its disks: wait for it to finish"
     return ""
 
 
@@ -143,12 +145,12 @@ def why_no_start(vm: Vm, node: Node) -> str:
         return why
     if node.unreachable_since is not None:
         return (
-            "its node is not proven off, so its guest may still run there: if the machine is off, "
-            "an administrator confirms that first (novacron node confirm-off)"
+            "its node is not confirmed off, so its guest may still be running: if the machine is "
+            "off, an administrator must confirm that first (novacron node confirm-off)"
         )
     if vm.spec.power is not Power.STOPPED or not is_stopped(vm):
         return (
-            f"it is not stopped, and its node is not proven off: stop it first (novacron vm stop "
+            "it is not stopped, and its node is not confirmed off: stop it first (novacron vm stop "
             f"{vm.name})"
         )
     return backup_tie(vm) or data_elsewhere(vm)
@@ -179,7 +181,7 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         vm, journal = transaction.vm(operation.target), journal_of(operation)
         if transaction.find(StandbySeries, journal.series) != confirmed.series:
-            raise StateConflict("the copies have changed since their node has confirmed one")
+            raise StateConflict("the copies changed after the standby node confirmed one")
         copy = _check_start(transaction, vm, journal)
         vm = without_backup_claim(transaction, vm)
         lost = transaction.node(vm.status.node or "")
@@ -231,7 +233,7 @@ def _check_start(transaction: Transaction, vm: Vm, journal: StandbyJournal) -> S
         standby = standby_of(transaction.all_of(Standby), vm)
         why = why_not_by_itself(standby, vm, node, series, transaction.now)
         # Also covers a node that answers, from which only a stopped VM starts.
-        why = why or ("it is to stay stopped" if vm.spec.power is Power.STOPPED else "")
+        why = why or ("its desired state is stopped" if vm.spec.power is Power.STOPPED else "")
     if why:
         raise StateConflict(f"{vm.name!r} cannot start from its standby: {why}")
     return copy

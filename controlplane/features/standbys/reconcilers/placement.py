@@ -94,7 +94,7 @@ class PlaceStandbys:
             try:
                 await self._reconcile_vm(vm_id, standbys, candidates)
             except (Conflict, NotFound) as changed:
-                log.info("the standby of %s is looked at again: %s", vm_id, changed)
+                log.info("the standby of %s will be checked again: %s", vm_id, changed)
 
     async def _reconcile_vm(
         self, vm_id: str, standbys: dict[str, list[Standby]], candidates: dict[str, list[Standby]]
@@ -133,7 +133,7 @@ class PlaceStandbys:
         why = self._why_unfit(standby, series, node, there)
         refusal = None if why else self._refusals.lasting(vm.id, there.id)
         if refusal is not None and is_forbidden(refusal):
-            why = f"it may not use the node of its copies ({refusal.message})"
+            why = f"it may not use the standby node ({refusal.message})"
         is_second_best = standby.node not in ("", there.id, node.id) or (
             not standby.node and share_rack(node.labels, there.labels)
         )
@@ -161,13 +161,13 @@ class PlaceStandbys:
         """Return why a VM's copies have to leave a node, or their pool; empty if they can stay."""
         unheard = node.unreachable_since
         if node.id == own.id:
-            return "the VM is on the node of its copies"
+            return "the VM is on its standby node"
         if node.is_off:
-            return "the node of its copies is off"
+            return "the standby node is off"
         if unheard and self._term.clock.now() - max(unheard, self._since) > OUTAGE_GRACE:
-            return "the node of its copies does not answer"
+            return "the standby node is unreachable"
         if node.cordoned and self._is_drained(node):
-            return "the node of its copies is drained"
+            return "the standby node is drained"
         if standby.pool and any(disk.pool != standby.pool for disk in series.disks):
             return f"its copies are not in pool {standby.pool}"
         return ""

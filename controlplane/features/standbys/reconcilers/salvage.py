@@ -65,7 +65,7 @@ class SalvageVolumes:
         try:
             job = await ask_standby_node(self._term.sessions.ask, node_id, order)
         except NovacronError as error:
-            log.warning("volume %s cannot be made yet: %s", volume.name, error)
+            log.warning("volume %s cannot be created yet: %s", volume.name, error)
             return
         if job.stage is Stage.DONE:
             noted = NoteSalvaged(volume_id=volume.id, files=job.chains[0].files)
@@ -73,4 +73,4 @@ class SalvageVolumes:
         elif job.problem is not None and job.problem.code == DiskMissing.code:
             await self._term.applier.submit(NoteSalvaged(volume_id=volume.id, files=()))
         elif job.problem is not None:
-            log.warning("volume %s cannot be made yet: %s", volume.name, job.problem.detail)
+            log.warning("volume %s cannot be created yet: %s", volume.name, job.problem.detail)

@@ -129,7 +129,7 @@ class TransferCopies:
         except LeadershipLost:
             raise
         except Interrupted as interrupted:
-            log.info("the transfer of %s is repeated later: %s", series.vm, interrupted)
+            log.info("the transfer of %s will be retried: %s", series.vm, interrupted)
         except NovacronError as error:
             await self._failed(series, known, error)
         finally:
@@ -143,9 +143,9 @@ class TransferCopies:
         known.failures = min(known.failures + 1, 16)
         is_transient = isinstance(error, JobFailed) and error.problem.retryable
         if is_transient and known.failures <= PASSING_FAILURES_MAX:
-            log.info("the transfer of %s is repeated later: %s", series.vm, error)
+            log.info("the transfer of %s will be retried: %s", series.vm, error)
             return
-        log.warning("the standby of %s gets no copy: %s", series.vm, error)
+        log.warning("replication of %s failed: %s", series.vm, error)
         try:
             await self._term.applier.submit(NoteProblem(series_id=series.id, why=str(error)))
         except LeadershipLost:
@@ -286,7 +286,7 @@ def _is_calm(vm: Vm) -> bool:
 
 def _why_whole(series: StandbySeries, vm: Vm, last: StandbyCopy | None) -> str:
     if last is None:
-        return "the standby's node lacks the last copy" if series.copies else "it is the first"
+        return "the standby node lacks the last copy" if series.copies else "it is the first copy"
     if vm.disks.rewound > last.change:
-        return "the disks have had other data since the last copy"
+        return "the disk contents were replaced since the last copy"
     return ""

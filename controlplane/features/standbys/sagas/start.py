@@ -59,7 +59,7 @@ async def _switch(context: StepContext) -> Outcome:
     """Have the standby's node confirm the copy, and bind the VM to it."""
     operation, journal = context.operation, journal_of(context.operation)
     if journal.is_missing:
-        why = "the standby's node lacks a file of this copy: try another one (novacron vm explain)"
+        why = "the standby node lacks a file of this copy: try another one (novacron vm explain)"
         raise StepFailed(problem(DiskMissing.code, why))
     vm, stored = (
         context.state.find(Vm, operation.target),
@@ -95,8 +95,8 @@ async def _switch(context: StepContext) -> Outcome:
             raise StepFailed(problem_of(error)) from error
         return await poll_again(str(error))
     if job.stage is not Stage.FAILED:
-        return await poll_again("the standby's node is ending its work on the copies")
-    fault = job.problem or problem("hypervisor", "the standby's node gives no reason")
+        return await poll_again("the standby node is finishing its jobs on the copies")
+    fault = job.problem or problem("hypervisor", "the standby node reported no reason")
     if fault.code == DiskMissing.code:
         return Writes(drop_incomplete_copy)
     if fault.retryable and not context.is_over_limit(BEGIN_LIMIT):
@@ -119,7 +119,7 @@ async def _run(context: StepContext) -> Outcome:
         return Done(unchanged)
     if context.is_over_limit(START_LIMIT):
         why = "" if vm.status.fault is None else f" ({vm.status.fault.detail})"
-        return Done(note(f"it has the copy as its disks, but its guest does not run yet{why}"))
+        return Done(note(f"the VM now uses the copy as its disks, but is not running yet{why}"))
     return Waits("the guest is starting")
 
 

@@ -39,7 +39,7 @@ ITEMS_MAX = 200
 
 
 class StandbyState(enum.StrEnum):
-    """The worst comes first, here as in the answer."""
+    """Ordered from worst to best, as in the response."""
 
     NO_NODE = "no_node"
     SAME_NODE = "same_node"
@@ -53,18 +53,18 @@ class StandbyState(enum.StrEnum):
 
 
 class StandbyVmView(Struct, frozen=True, kw_only=True):
-    """A VM, and the standby that counts for it. The nodes ``copies_on`` have its copies, and the
+    """A VM, and the standby that applies to it. The nodes ``copies_on`` have its copies, and the
     node ``node_name`` gets the next ones.
 
     ``current``: it could start from a recent copy on another node now. ``no_node``: no other node
-    can take its copies. ``same_node``: all of them are on its own node. ``cannot_start``: the node
+    can store its copies. ``same_node``: all of them are on its own node. ``cannot_start``: the node
     of its newest copy would refuse it. ``outdated``: its disks were reverted, restored or added to
     after that copy. ``failing``: the last transfer has failed, but the VM is not ``overdue`` yet.
     ``no_copies``: the VM needs none, or can have none. ``detail`` says why.
 
-    ``copies`` counts those on other nodes, and ``missing_s`` is how much of the guest's work the
-    newest one lacks at most. ``on_node_loss`` is the standby's setting; ``restarts``: the VM would
-    start from that copy unasked if its node were proven off now.
+    ``copies`` counts those on other nodes, and ``missing_s`` is the maximum data loss with the
+    newest copy. ``on_node_loss`` is the standby's setting; ``restarts``: the VM would start from
+    that copy automatically if its node were confirmed off now.
     """
 
     vm: str
@@ -101,8 +101,8 @@ class StandbySummaryQuery(Struct, frozen=True, kw_only=True):
 
 
 class StandbyCopyView(Struct, frozen=True, kw_only=True):
-    """All ``disks`` of a VM as they were at ``at``. ``missing_s`` is how much of the guest's work
-    it lacks at most. ``why_whole`` says why more than the changes were sent.
+    """All ``disks`` of a VM as they were at ``at``. ``missing_s`` is the maximum data loss with
+    this copy. ``why_whole`` says why a full copy was sent.
     """
 
     id: str
@@ -126,7 +126,7 @@ class SalvagedVolumeView(Struct, frozen=True, kw_only=True):
 
 
 class VmCopiesView(Struct, frozen=True, kw_only=True):
-    """``standby`` is null for a VM that none covers. ``copies`` are listed oldest first.
+    """``standby`` is null for a VM that is not replicated. ``copies`` are listed oldest first.
     ``salvaged`` has the disks that the VM left behind when it started from a copy.
     """
 
@@ -244,8 +244,8 @@ def _problem_of(series: StandbySeries | None, *, sees_nodes: bool) -> str:
     if sees_nodes:
         return series.problem
     if series.node:
-        return "the last transfer has failed; those who run the cluster see why"
-    return "no other node can take the copies, or the tenant's disk quota is used up"
+        return "the last transfer failed; cluster administrators can see the cause"
+    return "no other node can store the copies, or the tenant's disk quota is used up"
 
 
 def _vm_view(
@@ -255,7 +255,7 @@ def _vm_view(
     vm, standby, present, copies = covered.vm, covered.standby, covered.present, covered.copies
     newest = _copy_view(state, vm, copies[-1], now) if copies else None
     is_away = covered.node is not None and covered.node.unreachable_since is not None
-    away = "its own node does not answer" if is_away else ""
+    away = "its own node is unreachable" if is_away else ""
     problems = problems_of(state, covered, checks, sees_nodes=principal.sees_cell)
     waits = covered.node and why_not_by_itself(standby, vm, covered.node, covered.series, now)
     holders = (_node_name(state, each.node) for each in covered.series if each.copies)

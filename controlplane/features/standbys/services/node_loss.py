@@ -24,7 +24,7 @@ _NO_PLACE = "no other node can run it at present"
 
 
 class VmNodeLossView(Struct, frozen=True, kw_only=True):
-    """``restarts``: the VM would start on another node unasked once its own is proven off.
+    """``restarts``: the VM would start on another node automatically once its own is confirmed off.
 
     ``detail`` says what would happen, and why; it continues a sentence whose subject is the VM.
     """
@@ -50,7 +50,7 @@ async def get_node_loss(context: Context, principal: Principal, reference: str) 
     there = state.find(Node, copies[-1].series.node) if copies else None
     where = "on another node" if there is None else f"from its newest copy on {there.name}"
     has_devices = own.is_off or (own.power is not None and bool(own.power.devices))
-    proof = "is proven off" if has_devices else "is confirmed off by an administrator"
+    proof = "is fenced or confirmed off" if has_devices else "is confirmed off by an administrator"
     return VmNodeLossView(restarts=True, detail=f"restarts {where}, once {own.name} {proof}")
 
 
@@ -61,7 +61,7 @@ async def _why_not_from_copy(context: Context, principal: Principal, vm: Vm, own
         return refused
     series, now = state.standby_series_of(vm.id), context.clock.now()
     why = why_not_by_itself(standby_for(state, vm), vm, own, series, now)
-    return why and f"{why}; a person can start it from a copy (novacron standby start {vm.name})"
+    return why and f"{why}; start it manually from a copy (novacron standby start {vm.name})"
 
 
 async def _why_stranded(context: Context, principal: Principal, vm: Vm, own: Node) -> str:

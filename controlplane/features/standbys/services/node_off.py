@@ -27,7 +27,7 @@ def planned_start(context: Context, vm: Vm, own: Node, copy_ref: StandbyCopyRef)
     """Return a VM's start from a copy, with the time and the disks that would be missing."""
     copy, there = copy_ref.copy, context.state.find(Node, copy_ref.series.node)
     missing = missing_time(copy, vm, own, context.clock.now())
-    snapshots = ", and its snapshots would stay behind" if vm.disks.snapshots else ""
+    snapshots = ", and its snapshots would not be included" if vm.disks.snapshots else ""
     lost = f"{missing_words(copy.at, copy.at + missing)} would be missing{snapshots}"
     return replace(
         planned_vm(context, vm, START, None),

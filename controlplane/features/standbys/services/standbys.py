@@ -43,12 +43,12 @@ AfterLoss = Literal["restart", "wait"]
 
 
 class NewStandby(Struct, frozen=True, kw_only=True):
-    """Has another node keep the last ``keep`` copies of the disks of ``vm``, or of each VM of the
-    tenant with all of ``labels``, one every ``every_s`` seconds.
+    """A replication job: another node keeps the last ``keep`` copies of the disks of ``vm``, or of
+    each VM of the tenant with all of ``labels``, one every ``every_s`` seconds.
 
-    ``node`` and ``pool`` are for the copies; by default they are chosen. ``mib_per_s`` limits each
-    transfer; 0 for no limit. ``on_node_loss``: whether a VM starts from its newest copy unasked
-    when its node is proven off.
+    ``node`` and ``pool`` are for the copies; by default they are chosen automatically.
+    ``mib_per_s`` limits each transfer; 0 for no limit. ``on_node_loss``: whether a VM starts from
+    its newest copy automatically when its node is confirmed off.
     """
 
     name: Name
@@ -63,8 +63,8 @@ class NewStandby(Struct, frozen=True, kw_only=True):
 
 
 class StandbyPatch(Struct, frozen=True, kw_only=True):
-    """What is left out, or null, stays. ``labels`` are replaced. With ``any_node`` or ``any_pool``,
-    that is chosen again.
+    """Omitted or null fields are unchanged. ``labels`` are replaced. With ``any_node`` or
+    ``any_pool``, the node or pool is chosen automatically again.
     """
 
     labels: Labels | None = None
@@ -80,7 +80,8 @@ class StandbyPatch(Struct, frozen=True, kw_only=True):
 
 class StandbyView(Struct, frozen=True, kw_only=True):
     """``vm`` is null for a standby by ``labels``; ``node`` and ``pool`` are null where they are
-    chosen. ``vms`` counts the VMs that match now, also those for which another standby counts.
+    chosen automatically. ``vms`` counts the VMs that match now, including those to which another
+    standby applies.
     """
 
     id: str
@@ -119,7 +120,7 @@ async def create_standby(context: Context, principal: Principal, new: NewStandby
     faults = [*name_faults(new.name)]
     if (new.vm is None) == (not new.labels):
         code = "missing" if new.vm is None else "not_allowed"
-        faults.append(FieldError("/vm", code, "name either one VM, or the labels of VMs"))
+        faults.append(FieldError("/vm", code, "specify either a VM or labels"))
     standby = Standby(
         id="",
         name=new.name,
@@ -178,11 +179,11 @@ def _patch_faults(standby: Standby, patch: StandbyPatch) -> Iterator[FieldError]
         message = "this standby is for one VM: create another one for labels"
         yield FieldError("/labels", "not_allowed", message)
     elif patch.labels == {}:
-        yield FieldError("/labels", "missing", "name at least one label")
+        yield FieldError("/labels", "missing", "specify at least one label")
     if patch.any_node and patch.node is not None:
-        yield FieldError("/node", "not_allowed", "cannot be given with any_node")
+        yield FieldError("/node", "not_allowed", "cannot be combined with any_node")
     if patch.any_pool and patch.pool is not None:
-        yield FieldError("/pool", "not_allowed", "cannot be given with any_pool")
+        yield FieldError("/pool", "not_allowed", "cannot be combined with any_pool")
 
 
 def _vm_id(state: ClusterState, tenant: str, reference: str, faults: list[FieldError]) -> str:
@@ -211,7 +212,7 @@ def _place_faults(state: ClusterState, standby: Standby) -> Iterator[FieldError]
         message = f"{vm.name!r} is on {node.name} itself: its copies need another node"
         yield FieldError("/node", "not_allowed", message)
     if node is not None and not may_use(standby.tenant, "", state.find(Share, node.id)):
-        yield FieldError("/node", "not_allowed", f"{node.name} is only for other tenants")
+        yield FieldError("/node", "not_allowed", f"{node.name} is reserved for other tenants")
     if not standby.pool:
         return
     unknown = tuple(pool_faults(state, standby.tenant, standby.pool, "/pool"))
@@ -251,5 +252,5 @@ STANDBYS = ResourceKind(
     delete=lambda standby_id, by: DeleteStandby(standby_id=standby_id, by=by),
     deletes="Delete a standby, and the copies of VMs that no other standby covers",
     create=create_standby,
-    creates="Create a standby: another node keeps recent copies of VMs' disks",
+    creates="Create a standby, which replicates VM disks to another node",
 )

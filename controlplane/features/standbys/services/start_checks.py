@@ -76,7 +76,7 @@ def why_refused(state: ClusterState, check: StartCheck | None, *, sees_nodes: bo
     if check is None or not check.reasons:
         return ""
     node = state.find(Node, check.node)
-    refuses = f"{'the node of its copies' if node is None else node.name} cannot start it"
+    refuses = f"{'the standby node' if node is None else node.name} cannot start it"
     details = check.message if sees_nodes else reason_names(check, sees_nodes=False)
     return f"{refuses}: {details}" if details else refuses
 

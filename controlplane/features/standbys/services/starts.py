@@ -87,6 +87,6 @@ def _copy_id(state: ClusterState, vm: Vm, reference: str) -> str:
     for copy in reversed(copies):
         if reference in (copy.id, stamp(copy.at)):
             return copy.id
-    known = f"those of {', '.join(stamp(copy.at) for copy in copies)}" if copies else "none"
+    known = f"copies from {', '.join(stamp(copy.at) for copy in copies)}" if copies else "none"
     message = f"{vm.name!r} has no copy {shown(reference)}: it has {known}"
     raise ValidationFailed((FieldError("/copy", "not_found", message),))

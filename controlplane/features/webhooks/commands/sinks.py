@@ -32,9 +32,7 @@ class CreateSink(Struct, frozen=True, kw_only=True, tag="create_event_sink"):
         require_level(transaction, STORAGE_LEVEL, "sinks")
         sink, others = self.sink, list(transaction.all_of(EventSink))
         if len(others) >= SINKS_MAX:
-            raise StateConflict(
-                f"there are {SINKS_MAX} sinks already, the most possible: delete one"
-            )
+            raise StateConflict(f"the limit of {SINKS_MAX} sinks is reached: delete one")
         for other in others:
             is_same = (other.url, other.stream) == (sink.url, sink.stream)
             if sink.stream and is_same and other.name != sink.name:

@@ -52,13 +52,12 @@ class CreateWebhook(Struct, frozen=True, kw_only=True, tag="create_webhook"):
         owners = [each.tenant for each in transaction.all_of(Webhook)]
         if tenant and owners.count(tenant) >= WEBHOOKS_OF_TENANT_MAX:
             raise StateConflict(
-                f"the tenant has {WEBHOOKS_OF_TENANT_MAX} webhooks already, the most possible: "
-                "delete one"
+                f"the tenant has reached the limit of {WEBHOOKS_OF_TENANT_MAX} webhooks: delete one"
             )
         if len(owners) >= WEBHOOKS_MAX:
             raise StateConflict(
-                f"the cluster has {WEBHOOKS_MAX} webhooks already, the most possible: one has to "
-                "be deleted first"
+                f"the cluster has reached the limit of {WEBHOOKS_MAX} webhooks: one must be "
+                "deleted first"
             )
         start = Position(transaction.last_seq(), transaction.now)
         return make_named(transaction, replace(self.webhook, start=start), self.by)
@@ -130,8 +129,8 @@ class ReplayEvents(Struct, frozen=True, kw_only=True, tag="replay_webhook_events
             retries[seq] = replace(retries.get(seq, new), at=now)
         if sum(not each.tries for each in retries.values()) > REPLAYS_MAX:
             raise StateConflict(
-                f"more than {REPLAYS_MAX} messages would wait to be sent again: wait until the "
-                "receiver has taken some, or replay by time"
+                f"more than {REPLAYS_MAX} messages would be queued for replay: wait until the "
+                "receiver has accepted some, or replay by time"
             )
         put_backlog(
             transaction, replace(backlog, retries=tuple(map(retries.__getitem__, sorted(retries))))

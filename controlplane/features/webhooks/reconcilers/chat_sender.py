@@ -86,7 +86,9 @@ class ChatSender(HttpSender):
                     raise
                 await asyncio.sleep(POLL_S)  # Slack and Google Chat take one message a second
                 await self._post(self._digest.counts(), EVENTS_PAGE)
-                log.warning("webhook %s took only the counts of a message: %s", self.id, failure)
+                log.warning(
+                    "webhook %s accepted only the event counts of a message: %s", self.id, failure
+                )
         except NotDelivered as failure:
             self.outage.failed(failure)
         else:

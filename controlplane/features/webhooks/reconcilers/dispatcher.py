@@ -73,9 +73,11 @@ class SendEvents:
             except LeadershipLost:
                 raise
             except NovacronError as error:
-                log.warning("what webhooks and sinks have got is not recorded yet: %s", error)
+                log.warning(
+                    "the delivery progress of webhooks and sinks is not recorded yet: %s", error
+                )
             except Exception:  # nothing that a receiver has sent may end the leader's term
-                log.exception("cannot record what webhooks and sinks have got")
+                log.exception("cannot record the delivery progress of webhooks and sinks")
                 await asyncio.sleep(AFTER_DEFECT_S)
 
     async def _record(self, senders: list[Sender]) -> None:

@@ -88,7 +88,7 @@ class Feed:
             entries = [] if self.is_at_end else await self._read()
         except Unavailable as error:
             if not self._is_failing:
-                log.warning("events wait, since history cannot be read: %s", error)
+                log.warning("events are delayed, because history cannot be read: %s", error)
             self._is_failing = True
             await asyncio.sleep(AGAIN_S)
             return []
@@ -118,7 +118,7 @@ class Feed:
                 return self._gap(floor, cluster.restored.at)
         entries = await self._reader.next(after, state.last_seq)
         if not entries:
-            raise Unavailable("no replica has the newest entries of history")
+            raise Unavailable("no replica has the newest history entries")
         if entries[0].seq > after + 1:
             self._wait_for_absent_replicas()
             return self._gap(entries[0].seq - 1, time_of(entries[0]))
@@ -133,7 +133,7 @@ class Feed:
         now_s = asyncio.get_running_loop().time()
         self._hole_since_s = now_s if self._hole_since_s is None else self._hole_since_s
         if now_s - self._hole_since_s < HOLE_WAIT_S:
-            raise Unavailable(f"no replica that runs has the entries after {self.position.seq}")
+            raise Unavailable(f"no running replica has the entries after {self.position.seq}")
 
     def _gap(self, seq: int, until: datetime) -> list[Entry]:
         last, self.position = self.position, Position(seq, until)

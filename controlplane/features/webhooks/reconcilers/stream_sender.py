@@ -74,7 +74,7 @@ class StreamSender(SinkSender):
             await self.term.applier.submit(ReadBarrier())
         except NovacronError as error:
             raise NotDelivered(
-                f"the replica that sends is not sure that it leads: {error}"
+                f"the sending replica cannot confirm that it is the leader: {error}"
             ) from error
         position = position_in(end, self.dependencies.cell, self.sink)
         if position is None:
@@ -83,8 +83,8 @@ class StreamSender(SinkSender):
             position = self._reached if end.number else self.sink.start
         if position.seq > self.term.state.last_seq:
             raise NotDelivered(
-                f"the stream {self.sink.stream} has later events than this cell, so a restored "
-                "copy of the cell writes there: stop one of them, or use another --stream"
+                f"the stream {self.sink.stream} has newer events than this cluster, so a restored "
+                "copy of the cluster is writing to it: stop one of them, or use another --stream"
             )
         self._stream_seq, self._body_bytes_max = end.number, end.body_bytes_max
         self._reached = self._written = self.feed.position = position

@@ -203,7 +203,7 @@ class WebhookSender(HttpSender):
         event = await self.feed.one(retry.seq)
         if isinstance(event, Event):
             return event
-        why = "history no longer has its event"
+        why = "its event is no longer in the history"
         self._dead[retry.seq] = replace(retry, at=self.term.clock.now(), why=why)
         return None
 

@@ -9,11 +9,11 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/event-sinks/{event_sink}/actions/test",
         sinks.send_sink_test,
-        "Send a log server a test message, or check a stream; then all that waits follows",
+        "Test a syslog server or a NATS stream; on success, pending messages are sent",
     ),
     post(
         "/event-sinks/{event_sink}/actions/replay",
         sinks.replay_sink,
-        "Send a log server all since a time again",
+        "Resend all entries since a given time to a syslog server",
     ),
 )

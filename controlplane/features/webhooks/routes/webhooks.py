@@ -9,12 +9,12 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/webhooks/{webhook}/dead-letters",
         replays.list_dead_letters,
-        "List the messages that a webhook has refused for good, oldest first",
+        "List a webhook's dead letters (permanently rejected messages), oldest first",
     ),
     post(
         "/webhooks/{webhook}/actions/test",
         webhooks.send_webhook_test,
-        "Send a test message; if it arrives, all that waits follows",
+        "Send a test message; on success, pending messages are sent",
     ),
     post(
         "/webhooks/{webhook}/actions/replay",
@@ -24,7 +24,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/webhooks/{webhook}/actions/rotate-secret",
         webhooks.rotate_webhook_secret,
-        "Give a webhook a new secret; both sign for a day",
+        "Rotate a webhook's secret; messages are signed with both secrets for a day",
         secrets=frozenset({"secret"}),
     ),
 )

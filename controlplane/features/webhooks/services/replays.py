@@ -38,7 +38,7 @@ LAST_MAX_S = 3650 * 86400
 
 
 class Replay(Struct, frozen=True, kw_only=True):
-    """What is sent again, with the same ids; give one of these.
+    """The events to resend, with the same ids; specify one of these.
 
     All events ``since`` a time or of the ``last_s`` seconds; some ``events`` by their ids, which
     may be dead letters; or all ``dead_letters``. A chat can only replay by time.
@@ -53,7 +53,7 @@ class Replay(Struct, frozen=True, kw_only=True):
 class DeadLetterView(Struct, frozen=True, kw_only=True):
     """``id`` is the event's. Its ``kind`` and object are null if this replica's history lacks it.
 
-    ``at`` is the time of the last try, and ``status`` the receiver's HTTP status then, if any.
+    ``at`` is the time of the last attempt, and ``status`` the receiver's HTTP status then, if any.
     """
 
     id: str
@@ -67,7 +67,7 @@ class DeadLetterView(Struct, frozen=True, kw_only=True):
 
 
 class DeadLetterList(Struct, frozen=True, kw_only=True):
-    """Those of the last 30 days, oldest first; at most the newest 1,000."""
+    """Dead letters of the last 30 days, oldest first; at most the newest 1,000."""
 
     items: tuple[DeadLetterView, ...]
 
@@ -132,13 +132,13 @@ def _check(replay: Replay, webhook: Webhook, now: datetime) -> None:
     faults = []
     given = [name for name in Replay.__struct_fields__ if getattr(replay, name)]
     if len(given) != 1:
-        message = "give exactly one of since, last_s, events and dead_letters"
+        message = "specify exactly one of since, last_s, events and dead_letters"
         code = "not_allowed" if given else "missing"
         faults.append(FieldError(f"/{given[-1] if given else 'since'}", code, message))
     if replay.since is not None and not now - timedelta(seconds=LAST_MAX_S) <= replay.since <= now:
         faults.append(FieldError("/since", "not_allowed", "must be within the last ten years"))
     if webhook.form is not Form.STANDARD and (replay.events or replay.dead_letters):
-        message = "a chat gets many events in one message: replay it by time"
+        message = "chat messages combine several events: replay by time instead"
         faults.append(FieldError(f"/{given[-1]}", "not_allowed", message))
     if faults:
         raise ValidationFailed(tuple(faults))
@@ -152,7 +152,9 @@ async def _seqs(context: Context, webhook: Webhook, ids: tuple[str, ...]) -> tup
             seqs[each] = seq_after(state, each, f"events/{index}")
         except ValidationFailed:
             example = event_id(epoch_of(state), 17)
-            message = f"must be an id as novacron events shows it now, such as {example}"
+            message = (
+                f"must be an event id as currently shown by novacron events, such as {example}"
+            )
             faults.append(FieldError(f"/events/{index}", "bad_format", message))
     if faults:
         raise ValidationFailed(tuple(faults))

@@ -58,15 +58,15 @@ StreamName = Annotated[
 
 
 class NewEventSink(Struct, frozen=True, kw_only=True):
-    """Gets the cluster's history from now on.
+    """Receives the cluster's history from now on.
 
     ``url`` is ``syslog://HOST:PORT`` or ``nats://HOST:PORT``, both with TLS; ``syslog+tcp`` and
-    ``nats+tcp`` do without, on loopback. A log server gets events and audit records, or ``only``
-    one of them; NATS gets events. ``kinds`` and ``objects`` filter as in ``GET /events``, and
-    ``tenants`` are names or ids.
+    ``nats+tcp`` are unencrypted, for loopback only. A log server gets events and audit records, or
+    ``only`` one of them; NATS gets events. ``kinds`` and ``objects`` filter as in ``GET /events``,
+    and ``tenants`` are names or ids.
 
-    The others are for NATS. The ``stream`` is by default ``novacron-CELL-NAME``. If it is missing,
-    it is made with the bounds ``max_bytes`` (1 GiB) and ``max_days`` (7).
+    The other fields are for NATS. The ``stream`` is by default ``novacron-CLUSTER-NAME``. If it is
+    missing, it is created with the limits ``max_bytes`` (1 GiB) and ``max_days`` (7).
     """
 
     name: Name
@@ -86,16 +86,16 @@ class NewEventSink(Struct, frozen=True, kw_only=True):
 
 
 class SinkReplay(Struct, frozen=True, kw_only=True):
-    """A log server gets again what is ``since`` a time, or of the ``last_s`` seconds; give one."""
+    """Resends entries to a syslog server: specify either ``since`` or ``last_s`` seconds."""
 
     since: Annotated[datetime, Meta(tz=True)] | None = None
     last_s: Annotated[float, Meta(ge=1, le=LAST_MAX_S)] | None = None
 
 
 class EventSinkView(Struct, frozen=True, kw_only=True):
-    """Gets ``events``, ``audit`` records, or both. ``tenants`` are names; empty for all.
+    """Receives ``events``, ``audit`` records, or both. ``tenants`` are names; empty for all.
 
-    ``user``, ``stream``, ``subject`` and the bounds of a new stream are null for a log server.
+    ``user``, ``stream``, ``subject`` and the limits of a new stream are null for a log server.
     """
 
     id: str
@@ -198,13 +198,13 @@ async def replay_sink(
     since = replay.since if replay.last_s is None else now - timedelta(seconds=replay.last_s)
     if since is None or (replay.since and replay.last_s):
         code = "missing" if since is None else "not_allowed"
-        raise ValidationFailed((FieldError("/since", code, "give either since or last_s"),))
+        raise ValidationFailed((FieldError("/since", code, "specify either since or last_s"),))
     if not now - timedelta(seconds=LAST_MAX_S) <= since <= now:
         message = "must be within the last ten years"
         raise ValidationFailed((FieldError("/since", "not_allowed", message),))
     if sink.type is not SinkType.SYSLOG:
         raise StateConflict(
-            "a stream gets each event once: let its consumer read from an earlier message, or "
+            "a stream receives each event once: let its consumer read from an earlier message, or "
             "delete the stream, which is then filled again"
         )
     position = await position_at(context, since)
@@ -218,8 +218,8 @@ def _check_reads(context: Context, principal: Principal, *, has_audit: bool) -> 
     needed += [Permission.AUDIT_READ] if has_audit else []
     if not all(still_allows(context, principal.credential, EVERY_TENANT, each) for each in needed):
         raise Forbidden(
-            f"a sink gets the history of the whole cluster: {principal.name} needs the permissions "
-            f"{', '.join(needed)} for all tenants"
+            f"a sink receives the history of the whole cluster: {principal.name} needs the "
+            f"permissions {', '.join(needed)} for all tenants"
         )
 
 
@@ -295,8 +295,8 @@ EVENT_SINKS = ResourceKind(
     listing=EventSinkList,
     view=_view,
     delete=lambda sink_id, by: DeleteSink(sink_id=sink_id, by=by),
-    deletes="Delete a sink: it gets nothing more, and its stream stays",
+    deletes="Delete a sink; its NATS stream is kept",
     create=create_sink,
-    creates="Create a sink: a log server or a stream of NATS that gets history from now on",
+    creates="Create a sink, which forwards new history entries to syslog or NATS",
     secrets=frozenset({"password"}),
 )

@@ -35,11 +35,12 @@ BEHIND_PHASE_AFTER = timedelta(minutes=1)
 
 
 class DeliveryPhase(enum.StrEnum):
-    """WORKING: the receiver has taken a message, and nothing has failed since. UNCONFIRMED: it has
-    taken none since its creation, a failed test, or the end of all earlier secrets. BEHIND: nothing
-    fails, but entries have waited for a minute. NO_MATCH: no entry can pass the filter of kinds.
-    DOWN: the receiver takes nothing, and is asked again and again. GONE: it has answered 410, and
-    gets nothing until a test reaches it. STOPPED: new messages wait, since 100 are refused.
+    """WORKING: the receiver has accepted a message, and nothing has failed since. UNCONFIRMED: it
+    has accepted none since its creation, a failed test, or the expiry of all earlier secrets.
+    BEHIND: nothing fails, but entries have waited for a minute. NO_MATCH: no entry can match the
+    kind filter. DOWN: the receiver accepts nothing, and delivery is being retried. GONE: it has
+    responded with 410, and gets nothing until a test reaches it. STOPPED: new messages are held,
+    because 100 were rejected.
     """
 
     WORKING = "working"
@@ -54,9 +55,9 @@ class DeliveryPhase(enum.StrEnum):
 class DeliveryView(Struct, frozen=True, kw_only=True):
     """``since``, ``why`` and the receiver's last HTTP ``status`` describe a failure, or are null.
 
-    ``behind_since`` is the time of the oldest entry that waits; null if none has for five seconds.
-    ``refused`` messages wait for another try, and ``replays`` were asked for again. The receiver
-    has asked to get nothing before ``quiet_until``. ``warnings`` name probable mistakes in the
+    ``behind_since`` is the time of the oldest pending entry; null if none is older than five
+    seconds. ``refused`` messages wait for a retry, and ``replays`` are queued for replay. The
+    receiver has asked for a pause until ``quiet_until``. ``warnings`` name probable mistakes in the
     settings, such as a kind that matches nothing.
     """
 
@@ -84,7 +85,7 @@ def delivery_view(state: ClusterState, subscription: Subscription, now: datetime
     elif backlog.refused >= REFUSED_MAX:
         last = next(retry for retry in reversed(backlog.retries) if retry.tries)
         phase, since, status = DeliveryPhase.STOPPED, behind_since, last.status
-        why = f"{backlog.refused} messages are refused; the last one: {last.why}"
+        why = f"{backlog.refused} messages were rejected; the last one: {last.why}"
     elif not subscription.is_confirmed and has_level(state, TOPOLOGY_LEVEL):
         phase = DeliveryPhase.UNCONFIRMED
     elif behind_since is not None and now - behind_since >= BEHIND_PHASE_AFTER:

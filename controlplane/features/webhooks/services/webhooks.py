@@ -71,17 +71,17 @@ BOTH_SECRETS = timedelta(days=1)
 TEST = "webhook.test"
 WRITES = write_permission(Webhook)
 _WRONG_FORM = (
-    "the URL looks like that of a chat, which shows no signed events: create the webhook with "
-    "--form chat, or --form teams"
+    "the URL looks like a chat webhook, which cannot display signed events: create the webhook "
+    "with --form chat, or --form teams"
 )
 
 
 class NewWebhook(Struct, frozen=True, kw_only=True):
-    """Gets the tenant's events from now on; with ``cluster``, all events of the cluster.
+    """Receives the tenant's events from now on; with ``cluster``, all events of the cluster.
 
     ``kinds`` and ``objects`` filter as ``kind`` and ``object`` of ``GET /events``. ``secret`` signs
-    the messages: ``whsec_`` and 24 to 64 bytes in base64. One is made if none is given; a chat has
-    none.
+    the messages: ``whsec_`` and 24 to 64 bytes in base64. One is generated if none is given; a chat
+    has none.
     """
 
     name: Name
@@ -97,8 +97,8 @@ class NewWebhook(Struct, frozen=True, kw_only=True):
 
 
 class KeptSecret(enum.StrEnum):
-    """The secret that signs beside a new one: the PRESENT one for a day, the EARLIER one of the
-    last rotation for the rest of its day, or NONE.
+    """The secret that stays active beside a new one: the PRESENT one for a day, the EARLIER one of
+    the last rotation for the rest of its day, or NONE.
     """
 
     PRESENT = "present"
@@ -107,8 +107,8 @@ class KeptSecret(enum.StrEnum):
 
 
 class SecretRotation(Struct, frozen=True, kw_only=True):
-    """``secret`` is the new one; one is made if none is given. ``keep`` is ``present`` by default,
-    but has to be given while two secrets sign.
+    """``secret`` is the new one; one is generated if none is given. ``keep`` is ``present`` by
+    default, but is required while two secrets are active.
     """
 
     secret: SecretText | None = None
@@ -119,9 +119,9 @@ class SecretRotation(Struct, frozen=True, kw_only=True):
 
 
 class WebhookView(Struct, frozen=True, kw_only=True):
-    """``tenant`` is null for the cluster's own. ``url`` is shown without its query, and that of a
-    chat without its path. ``secret`` is only in the answers to a creation and a rotation; the one
-    before it signs, too, until ``earlier_secret_until``.
+    """``tenant`` is null for a cluster-wide webhook. ``url`` is shown without its query, and that
+    of a chat without its path. ``secret`` is returned only on creation and rotation; the previous
+    secret stays active until ``earlier_secret_until``.
     """
 
     id: str
@@ -163,7 +163,13 @@ async def create_webhook(context: Context, principal: Principal, new: NewWebhook
     if new.form is Form.UNKNOWN:
         faults.append(FieldError("/form", "not_allowed", "must be standard, chat or teams"))
     elif new.form is not Form.STANDARD and new.secret is not None:
-        faults.append(FieldError("/secret", "not_allowed", "is not for a chat: it checks none"))
+        faults.append(
+            FieldError(
+                "/secret",
+                "not_allowed",
+                "must be omitted for a chat, which does not verify signatures",
+            )
+        )
     key = _key(new.secret, faults) if new.form is Form.STANDARD else b""
     url = _shown_url(new, faults)
     webhook = Webhook(
@@ -227,7 +233,8 @@ async def rotate_webhook_secret(
     webhook = find_item(context, principal, WEBHOOKS, reference).record
     if webhook.form is not Form.STANDARD:
         raise StateConflict(
-            "a chat has no secret but its URL: create a webhook with a new URL, and delete this one"
+            "a chat webhook's only secret is its URL: create a webhook with a new URL, and delete "
+            "this one"
         )
     faults: list[FieldError] = []
     key = _key(rotation.secret, faults)
@@ -256,7 +263,7 @@ def check_reads_events(context: Context, principal: Principal, tenant: str) -> N
         still_allows(context, principal.credential, EVERY_TENANT, each) for each in needed
     ):
         raise Forbidden(
-            f"the cluster's own webhooks get all events: {principal.name} needs the permissions "
+            f"cluster-wide webhooks receive all events: {principal.name} needs the permissions "
             f"{' and '.join(needed)} for all tenants"
         )
 
@@ -270,12 +277,15 @@ def _retained_key(
         return b"", None
     if keep is KeptSecret.EARLIER:
         if until is None:
-            raise StateConflict("no earlier secret signs any more: keep the present one, or none")
+            raise StateConflict(
+                "the earlier secret is no longer active: keep the present one, or none"
+            )
         return known.earlier_key, until
     if keep is None and until is not None:
         raise StateConflict(
-            "two secrets sign since the last rotation, and only one can stay: say which one the "
-            "receiver has (--keep present, or --keep earlier), or end both (--keep none)"
+            "two secrets are active since the last rotation, and only one can be kept: specify "
+            "which one the receiver has (--keep present, or --keep earlier), or revoke both "
+            "(--keep none)"
         )
     return known.key, now + BOTH_SECRETS
 
@@ -358,9 +368,9 @@ WEBHOOKS = ResourceKind(
     listing=WebhookList,
     view=_view,
     delete=lambda webhook_id, by: DeleteWebhook(webhook_id=webhook_id, by=by),
-    deletes="Delete a webhook with its dead letters: it gets no further event",
+    deletes="Delete a webhook and its dead letters",
     create=create_webhook,
-    creates="Create a webhook: where matching events are sent from now on",
+    creates="Create a webhook, which receives matching events from now on",
     secrets=frozenset({"secret", "url"}),
     also_of_cell=True,
 )
