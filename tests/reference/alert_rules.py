@@ -51,7 +51,7 @@ def render_inhibition(rules: Sequence[AlertRule] = RULES) -> str:
 def _groups(rules: Sequence[AlertRule], docs: str) -> Iterator[str]:
     yield "  - name: novacron"
     yield "    rules:"
-    yield "      # The leader's figures count. Another replica may be cut off, and export old ones."
+    yield "      # Use the leader's metrics: a disconnected replica may export stale values."
     yield from _record(TRUSTED, _trusted())
     # A figure is recorded once for all rules that compare it.
     recorded = {}

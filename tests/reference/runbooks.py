@@ -11,16 +11,16 @@ from shared.records.alerts import Severity
 HEAD = """\
 # Runbooks
 
-If several alerts fire at once, begin with the highest on this page: it is often the cause of the
-others. [Alerts](../alerts.md) says who is told, and how to silence them.
+If several alerts fire at once, start with the one listed first: it is often the cause of the
+others. [Alerts](../alerts.md) explains notifications and silences.
 
 In Prometheus, `node_silent` is `NovaCronNodeSilent`. The rules are in
 [novacron.rules.yml](../../ansible/roles/monitoring/files/novacron.rules.yml); each Prometheus
-should scrape one cell.
+should scrape one cluster.
 """
 SECTIONS = {
-    Severity.CRITICAL: "## Critical: VMs are down or will be",
-    Severity.WARNING: "## Warnings: within days",
+    Severity.CRITICAL: "## Critical: VMs are down or at risk",
+    Severity.WARNING: "## Warnings: act within days",
 }
 
 
@@ -36,7 +36,7 @@ def _section(severity: Severity) -> Iterator[str]:
     for rule in RULES:
         if rule.severity is severity:
             page = rule.runbook.removeprefix("runbooks/")
-            after = f"{rule.for_s / MINUTE_S:.0f} min" if rule.for_s else "at once"
+            after = f"{rule.for_s / MINUTE_S:.0f} min" if rule.for_s else "immediately"
             yield f"| [`{rule.name}`]({page}) | {after} | {_message(rule)} |"
     yield ""
 

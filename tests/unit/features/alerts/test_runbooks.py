@@ -12,7 +12,7 @@ from tests.source_tree import ROOT
 
 INDEX = "README.md"
 PAGES = sorted((ROOT / "docs" / "runbooks").glob("*.md"))
-SECTIONS = ["## Look", "## Act", "## When it ends"]
+SECTIONS = ["## Diagnosis", "## Resolution", "## When the alert clears"]
 
 pages = pytest.mark.parametrize("page", PAGES, ids=lambda page: page.stem)
 
