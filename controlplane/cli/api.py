@@ -34,7 +34,7 @@ def api(invocation: Invocation, method: str, path: str, body: str | None) -> Non
     data = None if body is None else _read_body(body, is_binary=method.upper() == "PUT")
     if method.upper() == "GET":
         if data is not None:
-            raise click.UsageError("a GET request cannot have a body: leave BODY out")
+            raise click.UsageError("a GET request cannot have a body: omit BODY")
         answer = invocation.client.get(target)
     else:
         answer = invocation.client.write(method.upper(), target, data)

@@ -7,7 +7,6 @@ imports none. Nothing here may import gRPC, an HTTP framework or cryptography. E
 
 from __future__ import annotations
 
-import importlib
 import json
 import os
 import random
@@ -17,8 +16,9 @@ from collections.abc import Mapping, Sequence
 import click
 from click.exceptions import NoArgsIsHelpError
 
-from controlplane.cli.core.errors import CliError, Exit, WrongUsage
-from controlplane.cli.core.global_options import add_global_options, scan_arguments
+from controlplane.cli.core.command_tree import PROGRAM, LazyGroup, walk
+from controlplane.cli.core.errors import ApiProblem, CliError, Exit, Several, WrongUsage
+from controlplane.cli.core.global_options import refuse_repeats
 from controlplane.cli.core.invocation import (
     Invocation,
     choose_all_tenants,
@@ -31,108 +31,91 @@ from shared.errors import FieldErrors, NovacronError
 from shared.runtime import timeouts
 from shared.version import VERSION
 
-# name: (module, its click command, one line of help)
+# name: (module, its click command, summary). Its heading in the help is in core/help_pages.py.
 COMMANDS: dict[str, tuple[str, str, str]] = {
-    "up": ("cluster.up", "up", "Run a whole cell on this machine."),
-    "init": ("cluster.init", "init", "Create a cell's CAs, certificates and first admin token."),
-    "login": ("identity.login", "login", "Log in with a password, a provider or a token."),
-    "logout": ("identity.logout", "logout", "End a user's session and delete the saved token."),
-    "web": ("identity.web", "web", "Print a link that logs a browser in to the web console."),
-    "whoami": ("identity.whoami", "whoami", "Show your account, tenant and roles."),
-    "context": ("identity.contexts", "context", "List, choose and delete saved logins."),
-    "me": ("identity.me", "me", "Change how you log in, and end your sessions."),
-    "user": ("identity.user", "user", "Create users, and give them roles."),
-    "service-account": (
-        "identity.service_account",
-        "service_account",
-        "Create accounts for programs, and give them roles.",
-    ),
-    "api-key": (
-        "identity.api_key",
-        "api_key",
-        "Create and delete API keys, the tokens of programs.",
-    ),
-    "identity-provider": (
-        "identity.provider",
-        "identity_provider",
-        "Let people and programs log in with accounts from elsewhere.",
-    ),
-    "tenant": ("identity.tenant", "tenant", "Create tenants, and limit what they use."),
-    "audit": ("identity.audit", "audit", "Show who changed what, and check the records."),
-    "status": (
-        "cluster.status",
-        "status",
-        "Show VMs, nodes, the room for more and problems on one screen.",
-    ),
-    "capacity": (
-        "resources.capacity",
-        "capacity",
-        "Show the room for VMs, also after the loss of nodes.",
-    ),
-    "cost": ("costs.cost", "cost", "Show what tenants and VMs have held and cost in a month."),
-    "forecast": ("forecast.commands", "forecast", "Show when the cluster will be full."),
-    "vm": ("vm.commands", "vm", "Create, move and inspect virtual machines."),
-    "node": ("node.commands", "node", "Add, drain and inspect the nodes that run VMs."),
-    "image": ("resources.image", "image", "Import, upload and delete disk images."),
+    "vm": ("vm.commands", "vm", "Create, run, migrate and inspect virtual machines."),
+    "migration": ("vm.migration", "migration", "List, inspect and cancel live migrations."),
+    "explain": ("vm.explain", "explain", "Explain a VM's placement (same as vm explain)."),
+    "node": ("node.commands", "node", "Add, drain, fence and inspect nodes."),
     "volume": ("resources.volume", "volume", "Create volumes and attach them to VMs."),
     "network": ("resources.network", "network", "Create and delete networks for VMs."),
+    "image": ("resources.image", "image", "Upload, import and delete disk and ISO images."),
+    "template": ("resources.template", "template", "Create and delete VM templates."),
+    "flavor": ("resources.flavor", "flavor", "Create and delete flavors (predefined VM sizes)."),
     "ssh-key": ("resources.ssh_key", "ssh_key", "Add and delete SSH public keys for VMs."),
-    "flavor": ("resources.flavor", "flavor", "Create and delete flavors, the sizes of VMs."),
-    "template": ("resources.template", "template", "Create and delete templates for VMs."),
+    "backup": ("backup.commands", "backup", "Back up and restore VMs, and schedule backups."),
+    "standby": ("resources.standby", "standby", "Replicate local disks to other nodes."),
+    "status": ("cluster.status", "status", "Show an overview of the cluster."),
+    "top": ("cluster.top", "top", "Show CPU, memory and I/O use of nodes and VMs."),
+    "doctor": ("cluster.doctor", "doctor", "Find problems in the cluster and suggest fixes."),
+    "alert": ("alert.commands", "alert", "List, silence and route alerts."),
+    "events": ("cluster.events", "events", "Show past events, or follow new ones."),
+    "op": ("cluster.operations", "op", "List, wait for and cancel operations (tasks)."),
+    "capacity": ("resources.capacity", "capacity", "Show free capacity, also after node failures."),
     "placement-rule": (
         "resources.placement_rule",
         "placement_rule",
-        "Set conditions on which nodes can take which VMs.",
+        "Restrict which nodes can run which VMs.",
     ),
-    "price-list": (
-        "costs.price_list",
-        "price_list",
-        "Set the prices of VMs and volumes, from a month on.",
-    ),
-    "backup": ("backup.commands", "backup", "Back VMs up, and bring them back."),
-    "import": ("imports.commands", "imports", "Move VMs in from Proxmox VE, libvirt or files."),
-    "standby": ("resources.standby", "standby", "Keep recent copies of VMs on other nodes."),
-    "migration": ("vm.migration", "migration", "List, inspect and cancel live migrations."),
-    "op": ("cluster.operations", "op", "List, await and cancel operations."),
-    "cluster": ("cluster.commands", "cluster", "Inspect, back up and upgrade the control plane."),
+    "forecast": ("forecast.commands", "forecast", "Show when the cluster will be full."),
     "recommendation": (
         "recommendations.commands",
         "recommendation",
-        "See which VMs and volumes hold more, or less, than they need.",
+        "Find oversized, undersized and unused resources.",
     ),
-    "alert": ("alert.commands", "alert", "Show what is wrong, and silence alerts."),
-    "webhook": ("webhooks.webhook", "webhook", "Send events to other programs and to chats."),
+    "cost": ("costs.cost", "cost", "Show monthly usage and costs of tenants and VMs."),
+    "price-list": ("costs.price_list", "price_list", "Set the prices of VMs and volumes."),
+    "cluster": (
+        "cluster.commands",
+        "cluster",
+        "Configure, rebalance, back up and upgrade the cluster.",
+    ),
+    "import": ("imports.commands", "imports", "Import VMs from Proxmox VE, libvirt or files."),
+    "webhook": ("webhooks.webhook", "webhook", "Send events to HTTP endpoints and chat services."),
     "sink": ("webhooks.sink", "sink", "Send events and audit records to syslog or NATS."),
-    "events": ("cluster.events", "events", "Show past events, or follow new ones."),
-    "doctor": ("cluster.doctor", "doctor", "Find problems in the cell and suggest remedies."),
-    "top": ("cluster.top", "top", "Show how much CPU, memory and I/O nodes and VMs use."),
-    "explain": ("vm.explain", "explain", "Explain a VM's placement (same as vm explain)."),
     "api": ("api", "api", "Send one API request and print the response."),
+    "demo": ("cluster.demo", "demo", "Run a simulated sample cluster to try NovaCron."),
+    "up": ("cluster.up", "up", "Run a single-node cluster on this machine."),
+    "init": ("cluster.init", "init", "Create a new cluster's certificates and admin token."),
+    "completion": ("completion.scripts", "completion", "Print a shell completion script."),
     "version": ("version", "version", "Print the version of this command."),
+    "login": ("identity.login", "login", "Log in with a password, single sign-on or a token."),
+    "logout": ("identity.logout", "logout", "Log out and delete the saved token."),
+    "web": ("identity.web", "web", "Print a login link for the web console."),
+    "whoami": ("identity.whoami", "whoami", "Show your account, tenant and roles."),
+    "context": ("identity.contexts", "context", "List, select and delete saved logins."),
+    "me": ("identity.me", "me", "Manage your password, two-factor setup and sessions."),
+    "user": ("identity.user", "user", "Manage users and their roles."),
+    "tenant": ("identity.tenant", "tenant", "Manage tenants and their quotas."),
+    "service-account": (
+        "identity.service_account",
+        "service_account",
+        "Manage accounts for scripts and automation.",
+    ),
+    "api-key": ("identity.api_key", "api_key", "Create and delete API keys."),
+    "identity-provider": (
+        "identity.provider",
+        "identity_provider",
+        "Set up single sign-on (SSO) with OIDC or LDAP.",
+    ),
+    "audit": ("identity.audit", "audit", "Show, export and verify the audit log."),
 }
+# What the scripts of `novacron completion` call.
+COMPLETE = "__complete"
+_EPILOG = """--context, --tenant and --all-tenants also work after the command.
+
+Exit codes: 0 success, 1 error, 2 invalid usage, 3 not found, 4 conflict, 5 authentication,
+6 timeout (the operation continues), 7 no node fits, 8 control plane unavailable, 9 some of several
+targets failed.
+"""
 
 
-class LazyGroup(click.Group):
-    """Lists commands by name and imports a command's module when it is first used."""
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(COMMANDS)
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in COMMANDS:
-            return None
-        module, attribute, _ = COMMANDS[cmd_name]
-        command = getattr(importlib.import_module(f"controlplane.cli.{module}"), attribute)
-        assert isinstance(command, click.Command), "the table names click commands"
-        add_global_options(command, cmd_name)
-        return command
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, line) for name, (_, _, line) in COMMANDS.items()])
-
-
-@click.group(cls=LazyGroup, context_settings={"help_option_names": ["-h", "--help"]})
+@click.group(
+    cls=LazyGroup,
+    table=COMMANDS,
+    epilog=_EPILOG,
+    context_settings={"help_option_names": ["-h", "--help"]},
+)
 @click.option(
     "--context",
     metavar="NAME",
@@ -152,17 +135,13 @@ class LazyGroup(click.Group):
     is_flag=True,
     expose_value=False,
     callback=choose_all_tenants,
-    help="Let lists show the objects of all tenants.",
+    help="List the objects of all tenants.",
 )
 @click.version_option(VERSION, "-V", "--version", message="%(prog)s %(version)s")
 def novacron() -> None:
-    """Turn a rack of KVM nodes into one machine.
+    """Manage KVM virtual machines on a NovaCron cluster.
 
-    --context, --tenant and --all-tenants also work after the command.
-
-    Exit codes: 0 success, 1 error, 2 wrong usage, 3 not found, 4 conflict, 5 authentication,
-    6 timeout (the operation continues), 7 no node fits, 8 no replica answers or leads, 9 failed
-    for some of several targets.
+    Add --help to any command for its options and examples.
     """
 
 
@@ -177,27 +156,13 @@ def run(
     """Run one command line, print its errors to stderr and return the exit code."""
     invocation = Invocation(environ, terminal, rng)
     try:
-        _check_encoding(arguments)
-        scan_arguments(novacron, arguments, invocation)
-        if timeouts.read_factor(environ) is None:
-            raise click.UsageError(f"NOVACRON_TIMEOUT_FACTOR {timeouts.EXPECTED}")
-        status = novacron.main(
-            list(arguments), prog_name="novacron", standalone_mode=False, obj=invocation
-        )
-        # click returns the status of an Exit instead of raising it.
-        return status if isinstance(status, int) else Exit.OK
-    except click.ClickException as error:
-        if isinstance(error, click.NoSuchCommand):
-            # Imported only here: it loads difflib.
-            from controlplane.cli.core.suggestions import with_suggestion
-
-            error = with_suggestion(error)
-        if invocation.error_format == Format.JSON and not isinstance(error, NoArgsIsHelpError):
-            return _report(invocation, WrongUsage(error.format_message()))
+        return _run_command(arguments, invocation)
+    except NoArgsIsHelpError as error:
         error.show(file=terminal.err)
         return Exit.USAGE
+    except click.ClickException as error:
+        return _report(invocation, _usage_error(error))
     except CliError as error:
-        invocation.add_tenant_hint(error)
         return _report(invocation, error)
     except NovacronError as error:
         return _report(invocation, CliError(_describe(error)))
@@ -211,6 +176,54 @@ def run(
         return _report(invocation, CliError(str(error)))
     finally:
         invocation.close()
+
+
+def _run_command(arguments: Sequence[str], invocation: Invocation) -> int:
+    _check_encoding(arguments)
+    if arguments and arguments[0] == COMPLETE:
+        from controlplane.cli.completion.candidates import print_candidates
+
+        print_candidates(novacron, " ".join(arguments[1:]), invocation)
+        return Exit.OK
+    words = _scan(arguments, invocation)
+    if timeouts.read_factor(invocation.environ) is None:
+        raise click.UsageError(f"NOVACRON_TIMEOUT_FACTOR {timeouts.EXPECTED}")
+    try:
+        status = novacron.main(words, prog_name=PROGRAM, standalone_mode=False, obj=invocation)
+    except (ApiProblem, Several) as error:
+        invocation.add_tenant_hint(error)
+        if invocation.error_format != Format.JSON:
+            from controlplane.cli.core.suggestions import suggest_names
+
+            suggest_names(invocation, error)
+        raise
+    # click returns the status of an Exit instead of raising it.
+    return status if isinstance(status, int) else Exit.OK
+
+
+def _scan(arguments: Sequence[str], invocation: Invocation) -> list[str]:
+    """Return the arguments with aliases resolved, and note the format for errors.
+
+    Raises UsageError for a repeated option; click reports all other errors when it runs.
+    """
+    words = list(arguments)
+    for level in walk(novacron, arguments):
+        if level.start:
+            words[level.start - 1] = str(level.context.info_name)
+        if any("--output" in parameter.opts for parameter in level.given):
+            invocation.error_format = level.values.get("form")
+        refuse_repeats(level.context, level.given)
+    return words
+
+
+def _usage_error(error: click.ClickException) -> WrongUsage:
+    if isinstance(error, click.NoSuchCommand):
+        from controlplane.cli.core.suggestions import suggest_command
+
+        error = suggest_command(error)
+    context = error.ctx if isinstance(error, click.UsageError) else None
+    hint = f"{context.command_path} --help" if context else ""
+    return WrongUsage(error.format_message(), hint)
 
 
 def _check_encoding(arguments: Sequence[str]) -> None:
@@ -233,7 +246,7 @@ def _report(invocation: Invocation, error: CliError) -> Exit:
         invocation.terminal.tell(json.dumps(error.document()))
     else:
         for line in "\n".join(error.lines()).splitlines():
-            invocation.terminal.tell(printable(line))
+            invocation.terminal.tell(printable(line.expandtabs(4)))
     return error.exit_with()
 
 

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import inspect
 import re
-import shlex
 import textwrap
 from collections.abc import Iterator, Sequence
 
 import click
 
+from controlplane.cli.core.aliases import ALIASES, aliases_in
 from controlplane.cli.core.errors import Exit
+from controlplane.cli.core.examples import examples_of
 from controlplane.cli.main import novacron
 from tests.reference.markdown import fill
 from tests.source_tree import ROOT
@@ -20,6 +21,8 @@ NAME = "novacron"
 COMMON_FROM = 10
 # A command with at least so many options of its own has a section for them.
 LONG_FROM = 8
+# A longer example stands on a line of its own, below its purpose.
+EXAMPLE_COLUMNS = 92
 # Commands that share at least LONG_FROM options with one of these refer to it.
 MODELS = ("novacron vm create", "novacron backup plan create")
 
@@ -27,17 +30,17 @@ MODELS = ("novacron vm create", "novacron backup plan create")
 Option = tuple[str, str]
 
 HEAD = """\
-# Command line
+# Command line (CLI)
 
-`novacron` is a client of the [HTTP API](api.md). After a command, `-h` or `--help` says more than
-this page.
+`novacron` is a client of the [HTTP API](api.md). Add `-h` or `--help` to any command for its full
+description.
 
 ```sh
 novacron login --endpoint https://10.0.0.1:8443 --ca ca.crt --token-file admin.token
 novacron vm ls
 ```
 
-With an identity provider, a person and a job of a CI system log in like this:
+With single sign-on (SSO), a user and a CI job log in like this:
 
 ```sh
 novacron login --endpoint https://cloud.example.com --provider company
@@ -45,29 +48,65 @@ NOVACRON_TOKEN=$(novacron login --service-account ci --id-token-file id.jwt --pr
 ```
 """
 
+COMPLETION = """
+## Shell completion
+
+Add the line for your shell to its startup file:
+
+```sh
+eval "$(novacron completion bash)"    # ~/.bashrc
+eval "$(novacron completion zsh)"     # ~/.zshrc
+novacron completion fish | source     # ~/.config/fish/config.fish
+```
+
+The Tab key then completes commands, options, and the names of VMs, nodes and other objects. Names
+come from your current login, or from a `--context` and `--tenant` earlier on the line. If the
+cluster does not respond within two seconds, no names are offered.
+
+## Aliases
+
+An alias works in every group that has the command, as in `novacron vm list`.
+"""
+
 BEFORE = """
 ## Common options
 
-Before or after a command, as in `novacron vm ls --tenant web` with a [tenant](teams.md)'s name or
-ID; `--version` only before it:
+These work before or after a command, as in `novacron vm ls --tenant web` with a
+[tenant](teams.md)'s name or ID. `--version` works only before it.
 """
 
 AFTER = """
-After a command, where its `--help` lists them:
+These work after any command whose `--help` lists them:
 """
 
 VARIABLES = """
-An option that takes one value is refused if it is given twice.
+An option that takes one value cannot be repeated.
+
+## Progress and errors
+
+Progress and errors go to stderr. On a terminal, a copy shows a bar and the time left. In a pipe or
+log, each step and every 10% of a copy print one plain line.
+
+```text
+web-1: copying the disk  [########------------]  42%  1m 10s left
+```
+
+An error begins with its reason, followed by its [error code](problems.md). Server errors also show
+the request and trace IDs to search the logs for; `-o json` includes them for every API error.
+
+```text
+error: there is no VM 'db1'. Did you mean db-1?
+  code: not_found
+```
 
 ## JSON output
 
-Every command that calls the API takes `-o json`. Stdout then has the API's response, or
+Every command that calls the API takes `-o json`. Stdout then contains the API response, or
 `{"items": [...]}` for several targets. An error is the last line of stderr: the API's
 [problem](api.md#errors) with a `hint`.
 
-An error that is not the API's has only `code`, `detail` and `hint`; its code is `usage`, `auth`,
-`unreachable`, `wait_timed_out` or the like. With several targets, `failures` has the error of each
-`target`.
+A client-side error has only `code`, `detail` and `hint`, with a code such as `usage`, `auth`,
+`unreachable` or `wait_timed_out`. With several targets, `failures` has the error of each `target`.
 
 ## Environment variables
 
@@ -76,64 +115,38 @@ A variable overrides the login in `~/.config/novacron/config.toml`.
 | Variable | Meaning |
 | --- | --- |
 | `NOVACRON_CONTEXT` | The login to use, as `--context` does. |
-| `NOVACRON_ENDPOINT` | URLs of replicas, separated by commas. |
-| `NOVACRON_CA` | A file with the CA certificates that the replicas' certificates need. |
+| `NOVACRON_ENDPOINT` | URLs of the control-plane servers, separated by commas. |
+| `NOVACRON_CA` | A file with the CA certificates that verify these servers. |
 | `NOVACRON_TOKEN` | The token itself, not a file. |
 | `NOVACRON_TENANT` | The tenant to work in, as `--tenant` does. |
-| `NOVACRON_OUTPUT` | `table`, `json` or `name`, if `--output` is left out. |
-| `NOVACRON_TIMEOUT_FACTOR` | Longer waits on [slow machines](configuration.md#slow-machines). |
+| `NOVACRON_OUTPUT` | `table`, `json` or `name`, if `--output` is omitted. |
+| `NOVACRON_TIMEOUT_FACTOR` | Longer timeouts on [slow machines](configuration.md#slow-machines). |
 """
 
 EXITS = {
     Exit.OK: "Success.",
     Exit.ERROR: "Any other error.",
-    Exit.USAGE: "Wrong usage: an unknown command or option, or a bad value.",
+    Exit.USAGE: "Invalid usage: an unknown command or option, or a bad value.",
     Exit.NOT_FOUND: "The object does not exist.",
     Exit.CONFLICT: "The object's state does not allow it, or the name is taken.",
     Exit.AUTH: "No valid login, no permission, or an untrusted certificate.",
-    Exit.WAIT_TIMED_OUT: "`--timeout` has passed; the operation goes on.",
-    Exit.UNSCHEDULABLE: "No node fits, or a quota is used up.",
-    Exit.UNREACHABLE: "No replica answers, none leads, or the account stays over its limit.",
+    Exit.WAIT_TIMED_OUT: "`--timeout` expired; the operation continues.",
+    Exit.UNSCHEDULABLE: "No node fits, or a quota is exceeded.",
+    Exit.UNREACHABLE: "The control plane is unreachable or has no leader, or a rate limit applies.",
     Exit.PARTIAL: "The command succeeded for some targets and failed for others.",
-    Exit.INTERRUPTED: "Ctrl-C; an accepted operation goes on.",
+    Exit.INTERRUPTED: "Ctrl-C; an accepted operation continues.",
 }
-
-EXAMPLES = (
-    "novacron login --provider company",
-    "novacron me add-login company",
-    "novacron user create ada --login company:00u1ab2c",
-    "novacron user grant ada operator --in web",
-    "novacron service-account trust ci github --claim repository=acme/infra --in web",
-    "novacron identity-provider create office --ldap ldaps://dc1.corp.test --base DC=corp,DC=test",
-    "novacron identity-provider set company --client-secret-file secret",
-    "novacron identity-provider grant company ops operator --in web",
-    "novacron tenant quota web --set vms=10 --set memory=64GiB",
-    "novacron api-key create deploy --service-account ci --in web --ttl 90d",
-    "novacron vm create web-1 --image debian-13 --vcpus 2 --memory 2GiB --nic prod --ssh-key ops",
-    "novacron vm ls --label tier=web --watch",
-    "novacron vm label web-1 web-2 tier=web owner-",
-    "novacron vm set web-1 --vcpus 4 --memory 8GiB",
-    "novacron vm grow-disk web-1 root 40GiB",
-    "novacron vm move-disk web-1 root --pool fast --dry-run",
-    "novacron vm move-disk --from-pool old --pool fast --mib-per-s 50",
-    "novacron vm migrate web-1 --to n2",
-    "novacron node drain n1 --reason 'new memory'",
-    "novacron cluster rebalance --copy-disks --dry-run",
-    "novacron node join-token --node n4 >token",
-    "novacron network create prod --bridge br0 --vlan 20",
-    "novacron flavor create m.large --vcpus 2 --memory 4GiB --root 20GiB",
-    "novacron template create web --flavor m.large --image debian-13 --nic prod",
-    "novacron api GET 'vms?limit=2'",
-)
 
 
 def render() -> str:
-    """Return the whole page. Raises ValueError for a variable or an example that does not fit."""
+    """Return the whole page. Raises ValueError for an undocumented variable."""
     _check_variables()
     top = click.Context(novacron, info_name=NAME)
     page = _Page(top)
     links = ", ".join(f"[{each.info_name}](#{_anchor(each.command_path)})" for each in _groups(top))
     lines = [HEAD, fill(f"**Groups**: {links}; and [single commands](#single-commands).")]
+    lines += [COMPLETION, "| Alias | Command |", "| --- | --- |"]
+    lines += [f"| `{alias}` | `{'`, `'.join(names)}` |" for alias, names in ALIASES.items()]
     lines += [BEFORE, *map(_item, _options(top)), AFTER, *map(_item, page.common), VARIABLES]
     lines += ["## Exit codes\n", "| Code | Meaning |", "| --- | --- |"]
     lines += [f"| {code.value} | {EXITS[code]} |" for code in Exit]
@@ -147,11 +160,7 @@ class _Page:
     """Writes the entries of all commands, and explains only once what many of them take."""
 
     def __init__(self, top: click.Context) -> None:
-        # The test of all documented commands refuses a wrong one.
-        self._examples = {
-            find_command(shlex.split(example)[1:])[0].command_path: example for example in EXAMPLES
-        }
-        self._options = {each.command_path: _options(each) for each in _commands(top)}
+        self._options = {each.command_path: _options(each) for each in all_commands(top)}
         takers: dict[Option, list[str]] = {}
         for path, options in self._options.items():
             for option in options:
@@ -187,9 +196,10 @@ class _Page:
         yield from sections
 
     def _details(self, path: str) -> Iterator[str]:
-        """Yield items for a command's example, its own options and those of its model."""
-        if example := self._examples.get(path):
-            yield f"- `{example}`"
+        """Yield items for a command's examples, its own options and those of its model."""
+        for purpose, example in examples_of(path):
+            separator = " " if len(purpose + example) <= EXAMPLE_COLUMNS else "\n  "
+            yield f"- {purpose}:{separator}`{example}`"
         yield from map(_item, self._own(path))
         if model := self._model(path):
             taken = {names for names, _ in self._options[path]}
@@ -225,11 +235,11 @@ def _groups(context: click.Context) -> list[click.Context]:
     return [each for each in _subcommands(context) if isinstance(each.command, click.Group)]
 
 
-def _commands(context: click.Context) -> Iterator[click.Context]:
+def all_commands(context: click.Context) -> Iterator[click.Context]:
     """Yield all commands below a group, also those of groups in it."""
     for inner in _subcommands(context):
         if isinstance(inner.command, click.Group):
-            yield from _commands(inner)
+            yield from all_commands(inner)
         else:
             yield inner
 
@@ -282,7 +292,8 @@ def find_command(words: Sequence[str]) -> tuple[click.Context, list[str]]:
         _, rest, _ = context.command.make_parser(context).parse_args(rest)
         if not rest:
             break
-        name = rest.pop(0)
+        word = rest.pop(0)
+        name = aliases_in(context.command.list_commands(context)).get(word, word)
         command = context.command.get_command(context, name)
         if command is None:
             raise click.UsageError(f"there is no command {name!r}")

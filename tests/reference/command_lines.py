@@ -23,6 +23,7 @@ import agent.__main__
 import controlplane.__main__
 import vault.__main__
 from controlplane.api.route import BASE, Route
+from controlplane.cli.core.aliases import aliases_in
 from controlplane.cli.main import novacron
 from controlplane.registry import ROUTES
 from shared.runtime import daemon
@@ -81,7 +82,8 @@ def fault_of(line: CommandLine) -> str | None:
 def _is_named(name: str, words: Sequence[str]) -> bool:
     """Return whether a text names a command without its program, such as ``vm rm``."""
     group = novacron.get_command(click.Context(novacron), name)
-    return isinstance(group, click.Group) and words[:1] != [] and words[0] in group.commands
+    commands = group.commands if isinstance(group, click.Group) else {}
+    return bool(words) and words[0] in {*commands, *aliases_in(commands)}
 
 
 def _parted(document: str) -> tuple[str, list[str]]:

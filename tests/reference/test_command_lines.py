@@ -2,14 +2,25 @@
 
 from __future__ import annotations
 
+import shlex
+
 import pytest
 
+from controlplane.cli.core.examples import EXAMPLES, examples_of
+from tests.reference.cli import find_command
 from tests.reference.command_lines import CommandLine, command_lines, fault_of
 
 
 def test_the_programs_accept_every_documented_command() -> None:
     faults = [f"{line}\n    {fault}" for line in command_lines() if (fault := fault_of(line))]
     assert not faults, "\n".join(faults)
+
+
+def test_every_example_in_the_help_parses() -> None:
+    for path in EXAMPLES:
+        assert find_command(path.split())[0].command_path == f"novacron {path}"
+        for _, example in examples_of(f"novacron {path}"):
+            assert fault_of(CommandLine("help", tuple(shlex.split(example)), True)) is None, example
 
 
 def test_commands_are_found() -> None:

@@ -122,7 +122,9 @@ class Client:
         rng: random.Random,
         token: Callable[[], str] | None = None,
         traceparent: str = "",
+        connect_timeout_s: float | None = None,
     ) -> None:
+        self._connect_timeout_s = connect_timeout_s or CONNECT_TIMEOUT_S
         self.traceparent = traceparent or new_traceparent()
         self._endpoints = [parse_endpoint(url) for url in context.endpoints]
         self._token = token or (lambda: context.token)
@@ -316,7 +318,7 @@ class Client:
                 if attempt == ATTEMPTS or not _is_temporary(error):
                     raise
                 if attempt == 1:
-                    self._terminal.tell(f"{error}; trying again")
+                    self._terminal.tell(f"{error}; retrying")
             self._terminal.sleep(next(delays))
         raise AssertionError("the last attempt returns or raises")
 
@@ -410,15 +412,13 @@ class Client:
             return self._connection
         message = f"cannot reach the API: {'; '.join(faults)}"
         if untrusted == len(faults):
-            hint = (
-                clock_hint or "check the address, and log in with the CA of this cell (--ca FILE)"
-            )
+            hint = clock_hint or "check the address, and log in with this cluster's CA (--ca FILE)"
             raise Untrusted(message, hint)
-        raise Unreachable(message, "check the address, and that a replica runs there")
+        raise Unreachable(message, "check the address, and that the control plane is running")
 
     def _connect(self, endpoint: Endpoint) -> http.client.HTTPSConnection:
         connection = http.client.HTTPSConnection(
-            endpoint.host, endpoint.port, timeout=CONNECT_TIMEOUT_S, context=self._tls
+            endpoint.host, endpoint.port, timeout=self._connect_timeout_s, context=self._tls
         )
         try:
             connection.connect()
@@ -529,12 +529,12 @@ def _is_temporary(error: CliError) -> bool:
 
 
 def _lost(method: str, host: str, error: Exception) -> Unreachable:
-    message = f"the connection to {host} broke: {_reason(error)}"
+    message = f"the connection to {host} was lost: {_reason(error)}"
     if method == "GET":
         return Unreachable(message)
     return Interrupted(
         f"{message}; the change may or may not have been made",
-        "check whether the change was made before you repeat it",
+        "check whether the change was made before you retry",
     )
 
 

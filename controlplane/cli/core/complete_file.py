@@ -45,4 +45,4 @@ def complete_file(file: Path, *, force: bool) -> Iterator[BinaryIO]:
 
 
 def _exists_error(file: Path) -> CliError:
-    return CliError(f"{file} exists already", "choose another name, or replace it with --force")
+    return CliError(f"{file} already exists", "choose another name, or replace it with --force")

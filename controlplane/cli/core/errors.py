@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import ClassVar
 
 import msgspec
@@ -106,7 +107,7 @@ class Detached(CliError):
 
     def lines(self) -> list[str]:
         resume = [f"  wait again: {self.hint}"] if self.hint else []
-        undo = [f"  undo it:    {self.undo}"] if self.undo else []
+        undo = [f"  cancel it:  {self.undo}"] if self.undo else []
         return [*_failure_lines(self.failures), str(self), *resume, *undo]
 
 
@@ -129,16 +130,17 @@ class ProblemError(CliError):
 
     def lines(self) -> list[str]:
         problem = self.problem
-        title = problem.title or problem.code or "the request failed"
-        about = f"{self.about}: " if self.about else ""
-        lines = [f"error: {about}{title} ({problem.code or 'no code'}, status {problem.status})"]
-        if problem.detail and problem.detail != problem.title:
-            lines.append(f"  {problem.detail}")
+        # The title of a problem with a code only repeats that code.
+        title = "" if problem.code and problem.detail else problem.title
+        reason = ": ".join(dict.fromkeys(filter(None, (title, problem.detail))))
+        lines = [f"error: {reason or 'the request failed'}"]
         lines += [f"  {place_of(e.pointer)}: {e.message} ({e.code})" for e in problem.errors]
-        if problem.request_id:
-            lines.append(f"  request: {problem.request_id}")
-        if self.trace:
-            lines.append(f"  trace: {self.trace}")
+        facts = {"operation": self.about, "code": problem.code}
+        if problem.status and not problem.code:
+            facts["status"] = str(problem.status)
+        if problem.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            facts |= {"request": problem.request_id, "trace": self.trace}
+        lines += [f"  {label}: {value}" for label, value in facts.items() if value]
         return [*lines, *([f"  try: {self.hint}"] if self.hint else [])]
 
     def document(self) -> dict[str, object]:
@@ -220,12 +222,12 @@ _EXIT_BY_STATUS = {
     504: Exit.UNREACHABLE,
 }
 _HINT_BY_CODE = {
-    "outcome_unknown": "check whether the change was made before you repeat it",
-    "name_taken": "choose another one, or delete what has it and wait until that is gone",
+    "outcome_unknown": "check whether the change was made before you retry",
+    "name_taken": "choose another name, or delete the existing object and wait until it is gone",
     "upgrade_unfinished": "novacron cluster status, which shows what blocks the upgrade",
-    "no_leader": "repeat in a few seconds; `novacron cluster status` shows the leader",
-    "source_unreachable": "check that the source runs, and that the vault reaches it by ssh",
-    "too_many_requests": "stop what else uses this account, or have the limit raised",
+    "no_leader": "retry in a few seconds; `novacron cluster status` shows the leader",
+    "source_unreachable": "check that the source is up and that the vault can reach it over SSH",
+    "too_many_requests": "stop other clients that use this account, or ask for a higher rate limit",
 }
 _HINT_BY_STATUS = {
     401: "log in again: novacron login --user NAME, --provider NAME, or --token-file FILE",

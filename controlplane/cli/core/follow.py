@@ -41,7 +41,7 @@ def follow(invocation: Invocation, query: Query, since: str) -> Iterator[msgspec
         except (Unreachable, ApiProblem) as error:
             if error.exit_with() is not Exit.UNREACHABLE:
                 raise
-            invocation.terminal.tell(f"{error}; trying again")
+            invocation.terminal.tell(f"{error}; retrying")
         invocation.terminal.sleep(next(streams.delays))
 
 

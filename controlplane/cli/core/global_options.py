@@ -25,7 +25,9 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format, Output
 
 # These commands never call the API, and take no --output.
-LOCAL = frozenset({"up", "init", "version", "context rm", "context use", "cluster restore"})
+LOCAL = frozenset(
+    {"up", "demo", "init", "completion", "version", "context rm", "context use", "cluster restore"}
+)
 # The output of these commands is a file, a log or a console, whatever the format.
 RAW_OUTPUT = frozenset(
     {"api", "audit export", "cluster backup", "cost export"}
@@ -50,16 +52,12 @@ _ERROR_OUTPUT = click.Option(
     ["-o", "--output", "form"],
     type=_FORMATS,
     expose_value=False,
-    help="With json, errors are JSON; the output stays the same.",
+    help="With json, print errors as JSON; other output is unchanged.",
 )
 
 
 def add_global_options(command: click.Command, path: str) -> None:
-    """Add the options that a command lacks, or each command of a group; may be repeated."""
-    if isinstance(command, click.Group):
-        for name, inner in command.commands.items():
-            add_global_options(inner, f"{path} {name}")
-        return
+    """Add the options that a command lacks; may be repeated."""
     declared = {name for parameter in command.params for name in parameter.opts}
     command.params += [option for option in _SCOPE_OPTIONS if declared.isdisjoint(option.opts)]
     if "--output" in declared or path in LOCAL:
@@ -72,28 +70,8 @@ def add_global_options(command: click.Command, path: str) -> None:
     command.callback = _with_output(command.callback)
 
 
-def scan_arguments(top: click.Group, arguments: Sequence[str], invocation: Invocation) -> None:
-    """Note the format for errors, and raise UsageError for a repeated option that takes one value.
-
-    click would keep only the last value. It reports all other errors when it runs the command.
-    """
-    command: click.Command | None = top
-    context, name, rest = None, "novacron", list(arguments)
-    while command is not None:
-        context = click.Context(
-            command, context, name, resilient_parsing=True, ignore_unknown_options=True
-        )
-        values, rest, given = command.make_parser(context).parse_args(rest)
-        if any("--output" in parameter.opts for parameter in given):
-            invocation.error_format = values.get("form")
-        _refuse_repeats(context, given)
-        if not rest or not isinstance(command, click.Group):
-            return
-        name = rest.pop(0)
-        command = command.get_command(context, name)
-
-
-def _refuse_repeats(context: click.Context, given: Sequence[click.Parameter]) -> None:
+def refuse_repeats(context: click.Context, given: Sequence[click.Parameter]) -> None:
+    """Raise UsageError for a repeated option that takes one value: click would keep the last."""
     options = [option for option in given if isinstance(option, click.Option)]
     counts = Counter(option.name for option in options if not _may_repeat(option))
     errors = []

@@ -29,7 +29,7 @@ from controlplane.cli.core.terminal import Terminal
 from shared.errors import NotFound
 
 DEFAULT_INTERVAL_S = 2.0
-OUTPUT_HELP = "Output format; json is the API's own response."
+OUTPUT_HELP = "Output format; json prints the API response."
 _DURATIONS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -186,7 +186,7 @@ def once_each(
     known: dict[str, str] = {}
     for key, value in pairs:
         if known.setdefault(key, value) != value:
-            detail = f"{key} has two values, {known[key]!r} and {value!r}: give one"
+            detail = f"{key} has two values, {known[key]!r} and {value!r}: specify only one"
             raise click.BadParameter(detail, param=parameter)
     return pairs
 
@@ -200,7 +200,7 @@ def choose_context(context: click.Context, _: click.Parameter, name: str | None)
     if name is None or invocation is None:
         return
     if invocation.context_name not in (None, name):
-        message = f"--context is both {invocation.context_name!r} and {name!r}: give one"
+        message = f"--context is both {invocation.context_name!r} and {name!r}: specify only one"
         raise click.UsageError(message, context)
     invocation.context_name = name
 
@@ -213,10 +213,10 @@ def choose_tenant(context: click.Context, _: click.Parameter, name: str | None) 
     if not name:
         raise click.UsageError("--tenant needs the name of a tenant", context)
     if invocation.tenant not in (None, name):
-        message = f"--tenant is both {invocation.tenant!r} and {name!r}: give one"
+        message = f"--tenant is both {invocation.tenant!r} and {name!r}: specify only one"
         raise click.UsageError(message, context)
     if invocation.every_tenant:
-        raise click.UsageError("--tenant and --all-tenants exclude each other", context)
+        raise click.UsageError("--tenant and --all-tenants are mutually exclusive", context)
     invocation.tenant = name
 
 
@@ -226,7 +226,7 @@ def choose_all_tenants(context: click.Context, _: click.Parameter, value: bool) 
     if not value or invocation is None:
         return
     if invocation.tenant is not None:
-        raise click.UsageError("--tenant and --all-tenants exclude each other", context)
+        raise click.UsageError("--tenant and --all-tenants are mutually exclusive", context)
     invocation.every_tenant = True
 
 
@@ -264,7 +264,7 @@ def watch_options(function: Function) -> Function:
         type=Duration(),
         default=DEFAULT_INTERVAL_S,
         show_default="2s",
-        help="Time between two refreshes of --watch.",
+        help="Refresh interval for --watch.",
     )
     watch = click.option("-w", "--watch", is_flag=True, help="Refresh the output until Ctrl-C.")
     return watch(interval(function))

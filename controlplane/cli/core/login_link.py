@@ -14,6 +14,6 @@ def new_link(client: Client) -> LoginLinkView:
 def browser_step(client: Client) -> str:
     """Return two lines of text with a new link. Raises CliError."""
     return (
-        "In a browser, once and within 5 minutes (`novacron web` prints another link):\n"
+        "Web console (single-use link, valid for 5 minutes; `novacron web` prints a new one):\n"
         f"  {new_link(client).url}"
     )

@@ -36,7 +36,7 @@ _COLOURS = {
 }
 _COLOUR_OF = {word: colour for colour, words in _COLOURS.items() for word in words}
 _WARNING_STATES = frozenset(
-    {"node silent", "node off", "libvirt silent", "starts no guests", "cordoned"}
+    {"node unreachable", "node off", "libvirt unreachable", "cannot start guests", "cordoned"}
 )
 
 
@@ -115,7 +115,7 @@ def render_table(table: Table, *, coloured: bool = False) -> str:
 def tint(text: str) -> str:
     """Return ``text`` in the colour of the state that it names; other text stays plain.
 
-    A healthy state with a warning, such as "Running, node silent", is not green.
+    A healthy state with a warning, such as "Running, node unreachable", is not green.
     """
     state, *notes = text.lower().split(", ")
     colour = _COLOUR_OF.get(state.split(",")[0].split(" ")[0])

@@ -17,7 +17,7 @@ from shared.text.text_files import read_given
 password_option = click.option(
     "--password-file",
     type=Path,
-    help="File with the password; - reads stdin.  [default: ask for it]",
+    help="File with the password; - reads stdin.  [default: prompt]",
 )
 
 
@@ -32,7 +32,7 @@ def read_password(
     Raises CliError for an unreadable or empty file, UsageError without a terminal.
     """
     if file is None:
-        return ask(terminal, question, f"give it with {option}", hidden=True)
+        return ask(terminal, question, f"use {option}", hidden=True)
     try:
         password = read_given(file).removesuffix("\n").removesuffix("\r")
     except TextUnreadable as error:
@@ -45,8 +45,8 @@ def read_password(
 def read_new_password(terminal: Terminal, file: Path | None, question: str = "New password") -> str:
     """Return a new password, asking for it twice. Raises CliError if the two differ."""
     password = read_password(terminal, file, question)
-    if file is None and read_password(terminal, None, "The same again") != password:
-        raise CliError("the two passwords differ; nothing was changed")
+    if file is None and read_password(terminal, None, "Repeat password") != password:
+        raise CliError("the passwords do not match; nothing was changed")
     return password
 
 

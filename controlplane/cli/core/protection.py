@@ -12,7 +12,7 @@ def add_protection(group: click.Group, collection: str, metavar: str) -> None:
     things = "VMs" if collection == "vms" else collection
     for verb, line, protected in (
         ("protect", f"Protect {things} from deletion.", True),
-        ("unprotect", f"Allow the deletion of {things} again.", False),
+        ("unprotect", f"Remove deletion protection from {things}.", False),
     ):
         changes: dict[str, object] = {"protected": protected}
         group.add_command(patch_command(verb, f"{verb}ed", line, collection, metavar, changes))

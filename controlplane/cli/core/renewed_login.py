@@ -87,7 +87,8 @@ class RenewedLogin:
             # The file does not say how the login began: commands of 0.5 refuse a further field.
             login_commands = (*provider_logins(client), f"novacron login --user {login.user}")
             raise NotLoggedIn(
-                f"the login of {login.user} has ended", ", or ".join(login_commands)
+                f"the session of {login.user} has expired or was revoked",
+                ", or ".join(login_commands),
             ) from error
         finally:
             client.close()

@@ -23,6 +23,7 @@ from shared.runtime.streams import abandon, writable
 
 CLEAR_SCREEN = "\x1b[2J\x1b[H"
 CLEAR_LINE = "\r\x1b[K"
+DEFAULT_COLUMNS = 80
 TYPED_BYTES_MAX = 16 * 1024
 
 
@@ -34,6 +35,7 @@ class Terminal:
         self._err = writable(err or sys.stderr)
         self._pending: list[str] | None = None
         self._prints_to_stderr = False
+        self._shows_status = False
 
     @property
     def err(self) -> TextIO:
@@ -58,6 +60,15 @@ class Terminal:
     @property
     def coloured(self) -> bool:
         return self.stdout_is_tty and not os.environ.get("NO_COLOR")
+
+    @property
+    def status_columns(self) -> int:
+        """The length of the longest line of stderr that does not wrap."""
+        try:
+            columns = os.get_terminal_size(self._err.fileno()).columns
+        except OSError:
+            columns = 0
+        return (columns or DEFAULT_COLUMNS) - 1  # A serial console reports 0.
 
     def print(self, text: str) -> None:
         if self._prints_to_stderr:
@@ -89,6 +100,8 @@ class Terminal:
 
     def tell(self, text: str) -> None:
         """Print a message for the user to stderr, apart from the data."""
+        if self._shows_status:
+            self.status("")
         self._err.write(text + "\n")
         self._err.flush()
 
@@ -99,7 +112,8 @@ class Terminal:
 
     def status(self, text: str) -> None:
         """Replace the current line of stderr; call it only on a terminal."""
-        self._err.write(CLEAR_LINE + text)
+        self._shows_status = bool(text)
+        self._err.write(CLEAR_LINE + text[: self.status_columns])
         self._err.flush()
 
     @contextlib.contextmanager

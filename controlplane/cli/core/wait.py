@@ -26,40 +26,18 @@ from controlplane.cli.core.errors import (
     WaitTimedOut,
 )
 from controlplane.cli.core.invocation import Invocation
+from controlplane.cli.core.operation_progress import OperationProgress
 from controlplane.cli.core.output import Format, Output, printable
-from controlplane.cli.core.rebalance_moves import ENDED, line_of, run_of, summary_of
 from controlplane.cli.core.terminal import Terminal
-from shared.journals.rebalancing import REBALANCE
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # One long poll: short enough to show each phase, long enough to cause little load.
 POLL_S = 2
+TERMINAL_POLL_S = 1
 # An election or a replica's restart takes less than this; the API may not respond meanwhile.
 PATIENCE_S = 60.0 * TIMEOUT_FACTOR
 # Minimum time between two polls, for responses that come back at once.
 POLL_PERIOD_MIN_S = 0.5
-# A placement that takes longer than this waits for free resources.
-PLACING_S = 3.0
-
-# What the steps of imports do. Their notes are shown as they appear, and after a failure: an undo
-# can take ten minutes, and the notes hold the commands that a person can run meanwhile.
-_IMPORT_STEPS = {
-    "import.copy": {"admit": "waits for its turn"},
-    "vm.import": {
-        "place": "finds a node",
-        "stop": "the old guest shuts down",
-        "rest": "copies the rest",
-        "fetch": "the node gets the disks",
-        "use": "checks that the old guest is still off",
-        "run": "the guest starts here",
-        "follow": "the disks follow",
-    },
-    "import.back": {
-        "ask": "asks the source",
-        "stop": "the guest here shuts down",
-        "start": "the old guest starts",
-    },
-}
 
 SUCCEEDED = frozenset({"succeeded"})
 
@@ -140,7 +118,7 @@ def await_operation(invocation: Invocation, started: Started, until_s: float | N
 
     Raises WaitTimedOut, Detached, Unreachable, ApiProblem.
     """
-    progress = _Progress(invocation, started)
+    progress = OperationProgress(invocation, started.name)
     try:
         return _until_ended(invocation, started, until_s, progress)
     except KeyboardInterrupt:
@@ -210,7 +188,7 @@ def _detached_from_submitting(
     uncertain, *later = left
     operations = [each.operation for each in started]
     lines = [f"interrupted; {_title(each)} continues" for each in started] or ["interrupted"]
-    lines.append(f"{uncertain} may or may not have been accepted: check before you repeat it")
+    lines.append(f"{uncertain} may or may not have been accepted: check before you retry")
     if later:
         lines.append(f"not submitted: {' '.join(later)}")
     command = resume(*(operation.id for operation in operations)) if operations else ""
@@ -227,15 +205,16 @@ def _detached_from_waiting(
 
 
 def _until_ended(
-    invocation: Invocation, started: Started, until_s: float | None, progress: _Progress
+    invocation: Invocation, started: Started, until_s: float | None, progress: OperationProgress
 ) -> Response:
     terminal = invocation.terminal
     answer, answered_at_s = started.answer, terminal.monotonic_s()
     while True:
         operation = answer.decode(OperationView)
-        progress.show(operation)
         if has_ended(operation):
+            progress.show_end(operation)
             return answer
+        progress.show(operation)
         now_s = terminal.monotonic_s()
         if until_s is not None and now_s >= until_s:
             ended = _poll_once(invocation, operation.id)
@@ -243,11 +222,11 @@ def _until_ended(
                 return ended
             why = f": {operation.waits}" if operation.waits else ""
             raise WaitTimedOut(
-                f"{_title(started)} did not end in time; it continues{why}", resume(operation.id)
+                f"{_title(started)} did not finish in time; it continues{why}", resume(operation.id)
             )
         if now_s > answered_at_s + PATIENCE_S:
             raise Unreachable(
-                f"no replica has answered for {now_s - answered_at_s:.0f} s; "
+                f"the control plane has not responded for {now_s - answered_at_s:.0f} s; "
                 f"{_title(started)} continues",
                 resume(operation.id),
             )
@@ -261,7 +240,8 @@ def _poll(
 ) -> Response | None:
     """Send one long poll for an operation; return None while no replica can answer."""
     left_s = math.inf if until_s is None else until_s - now_s
-    wait_s = POLL_S if left_s >= POLL_S else max(1, math.ceil(left_s))
+    poll_s = TERMINAL_POLL_S if invocation.terminal.stderr_is_tty else POLL_S
+    wait_s = poll_s if left_s >= poll_s else max(1, math.ceil(left_s))
     path, query = path_of("operations", operation_id), (("wait", wait_s),)
     answer = _answer_of(lambda: invocation.client.get(path, query, wait_s))
     too_soon = invocation.terminal.monotonic_s() - now_s < POLL_PERIOD_MIN_S
@@ -300,87 +280,3 @@ def _print_json(output: Output, bodies: Sequence[bytes], *, single: bool) -> Non
 
 def _title(started: Started) -> str:
     return f"{started.operation.kind} of {started.name} ({started.operation.id})"
-
-
-class _Progress:
-    """Shows progress: on a terminal in one line that is rewritten, elsewhere a line per phase."""
-
-    def __init__(self, invocation: Invocation, started: Started) -> None:
-        self._terminal = invocation.terminal
-        self._client = invocation.client
-        self._journal: object = None
-        self._moves = ""
-        self._head = f"{started.operation.kind} {started.name}"
-        self._name = started.name
-        self._began_s = self._terminal.monotonic_s()
-        self._printed: set[str] = set()
-
-    def show(self, operation: OperationView) -> None:
-        elapsed_s = self._terminal.monotonic_s() - self._began_s
-        text = f"{self._head}: {_describe(operation)}"
-        if operation.kind == REBALANCE:
-            self._show_moves(operation)
-        if self._terminal.stderr_is_tty:
-            self._terminal.status(f"{text}{self._moves}  {elapsed_s:.0f}s")
-        elif not has_ended(operation):
-            self._print_once(text)
-        if operation.kind in _IMPORT_STEPS and operation.state not in SUCCEEDED:
-            self._show_notes(operation)
-        if operation.waits:
-            self._print_once(f"{self._name} is waiting: {operation.waits}")
-        elif operation.phase in {"place", "permit", "pending"} and elapsed_s >= PLACING_S:
-            self._print_once(
-                f"{self._name} is waiting for a node that can run it: "
-                f"novacron vm explain {self._name}"
-            )
-
-    def close(self) -> None:
-        if self._terminal.stderr_is_tty:
-            self._terminal.status("")
-
-    def _show_moves(self, operation: OperationView) -> None:
-        if not has_ended(operation):
-            self._show_notes(operation)
-        if operation.details == self._journal:
-            return
-        try:
-            moves = run_of(self._client, operation).moves
-        except (Unreachable, ApiProblem):
-            return  # the next poll tries again
-        self._journal = operation.details
-        self._moves = f": {summary_of(moves)}" if moves else ""
-        for move in moves:
-            if move.state in ENDED:
-                self._print_once(line_of(move))
-
-    def _show_notes(self, operation: OperationView) -> None:
-        if operation.kind != REBALANCE and operation.error is not None and not has_ended(operation):
-            self._print_once(f"{self._name} is being undone: {operation.error.detail}")
-        for note in operation.notes:
-            if note != operation.waits:
-                self._print_once(f"{self._name}: {note}")
-
-    def _print_once(self, text: str) -> None:
-        if text in self._printed:
-            return
-        self._printed.add(text)
-        if self._terminal.stderr_is_tty:
-            self._terminal.status("")
-        self._terminal.tell(printable(text))
-
-
-def _describe(operation: OperationView) -> str:
-    words = [operation.state]
-    if operation.phase and not has_ended(operation):
-        done = sum(step.state == "done" for step in operation.steps)
-        steps = f" ({done}/{len(operation.steps)})" if operation.steps else ""
-        words.append(printable(operation.phase) + steps)
-        does = _IMPORT_STEPS.get(operation.kind, {}).get(operation.phase)
-        if does is not None and operation.error is None:
-            words.append(does)
-    progress = operation.progress
-    if progress is not None and progress.percent is not None:
-        words.append(f"{progress.percent:.0f}%")
-    if progress is not None and progress.eta_s is not None:
-        words.append(f"about {progress.eta_s:.0f}s left")
-    return ", ".join(words)

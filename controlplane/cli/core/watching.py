@@ -30,4 +30,4 @@ def _show_once(terminal: Terminal, view: Callable[[], None]) -> None:
     except (Unreachable, ApiProblem) as error:
         if error.exit_with() is not Exit.UNREACHABLE:
             raise
-        terminal.tell(f"{error}; trying again")
+        terminal.tell(f"{error}; retrying")

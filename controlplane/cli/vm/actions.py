@@ -33,9 +33,9 @@ _WITH_DRY_RUN = frozenset({"start", "stop"})
 # action: (help text, past participle for the result)
 _PLAIN_ACTIONS = {
     "start": ("Start stopped VMs.", "started"),
-    "stop": ("Power VMs off at once, without a shutdown of the guest.", "stopped"),
-    "reboot": ("Ask guests to reboot.", "rebooted"),
-    "reset": ("Reset VMs at once, without a shutdown of the guest.", "reset"),
+    "stop": ("Power off VMs immediately, without a guest shutdown.", "stopped"),
+    "reboot": ("Reboot VMs gracefully.", "rebooted"),
+    "reset": ("Hard-reset VMs, without a guest shutdown.", "reset"),
     "pause": ("Pause running VMs.", "paused"),
     "resume": ("Resume paused VMs.", "resumed"),
 }
@@ -90,7 +90,7 @@ def shutdown(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Ask guests to shut down, and power off those that do not."""
+    """Shut down VMs gracefully; power them off after a deadline."""
 
     def submit(vm: str) -> Response:
         path = path_of("vms", vm, "actions", "shutdown")
@@ -106,18 +106,16 @@ def shutdown(
 
 def _shutdown_result(operation: OperationView) -> str:
     forced = any(step.name == "stop" for step in operation.steps)
-    return "did not shut down in time, and was stopped" if forced else "shut down"
+    return "did not shut down in time, and was powered off" if forced else "shut down"
 
 
 @click.command()
 @click.argument("vms", metavar="VM...", nargs=-1, required=True)
-@click.option(
-    "--to", "destination", metavar="NODE", help="Destination node.  [default: the best one]"
-)
+@click.option("--to", "destination", metavar="NODE", help="Destination node.  [default: automatic]")
 @click.option(
     "--with-group",
     is_flag=True,
-    help="Also move the VMs that must run together with it (--affinity), one after the other.",
+    help="Also migrate the VMs that must run with it (--affinity), one at a time.",
 )
 @dry_run_option
 @output_option
@@ -133,7 +131,7 @@ def migrate(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Move VMs to another node: live if they run, else with copies of their files."""
+    """Migrate VMs to another node, live if they are running."""
 
     body: Document = {} if destination is None else {"destination": destination}
     if with_group:  # replicas of 0.4 do not know the field
@@ -178,7 +176,7 @@ def remove(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Delete VMs and their disks, and the copies that standbys keep of them."""
+    """Delete VMs, their disks and their standby copies."""
 
     def submit(vm: str) -> Response:
         return invocation.client.delete(path_of("vms", vm), DRY_RUN if dry_run else ())
@@ -188,7 +186,7 @@ def remove(
         return
     asks = not yes and invocation.terminal.stdin_is_tty
     has_copies = asks and any(copies_of(invocation, vm).copies for vm in vms)
-    also = ", with the copies that standbys keep of them" if has_copies else ""
+    also = ", including standby copies" if has_copies else ""
     confirm(invocation, f"Delete {', '.join(vms)} and all disks{also}?", yes=yes)
     order = {"action": "delete"}
     change(invocation, vms, form, submit, "deleted", no_wait, timeout, order=order)

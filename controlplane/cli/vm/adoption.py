@@ -51,7 +51,7 @@ def adopt(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Adopt existing libvirt domains of a node as VMs: all of them, or those named.
+    """Adopt a node's existing libvirt domains as VMs. Without DOMAIN, all are adopted.
 
     They keep their names, UUIDs and definitions, and guests are not affected. Until you manage them
     (--manage or `novacron vm manage`), NovaCron only lists them and counts their resources.
@@ -125,10 +125,10 @@ def release_vms(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Release VMs: NovaCron forgets them, and they go on as plain domains of libvirt.
+    """Stop managing VMs and leave them as plain libvirt domains.
 
-    They keep their disks, also volumes that are attached, and run on. Those that should run start
-    with their node from then on. --dry-run lists what else changes.
+    The guests keep running, and keep their disks and attached volumes. VMs that are set to run get
+    libvirt's autostart. --dry-run lists all other changes.
     """
     if dry_run:
         show_dry_runs(invocation, form, distinct(vms), lambda vm: _plan_release(invocation, vm))
@@ -148,7 +148,7 @@ def manage_vms(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Manage adopted VMs that NovaCron only watches. Guests are not affected.
+    """Take control of adopted VMs that are only watched. Guests are not affected.
 
     This marks the domains as NovaCron's in their metadata and turns off libvirt's autostart: from
     then on NovaCron starts them, also after a crash.
@@ -206,13 +206,13 @@ def _release(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    question = f"Release {', '.join(vms)}? NovaCron will not restart or migrate them any more."
+    question = f"Release {', '.join(vms)}? NovaCron will no longer restart or migrate them."
     confirm(invocation, question, yes=yes)
 
     def submit(vm: str) -> Response:
         return invocation.client.post(path_of("vms", vm, "actions", "release"))
 
-    change(invocation, vms, form, submit, "released; its domain is libvirt's own", no_wait, timeout)
+    change(invocation, vms, form, submit, "released as a plain libvirt domain", no_wait, timeout)
 
 
 def _table(domains: Sequence[ForeignDomainView]) -> Table:
@@ -249,4 +249,4 @@ def _limits(domains: Sequence[ForeignDomainView]) -> Iterator[str]:
             if reasons:
                 yield f"{each.name} cannot {what}: {'; '.join(reasons)}"
     if possible:
-        yield "NovaCron changes no size, disks or snapshots of adopted VMs: use virsh for that"
+        yield "NovaCron cannot change the size, disks or snapshots of adopted VMs: use virsh"

@@ -121,7 +121,9 @@ def _answers(
         if attempt == 1:
             first = waiting[0].problem
             detail = "" if first is None else f": {first.detail}"
-            invocation.terminal.tell(f"{len(waiting)} of {len(items)} wait{detail}; trying again")
+            invocation.terminal.tell(
+                f"{len(waiting)} of {len(items)} are waiting{detail}; retrying"
+            )
         invocation.terminal.sleep(next(delays))
     return [_answer(item) for item in items]
 
@@ -139,7 +141,7 @@ def _interrupted(
     accepted = [each for each in answers.values() if isinstance(each, Response)]
     operations = [each.decode(OperationView) for each in accepted if each.body != bytes(_NOTHING)]
     lines = ["interrupted"]
-    lines.append(f"{' '.join(part)} may or may not have been accepted: check before you repeat it")
+    lines.append(f"{' '.join(part)} may or may not have been accepted: check before you retry")
     if later:
         lines.append(f"not submitted: {' '.join(later)}")
     command = resume(*(each.id for each in operations)) if operations else ""

@@ -47,7 +47,7 @@ _OPTION_OF_POINTER = {
 @click.command("set")
 @click.argument("vm", metavar="VM")
 @click.option("--name", help="New name. The guest keeps its host name.")
-@click.option("--description", help="One line of text for people; an empty one removes it.")
+@click.option("--description", help="One-line description; an empty string removes it.")
 @click.option(
     "--vcpus", type=int, help="Number of virtual CPUs; for a stopped VM, or with --next-start."
 )
@@ -57,29 +57,29 @@ _OPTION_OF_POINTER = {
     type=Size("MiB"),
     help="Memory in MiB, or with a unit, such as 2GiB; for a stopped VM, or with --next-start.",
 )
-@click.option("--flavor", help="Take the vCPUs and memory of this flavor; needs --next-start.")
+@click.option("--flavor", help="Use the vCPUs and memory of this flavor; needs --next-start.")
 @click.option(
     "--next-start",
     is_flag=True,
-    help="The size holds from the VM's next start on, so the VM may be running. Without room for "
-    "it then, the VM starts as it was.",
+    help="Apply the new size at the next start; the VM may be running now. If there is not enough "
+    "capacity then, the VM starts with its old size.",
 )
-@click.option("--no-next-size", is_flag=True, help="Take back a size that waits for a start.")
+@click.option("--no-next-size", is_flag=True, help="Cancel a pending resize.")
 @click.option(
     "--hardware",
     type=HardwareOption(),
-    help="virtio switches to faster devices, and original back; or devices as in vm create. The VM "
-    "must be stopped.",
+    help="Virtual hardware, as in vm create; 'virtio' switches to the faster virtio devices, and "
+    "'original' reverts. The VM must be stopped.",
 )
 @click.option(
     "--node-rule",
     "node_rules",
     type=NodeRuleOption(),
     multiple=True,
-    help="Run only on nodes whose labels fit, from its next start or move on, such as 'zone in "
-    "(a,b)'; replaces all existing rules.",
+    help="Run only on nodes whose labels match, such as 'zone in (a,b)'; replaces all existing "
+    "rules.",
 )
-@click.option("--no-node-rules", is_flag=True, help="Remove all rules on nodes' labels.")
+@click.option("--no-node-rules", is_flag=True, help="Remove all node rules.")
 @click.option(
     "--tolerate",
     "tolerations",
@@ -87,28 +87,25 @@ _OPTION_OF_POINTER = {
     multiple=True,
     help="Also run on nodes with this taint; replaces all existing tolerations.",
 )
-@click.option("--no-tolerations", is_flag=True, help="Tolerate no taints any more.")
+@click.option("--no-tolerations", is_flag=True, help="Remove all tolerations.")
 @click.option(
     "--affinity",
     type=GroupOption(),
     multiple=True,
-    help="Run beside this group, as in vm create, from its next start or move on; replaces all "
-    "existing rules.",
+    help="Affinity group, as in vm create; replaces all existing rules.",
 )
-@click.option("--no-affinity", is_flag=True, help="Remove all rules on running beside groups.")
+@click.option("--no-affinity", is_flag=True, help="Remove all affinity rules.")
 @click.option(
     "--anti-affinity",
     type=GroupOption(with_skew=True),
     multiple=True,
-    help="Run apart from this group, as in vm create, from its next start or move on; replaces all "
-    "existing rules.",
+    help="Anti-affinity group, as in vm create; replaces all existing rules.",
 )
-@click.option("--no-anti-affinity", is_flag=True, help="Remove all rules on running apart.")
+@click.option("--no-anti-affinity", is_flag=True, help="Remove all anti-affinity rules.")
 @click.option(
     "--policy",
     type=click.Choice((*POLICY_NAMES, NO_POLICY)),
-    help="Choice among the nodes that can run the VM, from its next start or move on; none: the "
-    "tenant's or cluster's.",
+    help="Policy for choosing among suitable nodes; 'none' uses the tenant's or cluster's.",
 )
 @setting_options
 @dry_run_option
@@ -140,7 +137,7 @@ def set_fields(
     form: str | None,
     **settings: object,
 ) -> None:
-    """Change a VM's name, size or hardware, its nodes, or how it restarts and migrates."""
+    """Change a VM's settings. Placement changes apply at its next start or migration."""
     output = invocation.output(form)
     rules = [rule for each in node_rules for rule in each]
     placement = _given(
@@ -201,7 +198,7 @@ def _replaced(
 ) -> list[Document] | None:
     """Return the new rules of one kind; None leaves the old ones."""
     if given and removes:
-        raise click.UsageError(f"{option} and {removal} exclude each other")
+        raise click.UsageError(f"{option} and {removal} are mutually exclusive")
     return list(given) if given or removes else None
 
 

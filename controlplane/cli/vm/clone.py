@@ -27,9 +27,9 @@ _OPTION_OF_POINTER = {
 @click.command("clone")
 @click.argument("vm", metavar="VM")
 @click.argument("name", metavar="NAME")
-@click.option("--snapshot", metavar="SNAPSHOT", help="Copy the disks as they were in this one.")
-@click.option("--to", "destination", metavar="NODE", help="Node.  [default: the best one]")
-@click.option("--pool", metavar="POOL", help="Storage pool of all disks.  [default: the VM's]")
+@click.option("--snapshot", metavar="SNAPSHOT", help="Clone from this snapshot.")
+@click.option("--to", "destination", metavar="NODE", help="Destination node.  [default: automatic]")
+@click.option("--pool", metavar="POOL", help="Storage pool for all disks.  [default: the VM's]")
 @click.option("--stopped", is_flag=True, help="Do not start the clone.")
 @dry_run_option
 @output_option
@@ -47,8 +47,8 @@ def clone(
     timeout: float | None,
     **options: str | None,
 ) -> None:
-    """Make a new VM with copies of the disks of a running or stopped one. It gets its own MACs and
-    addresses, and by cloud-init its own host name and host keys.
+    """Create a full clone of a running or stopped VM. The clone gets new MAC and IP addresses and,
+    through cloud-init, its own host name and SSH host keys.
     """
     given = {field: value for field, value in options.items() if value is not None}
     body = {"name": name, "start": not stopped, **given}

@@ -48,7 +48,7 @@ LOG_BYTES_MAX = 1024 * 1024
 
 @click.group()
 def vm() -> None:
-    """Create, move and inspect virtual machines. Refer to a VM by name or ID."""
+    """Create, run, migrate and inspect virtual machines. Refer to a VM by name or ID."""
 
 
 @vm.command("ls")
@@ -94,7 +94,7 @@ def list_vms(
 )
 @pass_invocation
 def show_log(invocation: Invocation, name: str, count: int) -> None:
-    """Print the last output of a VM's serial console."""
+    """Print the recent output of a VM's serial console."""
     answer = invocation.client.get(
         path_of("vms", name, "console-log"), (("offset", -count), ("limit", count))
     )
@@ -148,20 +148,20 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         ("Name", seen.name),
         ("Id", seen.id),
         *([("Description", seen.description)] if seen.description else []),
-        ("State", f"{state_of(seen)}, wanted {seen.spec.power}"),
+        ("State", f"{state_of(seen)}, desired: {seen.spec.power}"),
         ("Node", node_of(seen) or out.NOTHING),
         *([("Node loss", status.node_loss)] if status.node_loss else []),
         ("Domain", seen.domain_name),
         ("Adopted", _adoption(seen)),
         ("Addresses", "\n".join(status.addresses) or out.NOTHING),
         ("Migration", status.migration or out.NOTHING),
-        ("Left on", ", ".join(status.left_on) or out.NOTHING),
+        ("Leftovers on", ", ".join(status.left_on) or out.NOTHING),
         *([("Failed starts", "\n".join(failed))] if failed else []),
         ("Generation", str(status.generation)),
         ("Protected", "yes" if seen.protected else "no"),
         *spec_fields(seen, after_node_loss(invocation, seen.id)),
         ("Conditions", _conditions(seen)),
-        ("Fault", _fault(seen)),
+        ("Error", _fault(seen)),
         ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),
         ("Changed", f"{out.stamp(seen.updated_at)} ({out.age(seen.updated_at, now)} ago)"),
         *standby_fields(seen, copies_of(invocation, seen.id), now),

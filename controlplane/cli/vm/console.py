@@ -54,7 +54,7 @@ class Local(Protocol):
 )
 @pass_invocation
 def console(invocation: Invocation, name: str, vnc: bool, port: int) -> None:
-    """Connect this terminal to a VM's serial console; Ctrl-] leaves.
+    """Connect to a VM's serial or VNC console. Ctrl-] exits the serial console.
 
     If stdin is a pipe, its content is sent to the console, and output continues until Ctrl-C.
     """
@@ -62,7 +62,7 @@ def console(invocation: Invocation, name: str, vnc: bool, port: int) -> None:
         _serve_viewer(invocation, name, port)
         return
     terminal = invocation.terminal
-    leaving = "Ctrl-] leaves, Enter may show a prompt" if terminal.stdin_is_tty else "Ctrl-C leaves"
+    leaving = "Ctrl-] exits, Enter may show a prompt" if terminal.stdin_is_tty else "Ctrl-C exits"
     terminal.tell(f"connecting to the serial console of {name}; {leaving}")
     with terminal.typing() as keyboard:
         closed = _run_console(invocation, name, "serial", _Keyboard(terminal, keyboard))
@@ -86,7 +86,7 @@ def _serve_viewer(invocation: Invocation, name: str, port: int) -> None:
     with socket.create_server((LOOPBACK, port)) as listener:
         terminal.print(f"{LOOPBACK}:{listener.getsockname()[1]}")
         terminal.tell(
-            f"connect a VNC viewer to this address for the screen of {name}; Ctrl-C leaves"
+            f"connect a VNC viewer to this address for the screen of {name}; Ctrl-C exits"
         )
         viewer, _ = listener.accept()
     with viewer:
@@ -103,9 +103,7 @@ def _run_console(invocation: Invocation, name: str, kind: str, local: Local) -> 
     while True:
         opened = _open(invocation, name, kind)
         if moved:
-            invocation.terminal.tell(
-                f"\r\n{name} has moved to another node; its console is connected again\r"
-            )
+            invocation.terminal.tell(f"\r\n{name} has moved to another node; console reconnected\r")
             moved = False
         with contextlib.closing(opened):
             closed = _relay(opened, local)

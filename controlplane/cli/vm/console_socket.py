@@ -72,7 +72,7 @@ class ConsoleSocket:
         if received is not None:
             return Closed(received.code, received.reason)
         broken = self._protocol.state is State.CLOSED
-        return Closed(CloseCode.ABNORMAL_CLOSURE, "the connection broke") if broken else None
+        return Closed(CloseCode.ABNORMAL_CLOSURE, "the connection was lost") if broken else None
 
     def receive(self) -> Iterator[bytes]:
         """Yield received data; wait for data if none is buffered.
@@ -106,7 +106,7 @@ class ConsoleSocket:
         try:
             data = self._socket.recv(PART_BYTES_MAX)
         except OSError as error:
-            raise Unreachable(f"the connection to the console broke: {error}") from error
+            raise Unreachable(f"the connection to the console was lost: {error}") from error
         if data:
             self._protocol.receive_data(data)
         else:
@@ -122,4 +122,4 @@ class ConsoleSocket:
                 if data:
                     self._socket.sendall(data)
         except OSError as error:
-            raise Unreachable(f"the connection to the console broke: {error}") from error
+            raise Unreachable(f"the connection to the console was lost: {error}") from error

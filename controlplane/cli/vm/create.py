@@ -30,7 +30,7 @@ from controlplane.cli.vm.state import node_of
 @click.command()
 @click.argument("name", required=False)
 @click.option("--template", help="Template for the VM; options and --file override it.")
-@click.option("--description", help="One line of text for people.")
+@click.option("--description", help="One-line description.")
 @vm_options
 @click.option("--user-data", type=TextFile(), help="cloud-init user data for the guest.")
 @click.option("--vendor-data", type=TextFile(), help="cloud-init vendor data for the guest.")
@@ -51,7 +51,7 @@ def create(
     timeout: float | None,
     **options: Any,
 ) -> None:
-    """Create a VM and wait until it runs."""
+    """Create a VM and wait until it is running."""
     body = body_of(file, options)
     name = body.get("name")
     if not isinstance(name, str) or not name:
@@ -111,6 +111,6 @@ def _plan(invocation: Invocation, output: Output, name: str, body: Document) -> 
 def _price_fields(price: MonthPriceView | None) -> list[tuple[str, str]]:
     if price is None:
         return []
-    text = f"{price.running} {price.currency} a month if it runs, {price.stopped} if it is stopped"
+    text = f"{price.running} {price.currency} per month running, {price.stopped} stopped"
     lacking = f"; no price for {', '.join(price.unpriced)}" if price.unpriced else ""
     return [("Price", f"{text} (price list {price.price_list}{lacking})")]

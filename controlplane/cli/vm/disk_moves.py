@@ -30,20 +30,20 @@ from controlplane.cli.core.wait import (
 )
 from controlplane.cli.vm.actions import change
 
-_REMEDY = "remove these reasons, or choose another pool"
+_REMEDY = "resolve these problems, or choose another pool"
 
 
 @click.command("move-disk")
 @click.argument("vm", metavar="[VM]", required=False)
 @click.argument("disk", metavar="[DISK]", required=False)
-@click.option("--pool", required=True, metavar="POOL", help="The pool to move to.")
+@click.option("--pool", required=True, metavar="POOL", help="Destination pool.")
 @click.option(
     "--from-pool",
     metavar="POOL",
-    help="Instead of VM and DISK: move the disks of all VMs out of this pool, one after the other.",
+    help="Instead of VM and DISK: move the disks of all VMs out of this pool, one at a time.",
 )
 @click.option(
-    "--mib-per-s", type=click.IntRange(min=1), metavar="N", help="Copy no faster than this."
+    "--mib-per-s", type=click.IntRange(min=1), metavar="N", help="Bandwidth limit in MiB/s."
 )
 @all_tenants_option
 @dry_run_option
@@ -62,11 +62,13 @@ def move_disk(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Move a disk of a running or stopped VM, with its snapshots, to another pool of its node."""
+    """Move a disk and its snapshots to another storage pool. The pool must be on the VM's node;
+    the VM may be running.
+    """
     if from_pool is None and vm is not None and disk is not None:
         disks = {vm: (vm, disk)}
     elif from_pool is None or vm is not None:
-        raise click.UsageError("give either VM and DISK, or --from-pool")
+        raise click.UsageError("specify either VM and DISK, or --from-pool")
     elif from_pool == pool:
         raise click.UsageError("--from-pool and --pool name the same pool")
     elif no_wait and not dry_run:
@@ -84,7 +86,9 @@ def move_disk(
     elif dry_run:
         show_dry_runs(invocation, form, tuple(disks), submit, _REMEDY)
     elif vm is not None:
-        change(invocation, (vm,), form, submit, f"has disk {disk} in pool {pool}", no_wait, timeout)
+        change(
+            invocation, (vm,), form, submit, f"now has disk {disk} in pool {pool}", no_wait, timeout
+        )
     else:
         _move_sequentially(invocation, form, tuple(disks), submit, pool, timeout)
 

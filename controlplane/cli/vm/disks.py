@@ -38,13 +38,13 @@ def grow_disk(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Grow a disk of a running or stopped VM to SIZE, such as 40GiB. Disks cannot shrink."""
+    """Grow a disk of a running or stopped VM to SIZE. Disks cannot shrink."""
 
     def submit(_: str) -> Response:
         path = path_of("vms", vm, "disks", disk, "actions", "grow")
         return invocation.client.post(path, {"size_gib": size})
 
-    change(invocation, (vm,), form, submit, f"has {size} GiB on disk {disk}", no_wait, timeout)
+    change(invocation, (vm,), form, submit, f"now has {size} GiB on disk {disk}", no_wait, timeout)
 
 
 @click.command("remove-disk")
@@ -65,7 +65,7 @@ def remove_disk(
 ) -> None:
     """Delete a disk of a stopped VM, with all its data.
 
-    Take it out of the guest's /etc/fstab first. The disks after it get other device names. The
+    Remove it from the guest's /etc/fstab first. The device names of later disks change. The
     first disk cannot be removed; for a volume, use volume detach.
     """
     confirm(invocation, f"Delete disk {disk} of {vm}, with all its data?", yes=yes)
@@ -78,7 +78,7 @@ def remove_disk(
 
 @click.group()
 def cdrom() -> None:
-    """Insert and eject CDs of a VM."""
+    """Insert and eject ISO images."""
 
 
 @cdrom.command("insert")
@@ -101,7 +101,7 @@ def insert_cd(
         path = path_of("vms", vm, "cdroms", "actions", "insert")
         return invocation.client.post(path, {"image": image})
 
-    change(invocation, (vm,), form, submit, f"has the CD {image}", no_wait, timeout)
+    change(invocation, (vm,), form, submit, f"now has the CD {image}", no_wait, timeout)
 
 
 @cdrom.command("eject")
@@ -130,7 +130,7 @@ def eject_cd(
 
 @click.group()
 def snapshot() -> None:
-    """Take, list, revert to and delete snapshots of a VM's disks."""
+    """Take, list, revert to and delete disk snapshots."""
 
 
 @snapshot.command("ls")
@@ -156,7 +156,7 @@ def list_snapshots(invocation: Invocation, vm: str, form: str | None) -> None:
 @click.option(
     "--quiesced",
     is_flag=True,
-    help="Freeze the guest's file systems first; fail if that is impossible.",
+    help="Require a file-system freeze; fail if the guest cannot freeze.",
 )
 @output_option
 @wait_options
@@ -176,7 +176,7 @@ def take_snapshot(
         body = {"name": name, "quiesced": quiesced}
         return invocation.client.post(path_of("vms", vm, "snapshots"), body)
 
-    change(invocation, (vm,), form, submit, f"has the snapshot {name}", no_wait, timeout)
+    change(invocation, (vm,), form, submit, f"now has the snapshot {name}", no_wait, timeout)
 
 
 @snapshot.command("revert")

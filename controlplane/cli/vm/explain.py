@@ -58,7 +58,7 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         held_back = [c.message for c in seen.status.conditions if c.reason == HELD_BACK]
         node = plan.node_name or plan.node
         output.line(
-            f"It fits on {node}, but waits: {held_back[0]}"
+            f"It fits on {node}, but is waiting: {held_back[0]}"
             if held_back
             else f"It would be placed on {node} now."
         )
@@ -72,8 +72,8 @@ def at_odds(plan: PlacementView, vm: VmView) -> list[str]:
         return []
     why = "; ".join(reason.message for reason in plan.at_odds)
     return [
-        f"{vm.name} stays on {node_of(vm)}, though its rules forbid that now: {why}",
-        f"To move it: novacron vm migrate {vm.name}, with --with-group if others must come along",
+        f"{vm.name} stays on {node_of(vm)}, although this violates its placement rules: {why}",
+        f"To move it: novacron vm migrate {vm.name} (add --with-group to move its affinity group)",
     ]
 
 

@@ -56,8 +56,8 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         ("Tolerates", ", ".join(map(_toleration, spec.placement.tolerations)) or out.NOTHING),
         ("Affinity", _rules(spec.placement.affinity)),
         ("Anti-affinity", _rules(spec.placement.anti_affinity)),
-        ("Policy", spec.placement.policy or "the tenant's or cluster's"),
-        ("Rebalancing", "may move it" if spec.migration.rebalance else "leaves it alone"),
+        ("Policy", spec.placement.policy or "tenant or cluster default"),
+        ("Rebalancing", "allowed" if spec.migration.rebalance else "excluded"),
     ]
 
 
@@ -80,12 +80,12 @@ def _after_loss(seen: VmView | PlannedSpec) -> str:
 
 def _boot(boot: BootSpec) -> str:
     if boot.kernel is None:
-        return f"its first disk, by {boot.firmware.upper()}"
+        return f"first disk, {boot.firmware.upper()}"
     return f"{boot.kernel}, {boot.initrd or 'no initrd'}"
 
 
 def _disk(disk: DiskSpec) -> str:
-    origin = "" if disk.source is None else f", of image {disk.source.image}"
+    origin = "" if disk.source is None else f", from image {disk.source.image}"
     return f"{disk.name}: {disk.size_gib} GiB in pool {disk.pool}{origin}"
 
 
@@ -122,4 +122,4 @@ def _rule(rule: GroupRule) -> str:
 def _cpu(model: str | None) -> str:
     if model == "host-passthrough":
         return f"{model}: the VM can migrate only to nodes with the same CPU"
-    return model or "the cluster's"
+    return model or "cluster default"

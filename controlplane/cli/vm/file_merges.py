@@ -26,8 +26,8 @@ def merge_files(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Merge files that other tools have put over the disks of running VMs. First make sure that no
-    tool copies the file below any more.
+    """Merge overlay files that other tools left on running VMs. First make sure that no tool is
+    still copying the backing file.
 
     virsh snapshot-create-as and backup tools leave such files; `novacron vm show` names them.
     """

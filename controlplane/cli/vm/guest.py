@@ -16,7 +16,7 @@ from shared.parts.guests import GuestFacts, GuestFilesystem, GuestInterface
 @output_option
 @pass_invocation
 def guest(invocation: Invocation, name: str, form: str | None) -> None:
-    """Show a guest's system, users, interfaces and file systems (needs qemu-guest-agent)."""
+    """Show a guest's OS, users, interfaces and file systems. Requires qemu-guest-agent."""
     output = invocation.output(form)
     show_one(invocation, output, path_of("vms", name, "guest"), GuestFacts, _fields)
 

@@ -37,7 +37,7 @@ class HardwareOption(click.ParamType[dict[str, Any]]):
         patch: dict[str, Any] = {}
         for word in words:
             if rival := next((x for x in words if x != word and _is_rival(x, word)), ""):
-                self.fail(f"{word} and {rival} exclude each other", param, ctx)
+                self.fail(f"{word} and {rival} are mutually exclusive", param, ctx)
             patch |= _WORDS[word]
         # The switch to virtio would hide a device that is named.
         if patch.keys() & {"disk_bus", "nic_model"}:

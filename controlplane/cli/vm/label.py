@@ -71,7 +71,7 @@ def _parsed(words: Sequence[str]) -> tuple[tuple[str, ...], dict[str, str | None
         else:
             names.append(word)
     if not names:
-        raise click.UsageError("name at least one VM")
+        raise click.UsageError("specify at least one VM")
     if not changes:
-        raise click.UsageError("say which labels to change: key=value or key-")
+        raise click.UsageError("specify the labels to change: key=value or key-")
     return distinct(tuple(names)), changes

@@ -23,12 +23,12 @@ from controlplane.cli.core.output import Format
 @output_option
 @pass_invocation
 def locate(invocation: Invocation, vm: str, node: str, yes: bool, form: str | None) -> None:
-    """State that a VM is on NODE, after virsh or another tool has migrated its guest.
+    """Record that virsh or another tool has migrated a VM to NODE.
 
     If the guest runs there, it continues. Otherwise the VM is stopped, and its next start uses the
-    disks on NODE: first make sure that the guest runs on no machine outside the cluster.
+    disks on NODE: first make sure that the guest is not running outside the cluster.
     """
-    confirm(invocation, f"Is {vm} on {node}, and does it run nowhere else?", yes=yes)
+    confirm(invocation, f"Is {vm} on {node}, and not running anywhere else?", yes=yes)
     output = invocation.output(form)
     answer = invocation.client.post(path_of("vms", vm, "actions", "locate"), {"node": node})
     if output.form is Format.JSON:

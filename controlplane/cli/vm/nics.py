@@ -39,15 +39,15 @@ def list_nics(invocation: Invocation, vm: str, form: str | None) -> None:
 @nic.command("add")
 @click.argument("vm", metavar="VM")
 @click.argument("wanted", metavar="NETWORK", type=NicOption())
-@click.option("--mac", help="MAC address of the NIC; by default a new one.")
+@click.option("--mac", help="MAC address of the NIC.  [default: generated]")
 @output_option
 @pass_invocation
 def add_nic(
     invocation: Invocation, vm: str, wanted: Document, mac: str | None, form: str | None
 ) -> None:
-    """Give a stopped VM a NIC in a network. With app=10.0.4.17 it gets that address.
+    """Add a NIC to a stopped VM. NETWORK=ADDRESS assigns a static address.
 
-    cloud-init sets up only the NICs of a guest's first boot: for this one, the guest needs DHCP.
+    cloud-init configures NICs only at the first boot, so enable DHCP for the new NIC in the guest.
     """
     output, path = invocation.output(form), path_of("vms", vm, "nics")
     before = invocation.client.get_as(NicList, path).items
@@ -68,9 +68,9 @@ def add_nic(
 @output_option
 @pass_invocation
 def remove_nic(invocation: Invocation, vm: str, reference: str, form: str | None) -> None:
-    """Remove a stopped VM's NIC in a network. Of several there, name one by its MAC instead.
+    """Remove a NIC from a stopped VM. If it has several on NETWORK, specify the MAC instead.
 
-    Its address is free for other VMs then.
+    The NIC's address becomes available to other VMs.
     """
     output = invocation.output(form)
     answer = invocation.client.delete(path_of("vms", vm, "nics", reference))
@@ -95,7 +95,7 @@ def _notes(before: Sequence[NicView], added: Sequence[NicView]) -> Iterator[str]
         for old in before:
             if old.overlay and old.gateway and not new.overlay:
                 yield (
-                    f"the default route belongs to this NIC now: if the guest has a fixed one via "
+                    f"this NIC now has the default route: if the guest has a static one via "
                     f"{old.gateway} in {old.network}, remove it"
                 )
 

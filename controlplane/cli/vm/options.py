@@ -183,32 +183,32 @@ class GroupOption(click.ParamType[Document]):
 rebalance_option = click.option(
     "--rebalance/--no-rebalance",
     default=None,
-    help="Let rebalancing move the VM, or keep it away; drains and vm migrate still move it.",
+    help="Allow or forbid moves by load balancing. Drains and vm migrate are not affected.",
 )
 
 _OPTIONS = (
-    click.option("--flavor", help="Flavor, which sets the size; --vcpus and --memory override it."),
+    click.option("--flavor", help="Flavor (predefined size); --vcpus and --memory override it."),
     click.option("--vcpus", type=int, help="Number of virtual CPUs."),
     click.option(
         "--sockets",
         type=int,
-        help="Number of CPU sockets; the vCPUs are their cores.  [default: 1]",
+        help="Number of CPU sockets; the vCPUs are divided among them.  [default: 1]",
     ),
     click.option("--memory", type=Size("MiB"), help="Memory in MiB, or with a unit, such as 2GiB."),
-    click.option("--image", help="Image to boot from, on the disk root."),
+    click.option("--image", help="Image from which the boot disk (root) is created."),
     click.option(
         "--cdrom",
         "cdroms",
         metavar="IMAGE",
         multiple=True,
-        help="CD image to install from; it boots while the first disk is empty.",
+        help="ISO image to install from; the VM boots from it while the first disk is empty.",
     ),
     click.option(
         "--firmware",
         type=click.Choice(["bios", "uefi"]),
-        help="Firmware that boots the disk.  [default: bios]",
+        help="Boot firmware.  [default: bios]",
     ),
-    click.option("--kernel", help="Kernel to boot directly; a file among the nodes' artefacts."),
+    click.option("--kernel", help="Kernel for direct boot, from the nodes' artefact directory."),
     click.option("--initrd", help="Initrd for --kernel."),
     click.option("--cmdline", help="Command line for --kernel."),
     click.option(
@@ -219,7 +219,7 @@ _OPTIONS = (
         "nics",
         type=NicOption(),
         multiple=True,
-        help="Add a NIC on this network; with lan@ens192, Linux gives it that name.",
+        help="Add a NIC on this network; lan@ens192 also sets its interface name in Linux.",
     ),
     click.option(
         "--ssh-key",
@@ -235,7 +235,7 @@ _OPTIONS = (
         type=KeyValue(),
         multiple=True,
         callback=once_each,
-        help="Set a label of the VM.",
+        help="Add a label to the VM.",
     ),
     click.option(
         "--node-label",
@@ -250,8 +250,8 @@ _OPTIONS = (
         "node_rules",
         type=NodeRuleOption(),
         multiple=True,
-        help="Run only on nodes whose labels fit: 'zone in (a,b)', 'rack notin (r1)', ssd, !old or "
-        "'gen>3'.",
+        help="Run only on nodes whose labels match: 'zone in (a,b)', 'rack notin (r1)', ssd, !old "
+        "or 'gen>3'.",
     ),
     click.option(
         "--tolerate",
@@ -264,23 +264,23 @@ _OPTIONS = (
         "--affinity",
         type=GroupOption(),
         multiple=True,
-        help="Run on the same node as this group, or with web@rack in the same rack: on a node "
-        "with the same value of this label.",
+        help="Run on the same node as the other VMs of this group. With web@rack, any node with "
+        "the same rack label qualifies.",
     ),
     click.option(
         "--anti-affinity",
         type=GroupOption(with_skew=True),
         multiple=True,
-        help="Run on a different node from this group, or with web@rack in a different rack; with "
-        "web@rack~1 racks may differ by one VM.",
+        help="Run on a different node from the other VMs of this group. web@rack requires a "
+        "different rack; web@rack~1 lets the number of VMs per rack differ by one.",
     ),
     click.option(
         "--policy",
         type=click.Choice(POLICY_NAMES),
-        help="Choice among the nodes that can run the VM.  [default: the tenant's or cluster's]",
+        help="Policy for choosing among suitable nodes.  [default: the tenant's or cluster's]",
     ),
     click.option(
-        "--no-display", is_flag=True, help="Create the VM without a screen, which saves memory."
+        "--no-display", is_flag=True, help="Create the VM without a display, to save memory."
     ),
     click.option(
         "--cpu",
@@ -292,18 +292,18 @@ _OPTIONS = (
         "devices",
         type=DeviceOption(),
         multiple=True,
-        help="Give the guest a device of its node for itself, such as gpu or gpu=2.",
+        help="Pass a PCI device or GPU through to the guest, such as gpu or gpu=2.",
     ),
     click.option(
         "--hugepages",
         type=click.Choice(list(HUGEPAGES_MIB)),
-        help="Take the guest's memory from its node's huge pages of this size.",
+        help="Back the guest's memory with huge pages of this size.",
     ),
     click.option(
         "--hardware",
         type=HardwareOption(),
-        help="Devices for a guest that was installed elsewhere: sata, pvscsi, lsi-sas or "
-        "virtio-scsi; e1000, e1000e or vmxnet3; windows; boot-all-disks.  [default: virtio's]",
+        help="Virtual hardware for a guest installed elsewhere: sata, pvscsi, lsi-sas or "
+        "virtio-scsi; e1000, e1000e or vmxnet3; windows; boot-all-disks.  [default: virtio]",
     ),
     click.option(
         "--hot-plug-ports",
@@ -318,7 +318,8 @@ _OPTIONS = (
     click.option(
         "--on-node-loss",
         type=click.Choice(["restart", "wait"]),
-        help="Start on another node once the VM's node is off, or wait for it.  [default: restart]",
+        help="If the node fails: restart the VM elsewhere once the node is confirmed off, or wait "
+        "for the node to return.  [default: restart]",
     ),
     rebalance_option,
     click.option("--stopped", is_flag=True, help="Do not start the VM."),

@@ -31,44 +31,44 @@ _OPTIONS = (
     click.option(
         "--cpu",
         metavar="MODEL",
-        help="CPU model from the next start on, as in vm create; default: the cluster's.",
+        help="CPU model, as in vm create, applied at the next start; 'default' uses the cluster's.",
     ),
     click.option(
         "--hot-plug-ports",
         type=int,
-        help="Number of disks that can be attached while the VM runs, from its next start on.",
+        help="Number of disks that can be attached while the VM runs; applied at the next start.",
     ),
     click.option(
         "--node-label",
         type=KeyValue(),
         multiple=True,
         callback=once_each,
-        help="Run only on nodes with this label, from its next start or move on; adds to the "
-        "existing labels.",
+        help="Run only on nodes with this label; adds to the existing labels.",
     ),
-    click.option("--no-node-labels", is_flag=True, help="Require no labels of nodes any more."),
+    click.option("--no-node-labels", is_flag=True, help="Remove all required node labels."),
     click.option(
         "--on-node-loss",
         type=click.Choice(["restart", "wait"]),
-        help="Start on another node once the VM's node is off, or wait for it.",
+        help="If the node fails: restart the VM elsewhere once the node is confirmed off, or wait "
+        "for the node to return.",
     ),
     click.option(
         "--ha-priority",
         type=int,
-        help="After the loss of a node, VMs with a higher priority start first; 0 to 1000.",
+        help="After a node failure, VMs with a higher priority restart first; 0 to 1000.",
     ),
     click.option(
         "--restart-on-crash/--no-restart-on-crash",
         default=None,
-        help="Whether a guest that has crashed, or lost its node, is started again.",
+        help="Restart the guest after a crash or a node failure.",
     ),
     click.option(
-        "--max-downtime-ms", type=int, help="Longest expected pause at the end of a live migration."
+        "--max-downtime-ms", type=int, help="Target for the maximum downtime of a live migration."
     ),
     click.option(
         "--strict-migration/--no-strict-migration",
         default=None,
-        help="Whether a migrated guest resumes only once it is proven stopped on its old node.",
+        help="Resume a migrated guest only after it is confirmed stopped on the source node.",
     ),
     rebalance_option,
 )
@@ -88,7 +88,7 @@ def add_settings(spec: Document, values: Mapping[str, Any]) -> None:
         given["node_label"] = dict(given["node_label"])
     if given.pop("no_node_labels"):
         if "node_label" in given:
-            raise click.UsageError("--node-label and --no-node-labels exclude each other")
+            raise click.UsageError("--node-label and --no-node-labels are mutually exclusive")
         given["node_label"] = None
     if given.get("cpu") == DEFAULT_CPU:
         given["cpu"] = None

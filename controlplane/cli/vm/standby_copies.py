@@ -86,7 +86,7 @@ def explain_copies(output: Output, vm: VmView, seen: VmCopiesView) -> None:
         return
     output.line("")
     output.table(Table(("COPY", "NODE", "WOULD LOSE"), rows))
-    when = " once its node is proven off" if is_away else " once it is stopped"
+    when = " once its node is confirmed off" if is_away else " once it is stopped"
     if status.node_off_since or (not is_away and vm.spec.power == "stopped"):
         when = ""
     output.line(f"To start it from the newest copy{when}: novacron standby start {vm.name}")
@@ -101,7 +101,7 @@ def warn_of_losses(invocation: Invocation, node: str, action: str) -> None:
     except ApiProblem as error:
         # A replica before 0.6 refuses the parameter. What else is refused, the action says itself.
         if error.problem.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
-            invocation.terminal.tell(f"It is unknown what VMs with standbys would lose: {error}")
+            invocation.terminal.tell(f"Cannot determine the data loss of replicated VMs: {error}")
         return
     for vm in answer.decode(PlanView).vms:
         what = "waits" if vm.action == "wait" else f"starts from its copy on {vm.target_name}"
@@ -116,7 +116,7 @@ def _standby(seen: StandbyVmView) -> str:
 
 
 def _copy(copy: StandbyCopyView, now: datetime) -> str:
-    how = f"whole: {copy.why_whole}" if copy.why_whole else "changes"
+    how = f"full: {copy.why_whole}" if copy.why_whole else "incremental"
     sent = f"{out.size(copy.sent_bytes)} in {span(copy.took_s or 0)} ({how})"
     return f"{out.stamp(copy.at)} ({out.age(copy.at, now)} ago) on {copy.node_name}, {sent}"
 

@@ -19,7 +19,7 @@ def state_of(vm: VmView) -> str:
     """Return the phase, with notes on a migration, an unreachable node and an adoption."""
     status, adoption = vm.status, vm.adoption
     waits = status.node_off_since is not None and status.phase == "Starting"
-    unreachable = "node silent" if status.node_silent_since else ""
+    unreachable = "node unreachable" if status.node_silent_since else ""
     notes = (
         "Waiting" if waits else status.phase,
         "moving" if status.migration else "",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import subprocess
 import sys
 
@@ -47,10 +48,10 @@ def test_every_command_can_be_loaded_and_has_help(cli: Cli) -> None:
 
 def test_help_names_every_command() -> None:
     done = subprocess.run(
-        [sys.executable, "-m", "controlplane.cli.main", "--help"], capture_output=True, check=True
+        [sys.executable, "-m", "controlplane.cli.main", "-h"], capture_output=True, check=True
     )
 
-    assert all(f"  {name} " in done.stdout.decode() for name in main.COMMANDS)
+    assert all(re.search(f"^  {name}[ ,]", done.stdout.decode(), re.M) for name in main.COMMANDS)
 
 
 @pytest.mark.parametrize(
@@ -89,7 +90,7 @@ def test_every_field_error_is_told_with_its_pointer_and_option(cli: Cli, api: Fa
 
     assert "/spec/vcpus: at least 1 (too_small)" in cli.stderr
     assert "/spec/boot/kernel: is required (missing)" in cli.stderr
-    assert "q-9" in cli.stderr
+    assert "q-9" not in cli.stderr
     assert "try: correct --vcpus, --image, --cdrom, --firmware, --kernel" in cli.stderr
 
 
@@ -107,9 +108,10 @@ def test_a_missing_size_can_also_come_from_a_flavor(cli: Cli, api: FakeApi) -> N
 @pytest.mark.parametrize(
     ("words", "meant"),
     [
-        (("vm", "delete"), "rm"),
+        (("vm", "delet"), "delete"),
         (("node", "remove"), "rm"),
-        (("vm", "list"), "ls"),
+        (("vm", "restart"), "reboot"),
+        (("op", "delete"), None),
         (("vm", "sl"), "ls"),
         (("vms",), "vm"),
         (("vm", "sohw"), "show"),
@@ -122,16 +124,18 @@ def test_an_unknown_command_is_answered_with_the_nearest(
 ) -> None:
     assert cli.run(*words) == 2
     suggestion = f" Did you mean {meant!r}?" if meant else ""
-    assert cli.stderr.endswith(f"No such command {words[-1]!r}.{suggestion}\n")
+    assert cli.stderr.startswith(f"error: No such command {words[-1]!r}.{suggestion}\n")
 
 
-def test_command_sends_one_trace_id_and_prints_it_with_errors(cli: Cli, api: FakeApi) -> None:
+def test_command_sends_one_trace_id_and_prints_it_with_server_errors(
+    cli: Cli, api: FakeApi
+) -> None:
     trace = "4bf92f3577b34da6a3ce929d0e0e4736"
-    error = {"title": "No room", "code": "start_failed"}
+    error = {"title": "Internal", "code": "internal", "status": 500}
     failed = an_operation("failed", error=error, trace=trace)
     api.on("POST", "vms", an_operation())
     api.on("GET", "operations/op-1", an_operation(), failed)
-    api.on("GET", "vms/web-1", refused := problem(404, "not_found"))
+    api.on("GET", "vms/web-1", refused := problem(500, "internal", request_id="q-9"))
 
     assert cli.run("vm", "create", "web-1", "--vcpus", "1", "--kernel", "k") == 1
     assert f"  trace: {trace}" in cli.stderr.splitlines()
@@ -139,11 +143,12 @@ def test_command_sends_one_trace_id_and_prints_it_with_errors(cli: Cli, api: Fak
     assert len(sent) > 2
     assert len(set(sent)) == 1
 
-    assert cli.run("vm", "show", "web-1") == 3
+    assert cli.run("vm", "show", "web-1") == 1
     assert "trace" not in cli.stderr, "a replica of release 0.4 knows none"
     refused.headers["traceparent"] = f"00-{trace}-00f067aa0ba902b7-00"
-    assert cli.run("vm", "show", "web-1") == 3
+    assert cli.run("vm", "show", "web-1") == 1
     assert f"  trace: {trace}" in cli.stderr.splitlines()
+    assert "  request: q-9" in cli.stderr.splitlines()
     assert api.requests[-1].headers["traceparent"] not in sent
 
 

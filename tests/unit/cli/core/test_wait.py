@@ -22,7 +22,7 @@ def test_waiting_again_ends_with_the_operation(cli: Cli, api: FakeApi) -> None:
     assert cli.run("op", "wait", "op-1") == 0
 
     assert cli.stdout == "op-1 succeeded\n"
-    assert cli.stderr == "vm.create op-1: running, place (0/1), 42%, about 2s left\n"
+    assert cli.stderr == "op-1: selecting a node, 41%, 2s left\n"
 
 
 def test_a_failed_operation_is_told_with_its_problem(cli: Cli, api: FakeApi) -> None:
@@ -36,8 +36,7 @@ def test_a_failed_operation_is_told_with_its_problem(cli: Cli, api: FakeApi) -> 
     assert json.loads(cli.stderr).items() >= {**error, "about": "vm.create of op-1"}.items()
 
     assert cli.run("op", "wait", "op-1") == 7
-    assert "vm.create of op-1: No room" in cli.stderr
-    assert "0 of 3" in cli.stderr
+    assert cli.stderr == "error: 0 of 3\n  operation: vm.create of op-1\n  code: unschedulable\n"
 
 
 def test_a_cancelled_operation_is_an_error(cli: Cli, api: FakeApi) -> None:
@@ -97,7 +96,7 @@ def test_operations_still_unread_at_the_timeout_are_read_once(cli: Cli, api: Fak
     assert cli.run("vm", "start", "a", "b", "--timeout", "5s") == 9
 
     assert cli.stdout == "b started\n"
-    assert "vm.start of a (op-a) did not end in time" in cli.stderr
+    assert "vm.start of a (op-a) did not finish in time" in cli.stderr
     assert "of b" not in cli.stderr
     looks = [each for each in api.requests if each.path.endswith("operations/op-b")]
     assert [look.query for look in looks] == [{}]
@@ -133,12 +132,12 @@ def test_ctrl_c_while_waiting_tells_what_was_refused(cli: Cli, api: FakeApi) -> 
     assert cli.run("vm", "migrate", "a", "b", terminal=terminal) == 130
 
     lines = cli.stderr.splitlines()
-    assert "a: error: State conflict (state_conflict, status 409)" in lines
-    assert "a:   a is stopped" in lines
+    assert "a: error: a is stopped" in lines
+    assert "a:   code: state_conflict" in lines
     assert lines[-3:] == [
         "stopped waiting; vm.migrate of b (op-b) continues",
         "  wait again: novacron op wait op-b",
-        "  undo it:    novacron op cancel op-b",
+        "  cancel it:  novacron op cancel op-b",
     ]
 
 
@@ -157,13 +156,14 @@ def test_ctrl_c_while_submitting_names_what_was_accepted(
     assert code == 130
     assert cli.stdout == ""
     assert cli.stderr.splitlines()[1:] == [
-        "x: error: State conflict (state_conflict, status 409)",
+        "x: error: State conflict",
+        "x:   code: state_conflict",
         "interrupted; vm.migrate of a (op-a) continues",
         "interrupted; vm.migrate of b (op-b) continues",
-        "c may or may not have been accepted: check before you repeat it",
+        "c may or may not have been accepted: check before you retry",
         "not submitted: d e",
         "  wait again: novacron op wait op-a op-b",
-        "  undo it:    novacron op cancel op-a op-b",
+        "  cancel it:  novacron op cancel op-a op-b",
     ]
 
 
@@ -176,7 +176,7 @@ def test_ctrl_c_while_the_first_is_submitted_leaves_that_one_unsure(cli: Cli, ap
 
     assert cli.stderr.splitlines()[1:] == [
         "interrupted",
-        "a may or may not have been accepted: check before you repeat it",
+        "a may or may not have been accepted: check before you retry",
     ]
 
 
@@ -239,4 +239,4 @@ def test_op_wait_prints_what_the_operation_waits_for(cli: Cli, api: FakeApi) -> 
     api.on("GET", "operations/op-1", an_operation(phase="stop", waits=why))
     assert cli.run("op", "wait", "op-1", "--timeout", "2s") == 6
     assert f"op-1 is waiting: {why}" in cli.stderr
-    assert f"did not end in time; it continues: {why}" in cli.stderr
+    assert f"did not finish in time; it continues: {why}" in cli.stderr

@@ -1,0 +1,100 @@
+"""Loads commands on first use, and finds the command that a command line calls."""
+
+from __future__ import annotations
+
+import importlib
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import click
+from msgspec import Struct
+
+from controlplane.cli.core.aliases import aliases_in
+from controlplane.cli.core.global_options import add_global_options
+
+PROGRAM = "novacron"
+
+
+class HelpContext(click.Context):
+    """Replaces click's help page with one that has sections and examples."""
+
+    def get_help(self) -> str:
+        from controlplane.cli.core.help_pages import render_help
+
+        return render_help(self, summaries_of(self.command))
+
+
+class LazyGroup(click.Group):
+    """Imports a command's module on first use; ``table`` has its module, attribute and summary."""
+
+    context_class = HelpContext
+
+    def __init__(self, table: Mapping[str, tuple[str, str, str]], **settings: Any) -> None:
+        super().__init__(**settings)
+        self.table = table
+
+    def list_commands(self, ctx: click.Context) -> list[str]:
+        return list(self.table)
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        if cmd_name not in self.table:
+            return None
+        module, attribute, _ = self.table[cmd_name]
+        command = getattr(importlib.import_module(f"controlplane.cli.{module}"), attribute)
+        assert isinstance(command, click.Command), "the table names click commands"
+        _prepare(command, cmd_name)
+        return command
+
+
+def _prepare(command: click.Command, path: str) -> None:
+    command.context_class = HelpContext
+    if isinstance(command, click.Group):
+        for name, inner in command.commands.items():
+            _prepare(inner, f"{path} {name}")
+    else:
+        add_global_options(command, path)
+
+
+def summaries_of(group: click.Command) -> dict[str, str]:
+    """Return the first sentence of each subcommand's help, without importing any."""
+    if isinstance(group, LazyGroup):
+        return {name: summary for name, (_, _, summary) in group.table.items()}
+    commands = group.commands if isinstance(group, click.Group) else {}
+    return {
+        name: re.split(r"(?<=\.) ", " ".join((command.help or "").split()))[0]
+        for name, command in sorted(commands.items())
+    }
+
+
+class Level(Struct, frozen=True):
+    """A group or command in a command line, whose own words begin at the index ``start``.
+
+    ``values`` are the texts of its parameters, ``given`` lists each use of a parameter, and
+    ``rest`` are the words that it did not consume.
+    """
+
+    context: click.Context
+    start: int
+    values: dict[str, Any]
+    given: list[click.Parameter]
+    rest: list[str]
+
+
+def walk(top: click.Group, words: Sequence[str]) -> Iterator[Level]:
+    """Yield each group and the command that ``words`` name, directly or by an alias.
+
+    No value is converted and no callback runs, so this reads no file and reports no error.
+    """
+    command: click.Command | None = top
+    context, name, start = None, PROGRAM, 0
+    while command is not None:
+        # click caches a command's help option, so this context must know -h, too.
+        settings = {"resilient_parsing": True, "ignore_unknown_options": True}
+        context = click.Context(command, context, name, **{**command.context_settings, **settings})
+        values, rest, given = command.make_parser(context).parse_args(list(words[start:]))
+        yield Level(context, start, values, given, rest)
+        if not rest or not isinstance(command, click.Group):
+            return
+        name = aliases_in(command.list_commands(context)).get(rest[0], rest[0])
+        command, start = command.get_command(context, name), len(words) - len(rest) + 1

@@ -1,0 +1,117 @@
+"""Lists the examples that ``--help`` and docs/cli.md show. A test parses each of them."""
+
+from __future__ import annotations
+
+# By command: the purpose of each example, and its arguments.
+EXAMPLES = {
+    "vm create": {
+        "Create a VM from a template": "web-1 --template web",
+        "Create a VM from a cloud image": (
+            "web-1 --image debian-13 --vcpus 2 --memory 2GiB --nic prod --ssh-key ops"
+        ),
+        "Install from an ISO image onto an empty disk": (
+            "db-1 --cdrom netinst --vcpus 4 --memory 8GiB --disk root=40GiB --nic prod"
+        ),
+    },
+    "vm ls": {
+        "List the VMs on one node": "--node n1",
+        "Watch the VMs that have a label": "--label tier=web --watch",
+    },
+    "vm show": {"Print all fields, for a script": "web-1 -o json"},
+    "vm start": {"Start two VMs": "web-1 web-2"},
+    "vm shutdown": {"Give the guest five minutes to shut down": "db-1 --deadline 5m"},
+    "vm rm": {"Delete two VMs without confirmation": "test-1 test-2 --yes"},
+    "vm clone": {"Clone a VM from a snapshot": "web-1 web-2 --snapshot before-upgrade"},
+    "vm console": {"Open the screen for a VNC viewer": "web-1 --vnc --port 5901"},
+    "vm label": {"Set the label tier and remove the label owner": "web-1 web-2 tier=web owner-"},
+    "vm set": {
+        "Resize a stopped VM": "web-1 --vcpus 4 --memory 8GiB",
+        "Resize a running VM at its next start": "web-1 --memory 8GiB --next-start",
+    },
+    "vm grow-disk": {"Grow the root disk to 40 GiB": "web-1 root 40GiB"},
+    "vm move-disk": {
+        "Move one disk": "web-1 root --pool fast",
+        "Empty a pool, with a bandwidth limit": "--from-pool old --pool fast --mib-per-s 50",
+    },
+    "vm migrate": {
+        "Migrate a VM to node n2": "web-1 --to n2",
+        "Show where the scheduler would move it": "web-1 --dry-run",
+    },
+    "vm snapshot take": {"Take a snapshot before an upgrade": "web-1 before-upgrade"},
+    "vm snapshot revert": {"Roll a stopped VM back": "web-1 before-upgrade"},
+    "vm nic add": {"Add a NIC with a static address": "web-1 prod=10.0.4.17"},
+    "node drain": {"Empty a node for maintenance": "n1 --reason 'new memory'"},
+    "node uncordon": {"End the maintenance": "n1"},
+    "node join-token": {"Create the token for a new node": "--node n4"},
+    "cluster rebalance": {
+        "Preview load balancing, including VMs with local disks": "--copy-disks --dry-run"
+    },
+    "image upload": {
+        "Upload a cloud image": "debian-13 debian-13-generic-amd64.qcow2",
+        "Upload an ISO image": "netinst debian-13-netinst.iso",
+    },
+    "image import": {
+        "Download an image from a web server": (
+            "debian-13 https://images.example.com/debian-13.qcow2"
+        )
+    },
+    "volume create": {"Create a volume in the pool fast": "orders --size 100GiB --pool fast"},
+    "volume attach": {"Attach a volume to a VM": "orders db-1"},
+    "network create": {"Use VLAN 20 on the nodes' bridge br0": "prod --bridge br0 --vlan 20"},
+    "ssh-key add": {"Add your own public key from ~/.ssh": "ops"},
+    "flavor create": {"Define a VM size": "m.large --vcpus 2 --memory 4GiB --root 20GiB"},
+    "template create": {
+        "Define a template for web servers": "web --flavor m.large --image debian-13 --nic prod"
+    },
+    "backup run": {"Back up a VM now": "web-1"},
+    "backup ls": {"List the backups of a VM, with their IDs": "--vm web-1"},
+    "backup restore": {
+        "Restore as a new VM": "BACKUP --name web-1-old",
+        "Overwrite the disks of an existing VM": "BACKUP --over web-1",
+    },
+    "backup verify": {"Verify a backup and test that it boots": "BACKUP --boot"},
+    "backup target create": {"Store backups in a directory on the vault": "main /srv/backups/main"},
+    "backup plan create": {
+        "Back up production VMs every night": "nightly --target main --label env=prod --at 01:00"
+    },
+    "standby create": {"Replicate all VMs that have a label": "db --label role=db"},
+    "standby start": {"Show which data a failover would lose": "db-1 --dry-run"},
+    "import source create": {"Connect a Proxmox VE host": "old proxmox://root@pve1 --target main"},
+    "import copy": {"Copy a VM, and map its bridge to a network": "old web --network vmbr0=prod"},
+    "alert route create": {"Send alerts by email": "ops --mail ops@example.com"},
+    "alert silence": {
+        "Silence a node's alerts for four hours": "--node n3 --for 4h --comment 'new memory'"
+    },
+    "webhook create": {
+        "Send all VM events to a URL": "cmdb https://cmdb.example.com/novacron --kind 'vm.*'"
+    },
+    "login": {
+        "Log in with a password": "--endpoint https://10.0.0.1:8443 --ca ca.crt --user ada",
+        "Log in with single sign-on (SSO)": "--provider company",
+    },
+    "me add-login": {"Link your account to an identity provider": "company"},
+    "user create": {"Create a user who logs in with SSO": "ada --login company:00u1ab2c"},
+    "user grant": {"Grant a role in the tenant web": "ada operator --in web"},
+    "tenant create": {"Create a tenant with a quota": "web --set vms=20 --set memory=128GiB"},
+    "tenant quota": {"Change a quota": "web --set vms=10 --set memory=64GiB"},
+    "service-account trust": {
+        "Let a repository's CI jobs log in": "ci github --claim repository=acme/infra --in web"
+    },
+    "api-key create": {
+        "Create a key that expires in 90 days": "deploy --service-account ci --in web --ttl 90d"
+    },
+    "identity-provider create": {
+        "Connect Active Directory": "office --ldap ldaps://dc1.corp.test --base DC=corp,DC=test"
+    },
+    "identity-provider set": {"Replace the client secret": "company --client-secret-file secret"},
+    "identity-provider grant": {
+        "Grant a role to the provider's group ops": "company ops operator --in web"
+    },
+    "api": {"List the first two VMs": "GET 'vms?limit=2'"},
+}
+
+
+def examples_of(path: str) -> list[tuple[str, str]]:
+    """Return the purpose and command line of each example for a path such as ``novacron vm ls``."""
+    examples = EXAMPLES.get(path.partition(" ")[2], {})
+    return [(purpose, f"{path} {arguments}") for purpose, arguments in examples.items()]

@@ -1,0 +1,74 @@
+"""Describes the steps of operations in words. A test checks that no step is missing."""
+
+from __future__ import annotations
+
+_UNDO = "undo-"
+# By step, or by the operation's kind and the step where that has a meaning of its own.
+_WORDS = {
+    "admit": "queued",
+    "ask": "checking the source",
+    "begin": "checking the node",
+    "boot": "starting a test VM",
+    "check": "running the checks",
+    "claim": "reserving capacity",
+    "clean": "cleaning up",
+    "copy": "copying to the control-plane servers",
+    "cordon": "cordoning the node",
+    "disks": "updating disks",
+    "evacuate": "migrating VMs",
+    "fetch": "restoring disks",
+    "finalize": "cleaning up",
+    "finish": "cleaning up",
+    "follow": "copying the remaining data",
+    "image": "preparing the test image",
+    "judge": "recording the result",
+    "look": "confirming that the node is unreachable",
+    "mark": "marking the libvirt domain",
+    "merge": "merging disk files",
+    "move": "migrating VMs",
+    "off": "powering off",
+    "on": "powering on",
+    "open": "exporting disks to the vault",
+    "pause": "pausing",
+    "permit": "waiting for the node",
+    "place": "selecting a node",
+    "plan": "planning migrations",
+    "precheck": "checking both nodes",
+    "prepare": "preparing the destination",
+    "read": "verifying data",
+    "reboot": "rebooting",
+    "receive": "receiving the image",
+    "release": "releasing the libvirt domain",
+    "remove": "deleting",
+    "reset": "resetting",
+    "rest": "copying the last changes",
+    "resume": "resuming",
+    "run": "starting the guest",
+    "shut-down": "shutting down",
+    "snapshot": "taking a snapshot",
+    "start": "starting the source VM",
+    "stop": "powering off",
+    "switch": "switching over",
+    "transfer": "copying to the new node",
+    "use": "activating the disks",
+    "watch": "checking which node goes offline",
+    "backup.verify look": "waiting for the test VM to boot",
+    "import.back stop": "shutting down the imported VM",
+    "import.copy copy": "copying disks",
+    "vm.backup prepare": "preparing the vault",
+    "vm.backup transfer": "backing up disks",
+    "vm.clone copy": "copying disks",
+    "vm.import fetch": "copying disks to the node",
+    "vm.import stop": "shutting down the source VM",
+    "vm.import use": "checking that the source VM is still off",
+    "vm.move_disk copy": "copying the disk",
+    "vm.standby_start switch": "switching to the standby copy",
+    "volume.restore run": "finishing",
+}
+
+
+def describe_step(kind: str, step: str) -> str:
+    """Return what a step does; a step from a newer release keeps its identifier."""
+    if step.startswith(_UNDO):
+        return f"rolling back ({describe_step(kind, step.removeprefix(_UNDO))})"
+    return _WORDS.get(f"{kind} {step}") or _WORDS.get(step, step)
