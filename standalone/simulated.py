@@ -11,9 +11,10 @@ import asyncio
 import random
 import tempfile
 import uuid
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 
+import msgspec
 from msgspec import Struct
 from prometheus_client import CollectorRegistry
 
@@ -21,7 +22,7 @@ from agent.simulated.fabric import SimulatedFabric
 from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.app import ControlPlane
-from controlplane.cell_files import ENCRYPTION_KEYS, CellFiles
+from controlplane.cell_files import ENCRYPTION_KEYS, CellFiles, ClusterFile
 from controlplane.commands.node.admission import MakeJoinToken
 from controlplane.commands.transaction import Author
 from controlplane.config import BootstrapConfig, EncryptionConfig, EnrolmentConfig
@@ -43,10 +44,11 @@ from controlplane.images.settings import ImageSettings
 from controlplane.issuer import VAULT_LIFETIME, Issuer
 from controlplane.pki import end_of
 from controlplane.ports.registry import Ports
+from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.registry import ROUTES
 from controlplane.replica_files import read_bootstrap, read_issuer, read_key_ring
 from controlplane.replica_images import ReplicaImagePorts
-from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
+from controlplane.replica_ports import Bootstrap, ReplicaPorts, ReplicaSettings
 from controlplane.sessions.grpc_server import AgentServer
 from controlplane.sessions.peer_grpc import PeerDialler
 from controlplane.store.etcd_pool import EtcdStore
@@ -59,13 +61,14 @@ from controlplane.telemetry.metrics_history import MetricsHistory
 from controlplane.telemetry.point_files import PointMemory
 from controlplane.telemetry.windows import Windows
 from shared.messages.vault import VAULT_PORT
-from shared.runtime.clock import SystemClock
+from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.executor import ThreadOffload, inline
+from shared.runtime.ids import IdSource
 from shared.runtime.tasks import until_one_ends
 from shared.transport.tls import TlsMaterial, load_material
 from shared.version import VERSION
 from standalone.ports import LOOPBACK, free_ports
-from standalone.simulated_node import Plug, run_node
+from standalone.simulated_node import Plug, SimulatedNode, run_node
 from standalone.simulated_source import add_source
 
 REPLICA = "replica-1"
@@ -89,61 +92,74 @@ class Login(Struct, frozen=True):
 Ready = Callable[[Login], None]
 
 
+class ClusterSetup(Struct, frozen=True, kw_only=True):
+    """What differs between simulated clusters.
+
+    The cell id and the API's port are random unless they are set. ``adapters`` override the
+    features' ports. ``populate`` runs once all nodes are ready, before the cluster counts as ready.
+    """
+
+    nodes: tuple[SimulatedNode, ...]
+    clock: Clock = SystemClock()
+    cell: str = ""
+    api_port: int = 0
+    power: PowerSwitch = NoPowerDevices()
+    adapters: Ports = Ports()
+    populate: Callable[[SimulatedCluster], Awaitable[None]] | None = None
+
+
 async def serve(stop: asyncio.Event, ready: Ready, plugs: Mapping[str, Plug] | None = None) -> None:
-    """Run the cluster until ``stop`` is set, then delete all its files.
+    """Run an empty cluster of three nodes until ``stop`` is set.
 
     ``plugs`` are those of the nodes, by name, for a caller that wants to pull them.
     """
     plugs = plugs or {name: Plug() for name in NODES}
+    nodes = tuple(SimulatedNode(name=name, plug=plugs[name]) for name in NODES)
+    await serve_cluster(ClusterSetup(nodes=nodes), stop, ready)
+
+
+async def serve_cluster(setup: ClusterSetup, stop: asyncio.Event, ready: Ready) -> None:
+    """Run a cluster until ``stop`` is set, then delete all its files."""
     with tempfile.TemporaryDirectory(prefix="novacron-simulated-") as folder:
-        files = CellFiles(Path(folder), SystemClock(), random.SystemRandom())
-        files.ensure_cell()
-        files.add_replica(REPLICA, LOOPBACK)
-        for name in NODES:
-            files.add_node(name, LOOPBACK)
-        fabric, vaults = SimulatedFabric(), SimulatedVaults(SystemClock())
-        fabric.vaults = vaults
-        add_source(vaults.reached(VAULT_ADDRESS))
-        ovn = SimulatedOvn()
-        replica = _Replica(files, vaults, ovn.add_replica(LOOPBACK))
+        cluster = SimulatedCluster(setup, _create_files(setup, Path(folder)))
         try:
-            await replica.start()
-            rng = random.SystemRandom()
-            await until_one_ends(
-                stop.wait(),
-                replica.run(),
-                replica.report(ready),
-                *(
-                    run_node(
-                        name,
-                        replica.agents_address,
-                        _material(files, f"nodes/{name}/agent"),
-                        fabric,
-                        ovn,
-                        SystemClock(),
-                        rng,
-                        plugs[name],
-                    )
-                    for name in NODES
-                ),
-            )
+            await cluster.start()
+            await until_one_ends(stop.wait(), cluster.run(), cluster.report(ready))
         finally:
-            await replica.close()
+            await cluster.close()
 
 
-class _Replica:
-    """Runs the control plane with its network servers on a model of etcd."""
+def _create_files(setup: ClusterSetup, root: Path) -> CellFiles:
+    clock, rng = setup.clock, random.SystemRandom()
+    if cell := setup.cell:
+        identity = ClusterFile(IdSource(cell, clock, rng).new("cluster"), cell, clock.now())
+        (root / "cluster.json").write_bytes(msgspec.json.encode(identity))
+    files = CellFiles(root, clock, rng)
+    files.ensure_cell()
+    files.add_replica(REPLICA, LOOPBACK)
+    for node in setup.nodes:
+        files.add_node(node.name, LOOPBACK)
+    return files
 
-    def __init__(self, files: CellFiles, vaults: SimulatedVaults, ovn: Databases) -> None:
-        api_port, agents_port = free_ports(2)
+
+class SimulatedCluster:
+    """Runs one replica with its network servers on a model of etcd, the nodes, and a vault."""
+
+    def __init__(self, setup: ClusterSetup, files: CellFiles) -> None:
+        free_port, agents_port = free_ports(2)
+        api_port = setup.api_port or free_port
         issued = files.root / "replicas" / REPLICA / "controlplane"
         self.agents_address = f"{LOOPBACK}:{agents_port}"
         self._files = files
-        self._url = f"https://{LOOPBACK}:{api_port}"
+        self._setup = setup
+        self.login = Login(f"https://{LOOPBACK}:{api_port}", files.ca_file, files.token_file)
         self._tls = _material(files, str(issued.relative_to(files.root)))
         self._images = ThreadOffload("images")
         self._passwords = ThreadOffload("passwords")
         self._model = ModelEtcd()
+        self._ovn = SimulatedOvn()
+        self.fabric = SimulatedFabric()
+        self.point_files = PointMemory()
         bootstrap = read_bootstrap(
             BootstrapConfig(
                 cluster_file=files.root / "cluster.json",
@@ -151,35 +167,11 @@ class _Replica:
             )
         )
         self._issuer = _issuer(files, bootstrap.cluster.cell, self._tls.ca)
-        rng = random.SystemRandom()
-        windows = Windows()
-        encryptor = read_key_ring(EncryptionConfig(keys=files.root / ENCRYPTION_KEYS))
-        metrics = Metrics(CollectorRegistry(), replica=REPLICA, version=VERSION, windows=windows)
-        self._ports = ReplicaPorts(
-            store=EtcdStore([ModelMember(self._model, 1)], rng),
-            history=History(None, inline),
-            clock=SystemClock(),
-            rng=rng,
-            bootstrap=bootstrap,
-            offload=inline,
-            windows=windows,
-            metrics_history=MetricsHistory(windows, PointMemory(), inline, SystemClock()),
-            week_files=WeekFiles(PointMemory(), inline),
-            metrics=metrics,
-            peers=PeerDialler(self._tls),
-            settle_memory=_leave_memory,
-            images=ReplicaImagePorts(
-                ImageFolder(files.root / "images"), self._images, fetcher(IMAGES)
-            ),
-            issuer=self._issuer,
-            encryptor=encryptor,
-            hashing=self._passwords,
-            vaults=vaults,
-            adapters=_adapters(encryptor, ovn),
-        )
-        self._control_plane = ControlPlane(self._settings(), self._ports)
+        self.ports = self._replica_ports(bootstrap)
+        self.control_plane = ControlPlane(self._settings(), self.ports)
+        self.app = build_app(self.control_plane.context(), self.ports.metrics, ROUTES)
         self._api = ApiServer(
-            build_app(self._control_plane.context(), metrics, ROUTES),
+            self.app,
             ApiServerSettings(
                 host=LOOPBACK,
                 port=api_port,
@@ -188,43 +180,83 @@ class _Replica:
             ),
         )
         self._agents = AgentServer(
-            self._ports.bootstrap.cluster.cell,
-            self._control_plane.agent_sessions,
-            self._control_plane.leader_address,
-            self._control_plane.telemetry,
-            self._control_plane.images.streams,
-            self._control_plane.consoles,
-            self._control_plane.peers,
-            self._control_plane.renew,
+            self.ports.bootstrap.cluster.cell,
+            self.control_plane.agent_sessions,
+            self.control_plane.leader_address,
+            self.control_plane.telemetry,
+            self.control_plane.images.streams,
+            self.control_plane.consoles,
+            self.control_plane.peers,
+            self.control_plane.renew,
+        )
+
+    def _replica_ports(self, bootstrap: Bootstrap) -> ReplicaPorts:
+        root, clock = self._files.root, self._setup.clock
+        rng, windows = random.SystemRandom(), Windows()
+        encryptor = read_key_ring(EncryptionConfig(keys=root / ENCRYPTION_KEYS))
+        self.fabric.vaults = vaults = SimulatedVaults(clock)
+        add_source(vaults.reached(VAULT_ADDRESS))
+        adapters = _adapters(encryptor, self._ovn.add_replica(LOOPBACK))
+        return ReplicaPorts(
+            store=EtcdStore([ModelMember(self._model, 1)], rng),
+            history=History(None, inline),
+            clock=clock,
+            rng=rng,
+            bootstrap=bootstrap,
+            offload=inline,
+            windows=windows,
+            metrics_history=MetricsHistory(windows, self.point_files, inline, clock),
+            week_files=WeekFiles(PointMemory(), inline),
+            metrics=Metrics(CollectorRegistry(), replica=REPLICA, version=VERSION, windows=windows),
+            peers=PeerDialler(self._tls),
+            settle_memory=_leave_memory,
+            images=ReplicaImagePorts(ImageFolder(root / "images"), self._images, fetcher(IMAGES)),
+            issuer=self._issuer,
+            encryptor=encryptor,
+            power=self._setup.power,
+            hashing=self._passwords,
+            vaults=vaults,
+            adapters=Ports(adapters, self._setup.adapters),
         )
 
     async def start(self) -> None:
         await self._agents.start(self.agents_address, self._tls, self._issuer.agents_ca)
 
     async def run(self) -> None:
-        await until_one_ends(self._control_plane.run(), self._api.run())
+        nodes = map(self._run_node, self._setup.nodes)
+        await until_one_ends(self.control_plane.run(), self._api.run(), *nodes)
+
+    async def _run_node(self, node: SimulatedNode) -> None:
+        # An agent that finds no leader backs off for up to a second.
+        while self.control_plane.agent_sessions() is None:  # noqa: ASYNC110 - it has no event
+            await asyncio.sleep(READY_POLL_S)
+        tls, ports = _material(self._files, f"nodes/{node.name}/agent"), self.ports
+        await run_node(
+            node, self.agents_address, tls, self.fabric, self._ovn, ports.clock, ports.rng
+        )
 
     async def close(self) -> None:
         await self._agents.stop()
-        await self._ports.store.close()
+        await self.ports.store.close()
         await self._model.close()
-        await self._ports.history.close()
+        await self.ports.history.close()
         self._images.close()
         self._passwords.close()
 
     async def report(self, ready: Ready) -> None:
         """Call ``ready`` once every node is ready; never returns."""
         await self._api.started()
-        while not self._is_ready():  # noqa: ASYNC110 - no single event covers all nodes
+        while not self.is_ready():  # noqa: ASYNC110 - no single event covers all nodes
             await asyncio.sleep(READY_POLL_S)
         await self._enrol_vault()
-        login = Login(self._url, self._files.ca_file, self._files.token_file)
-        await asyncio.to_thread(ready, login)
+        if self._setup.populate is not None:
+            await self._setup.populate(self)
+        await asyncio.to_thread(ready, self.login)
         await asyncio.Event().wait()
 
     async def _enrol_vault(self) -> None:
         """Let the simulated vault join, as a machine with a token does."""
-        context = self._control_plane.context()
+        context = self.control_plane.context()
         token = MakeJoinToken(
             id=context.new_id("join"),
             sha256="",
@@ -244,9 +276,9 @@ class _Replica:
         )
         await context.execute(vault)
 
-    def _is_ready(self) -> bool:
-        agent_sessions, state = self._control_plane.agent_sessions(), self._control_plane.state
-        ids = [state.node_id_by_name(name) for name in NODES]
+    def is_ready(self) -> bool:
+        agent_sessions, state = self.control_plane.agent_sessions(), self.control_plane.state
+        ids = [state.node_id_by_name(node.name) for node in self._setup.nodes]
         return agent_sessions is not None and all(
             each is not None and agent_sessions.trusts(each) for each in ids
         )
@@ -255,7 +287,7 @@ class _Replica:
         return ReplicaSettings(
             name=REPLICA,
             incarnation=uuid.uuid4().hex,
-            url=self._url,
+            url=self.login.url,
             agent_address=self.agents_address,
             version=VERSION,
             images=IMAGES,

@@ -6,8 +6,9 @@ import asyncio
 import itertools
 import random
 import uuid
+from collections.abc import Callable
 
-from msgspec import Struct
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from agent.agent_metrics import AgentMetrics
@@ -54,6 +55,10 @@ class Plug:
         self._pulled, self._in = asyncio.Event(), asyncio.Event()
         self.put_in()
 
+    @property
+    def is_in(self) -> bool:
+        return self._in.is_set()
+
     def pull(self) -> None:
         self._in.clear()
         self._pulled.set()
@@ -69,6 +74,18 @@ class Plug:
         await self._in.wait()
 
 
+class SimulatedNode(Struct, frozen=True, kw_only=True):
+    """A node's name and hardware. ``measure`` may replace each sample of the node and its VMs."""
+
+    name: str
+    plug: Plug = field(default_factory=Plug)
+    cpus: int = CPUS
+    memory_mib: int = MEMORY_MIB
+    pool_gib: float = 1024.0
+    labels: dict[str, str] = {}
+    measure: Callable[[Sample], Sample] = lambda sample: sample
+
+
 class _Disk(Struct, frozen=True):
     """The agent's files, which a loss of power leaves."""
 
@@ -77,23 +94,24 @@ class _Disk(Struct, frozen=True):
 
 
 async def run_node(
-    name: str,
+    node: SimulatedNode,
     replica: str,
     tls: TlsMaterial,
     fabric: SimulatedFabric,
     ovn: SimulatedOvn,
     clock: Clock,
     rng: random.Random,
-    plug: Plug,
 ) -> None:
     """Run a node until cancelled; ``replica`` is the control plane's address for agents.
 
     Its metrics are at a port of the loopback, where the control plane sends a Prometheus.
     """
+    name, plug = node.name, node.plug
     tunnels = f"192.0.2.{len(ovn.nodes) + 1}"
     facts = simulated_facts(
-        cpus=CPUS,
-        memory_mib=MEMORY_MIB,
+        cpus=node.cpus,
+        memory_mib=node.memory_mib,
+        pool_gib=node.pool_gib,
         pools=("default", SHARED_POOL),
         shared_pools=(SHARED_POOL,),
         ovn=simulated_ovn(tunnels),
@@ -111,7 +129,7 @@ async def run_node(
         chassis.follows = True
         boot_id = f"boot-{boot}-{name}"
         await until_one_ends(
-            plug.wait_pulled(), _run_agent(name, boot_id, state, disk, replica, tls, clock, rng)
+            plug.wait_pulled(), _run_agent(node, boot_id, state, disk, replica, tls, clock, rng)
         )
         state.reboot()
         chassis.reboot()
@@ -119,7 +137,7 @@ async def run_node(
 
 
 async def _run_agent(
-    name: str,
+    node: SimulatedNode,
     boot_id: str,
     state: SimulatedNodeState,
     disk: _Disk,
@@ -131,13 +149,13 @@ async def _run_agent(
     driver, dialler = SimulatedDriver(state, clock), Dialler(tls, rng)
     ports = AgentPorts(
         hypervisor=driver,
-        relays=SimulatedRelays(state.fabric, name),
+        relays=SimulatedRelays(state.fabric, node.name),
         log=disk.log,
         offload=inline,
         images=ImagePorts(driver.images, disk.downloads, dialler.image, inline, rng),
         disks=driver.disks,
         restores=driver.restores,
-        exports=SimulatedExports(state.fabric, name),
+        exports=SimulatedExports(state.fabric, node.name),
         dial=dialler.session,
         rng=rng,
         guests=GuestPorts(SimulatedConsoles(state), SimulatedGuestAgents(state), dialler.console),
@@ -150,16 +168,19 @@ async def _run_agent(
 
     metrics = MetricsServer(metrics_text, CONTENT_TYPE)
     port = await metrics.start(LOOPBACK, 0)
-    agent = Agent(_node_facts(name, boot_id, port), (replica,), ports)
+    agent = Agent(_node_facts(node, boot_id, port), (replica,), ports)
     buffer = SampleBuffer(BATCH_PERIOD_S)
 
     async def node_sample() -> Sample | None:
-        node_id = agent.node_id
-        return None if node_id is None else Sample(object=node_id, at=clock.now().timestamp())
+        node_id, at = agent.node_id, clock.now().timestamp()
+        return None if node_id is None else node.measure(Sample(object=node_id, at=at))
+
+    async def vm_samples() -> tuple[Sample, ...]:
+        return tuple(map(node.measure, await driver.samples()))
 
     sampler = Sampler(
         node_sample,
-        driver.samples,
+        vm_samples,
         buffer,
         sample_period_s=SAMPLE_PERIOD_S,
         batch_period_s=BATCH_PERIOD_S,
@@ -177,12 +198,12 @@ async def _run_agent(
         await dialler.close()
 
 
-def _node_facts(name: str, boot_id: str, port: int) -> NodeFacts:
+def _node_facts(node: SimulatedNode, boot_id: str, port: int) -> NodeFacts:
     return NodeFacts(
-        name=name,
-        address=name,
-        relay_address=name,
-        labels={},
+        name=node.name,
+        address=node.name,
+        relay_address=node.name,
+        labels=node.labels,
         boot_id=boot_id,
         incarnation=uuid.uuid4().hex,
         agent_version=VERSION,

@@ -51,10 +51,25 @@ def run(terminal: Terminal, environ: Mapping[str, str]) -> None:
 
 
 async def _until_asked_to_stop(ready: Ready) -> None:
-    stop = asyncio.Event()
-    for number in (signal.SIGINT, signal.SIGTERM):
+    await serve(stop_on_signal(), ready)
+
+
+def stop_on_signal() -> asyncio.Event:
+    """Return an event that is set by Ctrl-C, by SIGTERM, and when the terminal closes."""
+    stop, numbers = asyncio.Event(), [signal.SIGINT, signal.SIGTERM]
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # nohup ignores it
+        numbers.append(signal.SIGHUP)
+    for number in numbers:
         asyncio.get_running_loop().add_signal_handler(number, stop.set)
-    await serve(stop, ready)
+    return stop
+
+
+def context_of(login: Login) -> ClientContext:
+    return ClientContext(
+        endpoints=(login.url,),
+        ca=login.ca_file.read_text(),
+        token=login.token_file.read_text().strip(),
+    )
 
 
 @contextlib.contextmanager
@@ -62,11 +77,7 @@ def _logged_in(environ: Mapping[str, str], login: Login) -> Iterator[ClientConte
     """Log the user in to the cluster for the length of the block."""
     path = config_path(environ)
     before = load_config(path).current
-    context = ClientContext(
-        endpoints=(login.url,),
-        ca=login.ca_file.read_text(),
-        token=login.token_file.read_text().strip(),
-    )
+    context = context_of(login)
     remember(path, CONTEXT, context)
     try:
         yield context

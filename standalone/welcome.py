@@ -94,7 +94,7 @@ def _in_browser(client: Client) -> str:
     try:
         return browser_step(client)
     except ApiProblem as refused:
-        return f"No login link for the console is available yet: {refused}"
+        return f"No login link is available yet: {refused}"
 
 
 def _context(layout: Layout, record: Record) -> ClientContext:

@@ -61,6 +61,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/": "its threads wait for engines",
     },
     "secrets": {
+        "standalone/demo/command.py": "other users of the machine must not guess the password",
         "controlplane/tokens.py": "what must not be guessed comes from the system, never a seed",
         "shared/runtime/durable_files.py": "names a draft file that nobody may foresee",
         "vault/": "passphrases and tokens must not be guessed, whatever the seed",
@@ -112,10 +113,14 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/ovn_host.py": "asks ovn-controller for its release",
         "agent/relay/node.py": "has its certificate read, which would leave OpenSSL in its memory",
     },
-    "httpx": {"controlplane/http_connection.py": "loaded with the first outbound connection"},
+    "httpx": {
+        "controlplane/http_connection.py": "loaded with the first outbound connection",
+        "standalone/demo/builder.py": "calls the API within the process, without a connection",
+    },
     "httpcore": {"controlplane/http_connection.py": "the same"},
     "nats": {"controlplane/features/webhooks/jetstream.py": "the adapter, loaded only for a sink"},
     "sqlite3": {
+        "controlplane/console/manual_search.py": "the search index, in memory",
         "controlplane/store/history.py": "the projection's file",
         "controlplane/store/history_names.py": "the same",
         "controlplane/store/history_schema.py": "the same",

@@ -2,57 +2,70 @@
 
 from __future__ import annotations
 
+import re
+import ssl
 import tempfile
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.console.browser import chromium, log_in, settle
-from tests.console.samples.ledger import fill_with_past
-from tests.console.samples.webhooks import add_webhooks
-from tests.console.served_world import served_world
-from tests.source_tree import ROOT
+from playwright.sync_api import Page
 
-WINDOW: Any = {"width": 1280, "height": 720}
-# Each picture: its page, and what is clicked there first.
+from tests.console.browser import chromium, log_in, settle
+from tests.console.samples.cell import fill
+from tests.console.served_world import pin, served_world
+from tests.source_tree import ROOT
+from tests.worlds.integration.demo_process import running_demo
+
+WINDOW: Any = {"width": 1280, "height": 800}
+# Each picture of the sample cluster: its page, and what is clicked there first.
 PICTURES: dict[str, tuple[str, ...]] = {
     "vms": ("/vms",),
-    "vm": ("/vms/web-2",),
+    "vm": ("/vms/shop-web-1",),
     "create": ("/vms", "button:has-text('Create VM')"),
-    "drain": ("/nodes/n2", "button:has-text('Drain')"),
-    "silent-node": ("/nodes/n3",),
+    "drain": ("/nodes/n3", "button:has-text('Drain')"),
     "overview": ("/",),
     "backups": ("/backups",),
     "forecast": ("/forecast",),
     "costs": ("/costs",),
-    # The last one, since its receivers add findings to the overview.
     "webhooks": ("/webhooks",),
 }
 
 
-def main(_: list[str]) -> int:
-    folder = ROOT / "docs" / "images"
-    folder.mkdir(exist_ok=True)
+def main(arguments: list[str]) -> int:
+    """Write the pictures to the directory given, by default to that of the manual."""
+    folder = Path(arguments[0]) if arguments else ROOT / "docs" / "images"
+    _from_demo(folder)
+    # The sample cluster has no unreachable node.
     with (
-        served_world(partial(fill_with_past, vms=60, nodes=4)) as served,
+        served_world(partial(fill, vms=60, nodes=4)) as served,
         chromium(served.key_pin) as browser,
-        tempfile.TemporaryDirectory() as scratch,
     ):
-        context = browser.new_context(viewport=WINDOW, color_scheme="light")
+        context = browser.new_context(viewport=WINDOW, color_scheme="light", base_url=served.url)
         log_in(context, served.url, served.admin_cookie())
-        page = context.new_page()
-        for name, (path, *clicks) in PICTURES.items():
-            if name == "webhooks":
-                served.call(add_webhooks, served.world)
-            page.goto(served.url + path)
-            settle(page, 700)
-            for selector in clicks:
-                page.locator(selector).first.click()
-                settle(page, 700)
-            page.wait_for_selector(".chart-frame:empty", state="detached")
-            settle(page, 700)
-            file = Path(scratch) / f"{name}.png"
-            page.screenshot(path=file)
-            (folder / f"console-{name}.png").write_bytes(file.read_bytes())
-            print(f"docs/images/console-{name}.png")
+        _take(context.new_page(), folder / "console-silent-node.png", "/nodes/n3")
     return 0
+
+
+def _from_demo(folder: Path) -> None:
+    with tempfile.TemporaryDirectory() as home, running_demo(Path(home)) as demo:
+        (link,) = re.findall(r"https://\S+#link=\S+", demo.output)
+        certificate = ssl.get_server_certificate(("127.0.0.1", demo.api.base_url.port or 0))
+        with chromium(pin(certificate.encode())) as browser:
+            page = browser.new_page(viewport=WINDOW, color_scheme="light", base_url=link)
+            page.goto(link)
+            page.get_by_text("Sample cluster").wait_for()
+            for name, steps in PICTURES.items():
+                _take(page, folder / f"console-{name}.png", *steps)
+
+
+def _take(page: Page, file: Path, path: str, *clicks: str) -> None:
+    page.goto(path)
+    settle(page, 700)
+    for selector in clicks:
+        page.locator(selector).first.click()
+        settle(page, 700)
+    page.wait_for_selector(".chart-frame:empty", state="detached")
+    settle(page, 700)
+    page.screenshot(path=file)
+    print(file)

@@ -26,7 +26,7 @@ URL = "https://192.0.2.7:8443/login#link=nck_login-link-1_secret"
         ({"url": URL, "expires_at": "2026-11-20T12:05:00Z"}, f"  {URL}"),
         (
             problem(409, "upgrade_unfinished", "run `novacron cluster finalize-upgrade`"),
-            "No login link for the console is available yet: run `novacron cluster finalize-upgrade`",
+            "No login link is available yet: run `novacron cluster finalize-upgrade`",
         ),
     ],
     ids=["link", "during an upgrade"],

@@ -1,0 +1,58 @@
+"""Assembles the sample cluster from its topics."""
+
+from __future__ import annotations
+
+from controlplane.features.ledger.times import LedgerTimes
+from standalone.demo.builder import LEDGER_TIMES, Builder
+from standalone.demo.clock import DemoClock
+from standalone.demo.topics import (
+    backups,
+    costs,
+    imports,
+    library,
+    networks,
+    nodes,
+    notifications,
+    replication,
+    storage,
+    tenants,
+    vms,
+)
+from standalone.demo.usage import Usage
+from standalone.simulated import ClusterSetup, SimulatedCluster
+
+# The cell id is part of every object's id. The console recognizes the sample by it.
+CELL = "sample"
+
+
+def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup:
+    """Return the setup of the sample cluster; ``password`` is that of its tenant member."""
+    present, usage = clock.now() + clock.lag, Usage()
+    steps = (
+        *nodes.STEPS,
+        *tenants.steps(password),
+        *networks.STEPS,
+        *library.STEPS,
+        *costs.STEPS,
+        *vms.STEPS,
+        *storage.STEPS,
+        *backups.steps(present),
+        *replication.STEPS,
+        *imports.STEPS,
+        *notifications.STEPS,
+    )
+
+    async def populate(cluster: SimulatedCluster) -> None:
+        await Builder(cluster, clock, usage).replay(steps, present)
+
+    machines, adapters = nodes.machines(usage.measure), notifications.adapters()
+    adapters[LedgerTimes] = LEDGER_TIMES
+    return ClusterSetup(
+        nodes=machines,
+        clock=clock,
+        cell=CELL,
+        api_port=api_port,
+        power=nodes.SimulatedPower(machines),
+        adapters=adapters,
+        populate=populate,
+    )

@@ -1,0 +1,21 @@
+"""Adds a simulated Proxmox VE host, and an import that is copied but not yet started."""
+
+from __future__ import annotations
+
+from standalone.demo.builder import Builder, Step
+from standalone.simulated_source import SOURCE_URL
+
+
+async def _copy(builder: Builder) -> None:
+    probed = await builder.post("/import-sources/actions/probe", url=SOURCE_URL)
+    await builder.post(
+        "/import-sources",
+        name="pve1",
+        url=SOURCE_URL,
+        host_key=probed["host_key"],
+        networks={"vmbr0": "office"},
+    )
+    await builder.post("/imports", source="pve1", vm="orders")
+
+
+STEPS = (Step(0.015, _copy),)

@@ -1,0 +1,51 @@
+"""Adds images, flavors, templates and an SSH key."""
+
+from __future__ import annotations
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
+
+from shared.text.units import MIB
+from standalone.demo.builder import HISTORY_DAYS, Builder, Step
+
+IMAGES = ("debian-13", "ubuntu-2404", "rocky-10")
+# vCPUs, memory in GiB, and root disk in GiB.
+FLAVORS = {
+    "micro": (1, 2, 10),
+    "small": (2, 4, 20),
+    "medium": (2, 8, 40),
+    "large": (4, 16, 80),
+    "xlarge": (8, 32, 160),
+}
+# Flavor, image, network and description.
+TEMPLATES = {
+    "tiny": ("micro", "debian-13", "office", "Smallest Debian VM, for tests"),
+    "web-server": ("small", "debian-13", "dmz", "Debian web server in the DMZ"),
+    "database": ("large", "rocky-10", "office", "Rocky Linux database server"),
+}
+
+
+async def _create(builder: Builder) -> None:
+    for name in IMAGES:
+        await builder.post("/images", name=name)
+        # Simulated guests never read their disks, so a small raw file will do.
+        await builder.request("PUT", f"/images/{name}/content", name.encode().ljust(MIB, b"\0"))
+    await builder.finish_operations()
+    for name, (vcpus, memory_gib, root_gib) in FLAVORS.items():
+        await builder.post(
+            "/flavors", name=name, vcpus=vcpus, memory_mib=memory_gib * 1024, root_gib=root_gib
+        )
+    for name, (flavor, image, network, description) in TEMPLATES.items():
+        spec = {
+            "disks": [{"name": "root", "source": {"image": image}}],
+            "nics": [{"network": network}],
+        }
+        await builder.post(
+            "/templates", name=name, description=description, flavor=flavor, spec=spec
+        )
+    key = Ed25519PrivateKey.generate().public_key()
+    public_key = key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
+    await builder.post("/ssh-keys", name="operations", public_key=public_key)
+
+
+STEPS = (Step(HISTORY_DAYS, _create),)

@@ -1,0 +1,23 @@
+"""Adds a second tenant besides `default`, with a quota, a member and a service account."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from standalone.demo.builder import HISTORY_DAYS, Builder, Step
+
+ANALYTICS = "analytics"
+MEMBER = "analyst"
+
+
+def steps(password: str) -> tuple[Step, ...]:
+    return (Step(HISTORY_DAYS, partial(_create, password)),)
+
+
+async def _create(password: str, builder: Builder) -> None:
+    quota = {"vms": 15, "vcpus": 48, "memory_mib": 160 * 1024, "disk_gib": 2000, "networks": 3}
+    await builder.post("/tenants", name=ANALYTICS, description="Data and reporting", quota=quota)
+    await builder.post("/users", name=MEMBER, description="Sample tenant member", password=password)
+    await builder.post(f"/users/{MEMBER}/actions/grant", role="operator", tenant=ANALYTICS)
+    await builder.post("/service-accounts", name="deploy", description="Deployment pipeline")
+    await builder.post("/service-accounts/deploy/actions/grant", role="operator", tenant="default")

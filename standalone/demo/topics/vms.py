@@ -1,0 +1,84 @@
+"""Adds 30 VMs over six months, which gives the forecast its trend."""
+
+from __future__ import annotations
+
+from functools import partial
+from typing import Any
+
+from msgspec import Struct
+
+from standalone.demo.builder import HISTORY_DAYS, Builder, Step
+from standalone.demo.topics.tenants import ANALYTICS
+from standalone.simulated_node import SHARED_POOL
+
+
+class SampleVm(Struct, frozen=True):
+    """``role`` selects the load profile. VMs of one ``group`` run on different nodes."""
+
+    name: str
+    flavor: str
+    role: str
+    days_ago: int = HISTORY_DAYS
+    tenant: str = "default"
+    env: str = "prod"
+    pool: str = SHARED_POOL
+    group: str = ""
+
+
+VMS = (
+    SampleVm("shop-db-1", "xlarge", "db", pool="default"),
+    SampleVm("shop-web-1", "medium", "web", group="shop-web"),
+    SampleVm("shop-web-2", "medium", "web", group="shop-web"),
+    SampleVm("proxy-1", "small", "web", group="proxy"),
+    SampleVm("proxy-2", "small", "web", group="proxy"),
+    SampleVm("dns-1", "micro", "infra", group="dns"),
+    SampleVm("dns-2", "micro", "infra", group="dns"),
+    SampleVm("erp", "xlarge", "erp"),
+    SampleVm("mail", "medium", "office"),
+    SampleVm("files", "medium", "office"),
+    SampleVm("wiki", "large", "wiki"),
+    SampleVm("ftp-legacy", "small", "ftp"),
+    SampleVm("crm-trial", "small", "office", env="test"),
+    SampleVm("warehouse", "xlarge", "db", tenant=ANALYTICS),
+    SampleVm("etl-1", "large", "batch", tenant=ANALYTICS),
+    SampleVm("reports", "medium", "office", tenant=ANALYTICS),
+    SampleVm("git", "medium", "office", 170),
+    SampleVm("monitoring", "medium", "monitoring", 156),
+    SampleVm("ci-runner", "medium", "ci", 143, env="dev"),
+    SampleVm("airflow", "small", "batch", 131, ANALYTICS),
+    SampleVm("shop-cache", "medium", "db", 115),
+    SampleVm("notebook-1", "medium", "office", 102, ANALYTICS, "dev"),
+    SampleVm("kafka-1", "medium", "db", 87, ANALYTICS, group="kafka"),
+    SampleVm("kafka-2", "medium", "db", 73, ANALYTICS, group="kafka"),
+    SampleVm("vpn", "small", "infra", 61),
+    SampleVm("etl-2", "large", "batch", 47, ANALYTICS),
+    SampleVm("shop-staging", "medium", "office", 35, env="test"),
+    SampleVm("dashboards", "medium", "office", 22, ANALYTICS),
+    SampleVm("shop-web-3", "medium", "web", 10, group="shop-web"),
+    SampleVm("notebook-2", "medium", "office", 6, ANALYTICS, "dev"),
+)
+
+
+async def _create(vm: SampleVm, builder: Builder) -> None:
+    image, network = "debian-13", "office"
+    if vm.tenant == ANALYTICS:
+        image, network = "ubuntu-2404", "data"
+    elif vm.role == "web":
+        network = "dmz"
+    elif vm.role in ("db", "erp"):
+        image = "rocky-10"
+    spec: dict[str, Any] = {
+        "disks": [{"name": "root", "pool": vm.pool, "source": {"image": image}}],
+        "nics": [{"network": network}],
+    }
+    if vm.group:
+        spec["placement"] = {"anti_affinity": [{"group": vm.group}]}
+    labels = {"env": vm.env, "role": vm.role}
+    await builder.post("/vms", vm.tenant, name=vm.name, flavor=vm.flavor, labels=labels, spec=spec)
+
+
+async def _end_trial(builder: Builder) -> None:
+    await builder.post("/vms/crm-trial/actions/shutdown")
+
+
+STEPS = (*(Step(vm.days_ago, partial(_create, vm)) for vm in VMS), Step(55, _end_trial))

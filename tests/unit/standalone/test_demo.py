@@ -1,0 +1,141 @@
+"""Tests `novacron demo`: the data of each page, the suggested commands, and the saved login."""
+
+from __future__ import annotations
+
+import re
+import socket
+import subprocess
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from controlplane.cli.core.context import (
+    ClientContext,
+    ConfigFile,
+    config_path,
+    effective_context,
+    load_config,
+    save_config,
+)
+from controlplane.cli.core.errors import CliError
+from controlplane.cli.core.terminal import Terminal
+from standalone.demo.command import run, temporary_login
+from tests.worlds.integration.demo_process import Demo, running_demo
+
+LISTS = (
+    "nodes",
+    "metrics",
+    "volumes",
+    "networks",
+    "images",
+    "templates",
+    "flavors",
+    "ssh-keys",
+    "backups",
+    "backup-plans",
+    "standbys",
+    "placement-rules",
+    "events",
+    "migrations",
+    "audit-records",
+    "imports",
+    "alert-routes",
+    "webhooks",
+    "event-sinks",
+    "users",
+    "service-accounts",
+)
+REAL = ClientContext(endpoints=("https://127.0.0.1:1",), token="nck_key-real")
+SAMPLE = ClientContext(endpoints=("https://127.0.0.1:8443",), token="nck_key-sample1")
+
+
+def get(demo: Demo, path: str) -> Any:
+    return demo.api.get(path, headers={"X-Novacron-Tenant": "*"}).raise_for_status().json()
+
+
+def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
+    with running_demo(tmp_path) as demo:
+        assert [name for name in LISTS if not get(demo, name)["items"]] == []
+        assert len(get(demo, "vms")["items"]) == 30
+        assert get(demo, "cluster")["cell"] == "sample"
+        check_health(demo)
+        check_history(demo)
+        user, password = re.findall(r"log in as (\w+) with the password (\w+)", demo.output)[0]
+        del demo.api.headers["Authorization"]
+        assert demo.api.post("sessions", json={"user": user, "password": password}).is_success
+
+    assert load_config(config_path(demo.environ)) == ConfigFile()
+    assert [path.name for path in tmp_path.iterdir()] == [".config"]
+
+
+def check_health(demo: Demo) -> None:
+    findings = {item["code"]: item["verdict"] for item in get(demo, "findings")["items"]}
+    assert findings["backup_one_target"] == "warning"
+    assert "failed" not in findings.values()
+    assert get(demo, "operations?state=failed")["items"] == []
+    backups = get(demo, "backup-summary")
+    assert backups["backed_up"] == backups["planned"] > 20
+
+
+def check_history(demo: Demo) -> None:
+    advice = {item["object_name"]: item["kind"] for item in get(demo, "recommendations")["items"]}
+    assert advice == {
+        "ci-runner": "too_small",
+        "wiki": "too_large",
+        "ftp-legacy": "idle",
+        "crm-trial": "off",
+        "old-exports": "unattached",
+    }
+    memory = get(demo, "forecasts")["forecasts"][0]
+    assert memory["horizon_days"] >= 90
+    assert memory["past"][0] < memory["past"][90] < memory["past"][-1]
+    costs = get(demo, f"costs?month={datetime.now(UTC) - timedelta(days=62):%Y-%m}")
+    assert (len(costs["lines"]), costs["gaps"], costs["is_final"]) == (2, [], True)
+    assert float(costs["total"]) > 1000
+    assert demo.api.post("rebalances?dry_run=true", json={}).json()["moves"]
+    for path in ("vms/erp/metrics", "vms/erp/metrics?since=30d", "nodes/n1/metrics?since=1d"):
+        cpu = demo.api.get(path).json()["series"]["cpu_percent"]
+        assert min(cpu) > 0
+        assert len(set(cpu)) > 50
+
+
+@pytest.mark.long
+def test_the_printed_commands_work_beside_a_real_login(tmp_path: Path) -> None:
+    save_config(config_path({"HOME": str(tmp_path)}), ConfigFile("prod", {"prod": REAL}))
+    with running_demo(tmp_path) as demo:
+        script = demo.output.partition("another terminal:")[2]
+        subprocess.run(("sh", "-ec", script), env=demo.environ, check=True, timeout=300)
+
+        assert demo.api.get("vms/web-2").is_success
+
+
+def test_a_busy_port_is_refused_with_a_remedy(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as other, pytest.raises(CliError) as refused:
+        run(Terminal(), {"HOME": str(tmp_path)}, other.getsockname()[1])
+
+    assert "is in use" in str(refused.value)
+    assert "--port 0" in refused.value.hint
+
+
+def test_a_real_context_keeps_its_name_and_stays_current(tmp_path: Path) -> None:
+    environ, before = {"HOME": str(tmp_path)}, ConfigFile("demo", {"demo": REAL})
+    save_config(config_path(environ), before)
+
+    with temporary_login({**environ, "NOVACRON_TOKEN": "real"}, SAMPLE) as (unset, export):
+        assert effective_context(environ) == REAL
+        assert effective_context(environ, "demo-2") == SAMPLE
+
+    assert unset == "unset NOVACRON_TOKEN"
+    assert export == "export NOVACRON_CONTEXT=demo-2"
+    assert load_config(config_path(environ)) == before
+
+
+def test_the_context_of_a_killed_demo_is_replaced(tmp_path: Path) -> None:
+    environ = {"HOME": str(tmp_path)}
+    stale = ClientContext(endpoints=SAMPLE.endpoints, token="nck_key-sample0")
+    save_config(config_path(environ), ConfigFile("demo", {"demo": stale}))
+
+    with temporary_login(environ, SAMPLE) as selection:
+        assert (selection, effective_context(environ)) == ([], SAMPLE)
