@@ -166,7 +166,7 @@ def test_a_vm_is_made_used_and_moved(page: Page) -> None:
 
     before = state.get_by_role("link").inner_text()
     page.get_by_role("button", name="Migrate", exact=True).click()
-    page.get_by_role("button", name="Move to n").click()
+    page.get_by_role("button", name="Migrate to n").click()
     expect(state.get_by_role("link")).not_to_have_text(before, timeout=GUEST_MS)
     expect(note).to_have_count(0)
     page.keyboard.type(ECHOES * "there\n")
@@ -181,7 +181,7 @@ def test_a_node_is_emptied(page: Page, api: LabApi) -> None:
     page.get_by_role("button", name="Drain").click()
     page.get_by_role("button", name=re.compile(r"Drain \d VM")).click()
 
-    safe = page.get_by_role("dialog").get_by_text("it is safe to switch it off")
+    safe = page.get_by_role("dialog").get_by_text("safe to power off")
     expect(safe).to_be_visible(timeout=GUEST_MS)
     assert node_of(api.vm(SHOP)) != node
     assert faults.found() == []

@@ -18,13 +18,13 @@ def test_a_new_user_logs_in_with_their_role(
     page.get_by_role("button", name="Add user").click()
     form = page.get_by_role("dialog")
     form.get_by_label("Name").fill("ada")
-    form.get_by_label("First password").fill(PASSWORD)
+    form.get_by_label("Initial password").fill(PASSWORD)
     form.get_by_role("button", name="Add").click()
     row = page.get_by_role("row").filter(has_text="ada")
 
-    expect(form.get_by_role("heading")).to_have_text("Give ada a role")
+    expect(form.get_by_role("heading")).to_have_text("Assign role to ada")
     form.get_by_label("Role").select_option("viewer")
-    form.get_by_role("button", name="Give").click()
+    form.get_by_role("button", name="Assign").click()
     expect(row).to_contain_text("viewer in default")
 
     # Without a cookie the console asks who is there.
@@ -49,5 +49,5 @@ def test_a_key_is_shown_once(cell: ServedWorld, open_page: Open) -> None:
     form.get_by_role("button", name="Add").click()
 
     expect(form.locator(".secret")).to_contain_text("nck_")
-    form.get_by_role("button", name="I have it").click()
+    form.get_by_role("button", name="Done").click()
     expect(page.get_by_role("row").filter(has_text="backup-job")).to_be_visible()

@@ -27,11 +27,11 @@ MANY = 800
 
 def test_operations_are_found_by_their_state(cell: ServedWorld, open_page: Open) -> None:
     page = open_page(cell, "/vms")
-    page.get_by_role("link", name=re.compile("under way")).click()
+    page.get_by_role("link", name=re.compile("in progress")).click()
 
     listed = page.get_by_role("list", name="Operations").locator(".operation")
     expect(listed).to_have_count(2)
-    expect(listed.first).to_contain_text("Move db-1 n2 →")
+    expect(listed.first).to_contain_text("Migrate db-1 n2 →")
     search = page.get_by_role("searchbox", name="Search operations")
     expect(search).to_have_value("state:open")
     search.fill("state:succeeded target:spare")
@@ -40,7 +40,7 @@ def test_operations_are_found_by_their_state(cell: ServedWorld, open_page: Open)
 
     search.fill("")
     page.get_by_role("button", name="Cancel").click()
-    expect(page.locator(".operation", has_text="Move db-1")).to_contain_text(
+    expect(page.locator(".operation", has_text="Migrate db-1")).to_contain_text(
         re.compile("Cancel(led|ling)")
     )
 
@@ -51,7 +51,9 @@ def test_a_migration_says_what_it_waits_for(cell: ServedWorld, open_page: Open) 
     cell.apply(UpdateJournal(operation_id=move.id, step="admit", effect=note_awaited(())))
     page = open_page(cell, "/activity")
 
-    expect(page.locator(".operation", has_text="Move db-1")).to_contain_text("waits for an answer")
+    expect(page.locator(".operation", has_text="Migrate db-1")).to_contain_text(
+        "waiting for an answer"
+    )
 
 
 @pytest.mark.long
@@ -62,10 +64,10 @@ def test_older_operations_are_read_when_asked_for(cell: ServedWorld, open_page: 
     page = open_page(cell, "/activity?q=target:old-1")
     expect(page.get_by_text("No recent operation matches target:old-1")).to_be_visible()
 
-    page.get_by_role("button", name="Look for older ones").click()
+    page.get_by_role("button", name="Load older operations").click()
 
     expect(page.get_by_role("list", name="Operations")).to_contain_text("Create old-1")
-    expect(page.get_by_text("These are all that the cluster remembers.")).to_be_visible()
+    expect(page.get_by_text("No older operations are retained.")).to_be_visible()
 
 
 def test_events_come_by_themselves_and_can_be_held(cell: ServedWorld, open_page: Open) -> None:
@@ -79,9 +81,9 @@ def test_events_come_by_themselves_and_can_be_held(cell: ServedWorld, open_page:
     page.get_by_role("button", name="Pause").click()
     cell.apply(SetCordon(node_id=node_id, cordoned=False, reason="", by=ADA))
 
-    expect(page.get_by_role("button", name="Go on (1 new)")).to_be_visible()
+    expect(page.get_by_role("button", name="Resume (1 new)")).to_be_visible()
     expect(listed.first).to_contain_text("new fan")
-    page.get_by_role("button", name="Go on (1 new)").click()
+    page.get_by_role("button", name="Resume (1 new)").click()
     expect(listed.first).to_contain_text("n1 was uncordoned")
 
 
@@ -94,8 +96,8 @@ def test_audit_records_show_what_changed(
 
     expect(record).to_contain_text("Cordon n4")
     expect(record).to_contain_text("node.cordoned")
-    page.get_by_role("button", name="Check them").click()
-    expect(page.get_by_text("none is missing, none was changed")).to_be_visible()
+    page.get_by_role("button", name="Verify").click()
+    expect(page.get_by_text("none missing or altered")).to_be_visible()
     with page.expect_download() as started:
         page.get_by_role("button", name="Export all").click()
     started.value.save_as(tmp_path / "audit.jsonl")

@@ -44,7 +44,7 @@ def test_create_a_vm(cell: ServedWorld, open_page: Open) -> None:
     first, second = Mouse(page), Mouse(page)
 
     first.press("Create VM")
-    first.choose("From", "template:web")
+    first.choose("Source", "template:web")
     first.press("Create")
     expect(row(page, "web-9")).to_be_visible()
     second.press("Create VM")
@@ -73,7 +73,7 @@ def test_drain_a_node(cell: ServedWorld, open_page: Open) -> None:
     mouse.press(re.compile("^Drain"))
     mouse.click(page.get_by_role("dialog").get_by_role("button", name=re.compile("^Drain")))
 
-    expect(page.get_by_role("dialog")).to_contain_text("the drain goes on")
+    expect(page.get_by_role("dialog")).to_contain_text("The drain continues")
     assert mouse.clicks == 3
 
 
@@ -83,10 +83,10 @@ def test_migrate_a_vm(cell: ServedWorld, open_page: Open) -> None:
 
     mouse.click(page.get_by_role("link", name="web-5", exact=True))
     mouse.press(re.compile("^Migrate"))
-    mouse.press(re.compile("^Move to n"))
+    mouse.press(re.compile("^Migrate to n"))
 
     expect(page.get_by_role("dialog")).to_have_count(0)
-    expect(page.locator("main")).to_contain_text("Moving")
+    expect(page.locator("main")).to_contain_text("Migrating")
     assert mouse.clicks == 3
 
 
@@ -125,10 +125,10 @@ def test_vm_is_moved_and_its_console_opened_by_keyboard_alone(
     page.keyboard.press("j")
     expect(page.get_by_role("complementary", name="web-5")).to_be_visible()
     page.keyboard.press("m")
-    expect(page.get_by_role("button", name=re.compile("^Move to n"))).to_be_focused()
+    expect(page.get_by_role("button", name=re.compile("^Migrate to n"))).to_be_focused()
     page.keyboard.press("Enter")
     expect(page.get_by_role("dialog")).to_have_count(0)
-    expect(row(page, "web-5")).to_contain_text("Moving")
+    expect(row(page, "web-5")).to_contain_text("Migrating")
 
     page.keyboard.press("c")
     expect(page).to_have_url(re.compile(r"/vms/web-5\?tab=console"))

@@ -23,4 +23,4 @@ def test_vm_is_cloned_after_the_dialog_has_said_what_stays_the_same(
 
     expect(dialog).to_be_hidden()
     page = open_page(cell, "/vms/web-2-clone")
-    expect(page.get_by_text("It is being made as a clone")).to_be_visible()
+    expect(page.get_by_text("Cloning")).to_be_visible()

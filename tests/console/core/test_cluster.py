@@ -14,17 +14,17 @@ def test_a_setting_is_changed_and_restored(cell: ServedWorld, open_page: Open) -
     row = page.get_by_role("row").filter(has_text="migrations.cluster")
     form = page.get_by_role("dialog")
     for typed, shown in (("7", "7"), ("", "5")):
-        row.get_by_role("button", name="Change").click()
+        row.get_by_role("button", name="Edit").click()
         form.get_by_label("Value").fill(typed)
-        form.get_by_role("button", name="Change").click()
+        form.get_by_role("button", name="Save").click()
         expect(row.get_by_role("cell").nth(1)).to_have_text(shown)
 
 
 def test_a_join_token_comes_with_its_command(cell: ServedWorld, open_page: Open) -> None:
     page = open_page(cell, "/cluster?tab=joining")
-    page.get_by_role("button", name="Let a node in").click()
+    page.get_by_role("button", name="Add node").click()
     form = page.get_by_role("dialog")
-    form.get_by_label("For which node").fill("n9")
+    form.get_by_label("Node name").fill("n9")
     form.get_by_role("button", name="Create token").click()
 
     expect(form.locator("pre")).to_contain_text("novacron-agent join --token-file -")
@@ -38,23 +38,26 @@ def test_the_public_url_and_the_proxies_are_set_and_removed(
 ) -> None:
     expected.append("422 for PATCH")
     page = open_page(site, "/cluster?tab=settings")
-    card, form = page.locator(".card", has_text="Name and proxies"), page.get_by_role("dialog")
+    card, form = (
+        page.locator(".card", has_text="Public URL and proxies"),
+        page.get_by_role("dialog"),
+    )
 
     def change(url: str, proxies: str) -> None:
         form.get_by_label("Public URL").fill(url)
         form.get_by_label("Trusted proxies").fill(proxies)
-        form.get_by_role("button", name="Change").click()
+        form.get_by_role("button", name="Save").click()
 
-    card.get_by_role("button", name="Change").click()
+    card.get_by_role("button", name="Edit").click()
     change("http://cloud.example.com", "10.0.0.5 proxy")
     expect(form.locator("[aria-invalid=true]")).to_have_count(2)
     change("https://cloud.example.com", "10.0.0.5, 10.1.0.0/24")
     expect(card).to_contain_text("https://cloud.example.com")
     expect(card).to_contain_text("10.1.0.0/24")
 
-    card.get_by_role("button", name="Change").click()
+    card.get_by_role("button", name="Edit").click()
     change("", "")
-    expect(card).to_contain_text("each replica names its own address")
+    expect(card).to_contain_text("each replica uses its own address")
     expect(card).not_to_contain_text("10.0.0.5")
 
 
@@ -66,9 +69,9 @@ def test_a_limit_of_requests_or_sign_ons_is_changed(
     page = open_page(site, "/cluster?tab=settings")
     row, form = page.get_by_role("row").filter(has_text=name), page.get_by_role("dialog")
 
-    row.get_by_role("button", name="Change").click()
+    row.get_by_role("button", name="Edit").click()
     form.get_by_label("Value").fill("24")
-    form.get_by_role("button", name="Change").click()
+    form.get_by_role("button", name="Save").click()
 
     expect(row.get_by_role("cell").nth(1)).to_have_text("24")
 
@@ -87,8 +90,8 @@ def test_a_list_or_text_of_the_night_is_changed(
     page = open_page(site, "/cluster?tab=settings")
     row, form = page.get_by_role("row").filter(has_text=name), page.get_by_role("dialog")
 
-    row.get_by_role("button", name="Change").click()
+    row.get_by_role("button", name="Edit").click()
     form.get_by_label("Value").fill(typed)
-    form.get_by_role("button", name="Change").click()
+    form.get_by_role("button", name="Save").click()
 
     expect(row.get_by_role("cell").nth(1)).to_have_text(shown)

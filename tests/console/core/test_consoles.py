@@ -57,7 +57,7 @@ def open_console(open_page: Open, site: SimulatedSite, kind: str) -> tuple[Page,
 @pytest.mark.parametrize("kind", ["screen", "serial"])
 def test_a_console_has_no_barriers(sights: ServedWorld, open_page: Open, kind: str) -> None:
     page = open_page(sights, f"/console/term?vm=web-2&kind={kind}")
-    expect(page.get_by_role("button", name="Keys")).to_be_visible()
+    expect(page.get_by_role("button", name="Send keys")).to_be_visible()
 
     assert barriers(page) == {}
 
@@ -88,7 +88,7 @@ def test_a_serial_console_shows_its_log_and_goes_on_after_a_migration(
     expect(lines).to_contain_text("!")
 
     page.keyboard.press("Shift+F12")
-    expect(guest.get_by_role("button", name="Keys")).to_be_focused()
+    expect(guest.get_by_role("button", name="Send keys")).to_be_focused()
 
 
 def test_a_screen_takes_text_and_waits_for_its_vm(site: SimulatedSite, open_page: Open) -> None:
@@ -103,19 +103,19 @@ def test_a_screen_takes_text_and_waits_for_its_vm(site: SimulatedSite, open_page
     )
     text.fill("é")
     submit.click()
-    expect(guest.get_by_role("alert")).to_contain_text("This keyboard has no é")
+    expect(guest.get_by_role("alert")).to_contain_text("This keyboard layout has no é")
     text.fill("ls")
     submit.click()
-    guest.get_by_role("button", name="Keys").click()
+    guest.get_by_role("button", name="Send keys").click()
     guest.get_by_role("menuitem", name="Ctrl-Alt-Del").click()
 
     ask(site, "/shop/actions/stop", {})
-    expect(note).to_contain_text("opens again when the VM runs")
+    expect(note).to_contain_text("reconnects when it starts")
     ask(site, "/shop/actions/start", {})
     expect(note).to_have_count(0, timeout=MOVED_MS)
 
     with page.expect_popup() as opened:
-        guest.get_by_role("button", name="Own window").click()
+        guest.get_by_role("button", name="New window").click()
     expect(opened.value.get_by_role("application", name="Screen of shop")).to_be_visible()
 
 
@@ -146,7 +146,7 @@ def test_a_console_that_was_closed_for_idleness_opens_when_its_user_is_back(
         page.wait_for_timeout(100)  # the text may be from the guest's log
     sockets[0].close(code=4408, reason="nothing has happened")
     note = page.locator(".guest-note")
-    expect(note).to_contain_text("opens when you do")
+    expect(note).to_contain_text("Press a key to reconnect")
     page.wait_for_timeout(1500)
     assert len(sockets) == 1
     page.mouse.move(200, 200)

@@ -119,7 +119,7 @@ def test_vm_without_room_is_created_and_waits(stocked: ServedWorld, open_page: O
     page.get_by_label("Size", exact=True).select_option("own")
     page.get_by_label("Memory in GiB").fill("900")
 
-    expect(page.get_by_text("it will wait")).to_be_visible()
+    expect(page.get_by_text("it stays pending")).to_be_visible()
     reasons = page.locator(".candidates li")
     expect(reasons).to_have_count(4)
     expect(reasons.first).to_contain_text(re.compile(r"needs \d+(\.\d)? GiB of memory"))
@@ -132,14 +132,14 @@ def test_a_template_comes_while_the_form_is_open(certificate: Path, open_page: O
     with furnished(certificate, lambda world: None) as cell:
         page = open_page(cell, "/vms")
         page.get_by_role("button", name="Create VM").click()
-        expect(page.get_by_role("dialog")).to_contain_text("there is neither yet")
+        expect(page.get_by_role("dialog")).to_contain_text("add an image or a template first")
 
         now = cell.world.clock.now()
         spec = SpecParts(boot=BootPatch(kernel="tiny-kernel"))
         template = Template(id="", name="web", labels={}, created_at=now, spec=spec)
         cell.apply(CreateTemplate(template=template, by=SYSTEM))
 
-        expect(page.get_by_label("From", exact=True)).to_have_value("template:web")
+        expect(page.get_by_label("Source", exact=True)).to_have_value("template:web")
 
 
 def test_shown_command_creates_the_same_vm_as_the_form(
@@ -150,14 +150,14 @@ def test_shown_command_creates_the_same_vm_as_the_form(
     open_form(page, "image:debian-12")
     page.get_by_label("Name", exact=True).fill("shop")
     page.get_by_text("Disks", exact=True).click()
-    page.get_by_label("Size of the first disk in GiB").fill("30")
-    page.get_by_role("button", name="Add a disk").click()
+    page.get_by_label("Root disk size in GiB").fill("30")
+    page.get_by_role("button", name="Add disk").click()
     page.get_by_text("Placement", exact=True).click()
-    page.get_by_label("On another node than the group").fill("shops")
-    page.get_by_text("Labels, description, start").click()
+    page.get_by_label("Anti-affinity group").fill("shops")
+    page.get_by_text("Labels and options").click()
     page.get_by_label("Labels", exact=True).fill("tier=gold team=web")
     page.get_by_label("Description").fill("the shop's front")
-    page.get_by_label("Leave it stopped").check()
+    page.get_by_label("Do not start after creation").check()
     settle(page, 500)
     assert barriers(page) == {}
     command = page.locator(".command-text code").inner_text()
@@ -176,9 +176,9 @@ def test_new_vm_is_created_with_the_settings_of_another(
     row = page.locator(".grid-row", has=page.get_by_role("link", name="web-2", exact=True))
     row.locator("[data-column=memory]").click()
     page.get_by_role("button", name="More").click()
-    page.get_by_role("menuitem", name="Create one like it").click()
+    page.get_by_role("menuitem", name="Create similar VM").click()
 
-    expect(page.get_by_text("best now")).to_be_visible()
+    expect(page.get_by_text("recommended")).to_be_visible()
     page.get_by_role("button", name="Create", exact=True).click()
 
     expect(page.get_by_role("link", name="web-9", exact=True)).to_be_visible()
@@ -258,11 +258,11 @@ def test_windows_is_installed_from_two_cds_onto_a_chosen_pool(
     sent = orders(page)
     open_form(page, "cd:windows")
     page.get_by_text("Disks", exact=True).click()
-    page.get_by_label("Pool of the first disk").select_option("default")
+    page.get_by_label("Root disk pool").select_option("default")
     page.get_by_text("Firmware, CPU, CDs").click()
     page.get_by_label("Boot with UEFI").check()
-    page.get_by_label("The guest is Windows").check()
-    page.get_by_label("Add: More CDs").select_option("drivers")
+    page.get_by_label("Windows guest").check()
+    page.get_by_label("Add: Additional CDs").select_option("drivers")
     page.get_by_label("CPU model").fill("x86-64-v3")
     expect(page.locator(".command-text code")).to_contain_text("x86-64-v3")
     command = page.locator(".command-text code").inner_text()

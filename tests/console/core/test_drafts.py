@@ -26,7 +26,7 @@ def test_escape_asks_only_if_something_was_typed(cell: ServedWorld, open_page: O
     expect(page.get_by_role("dialog")).to_have_count(0)
 
     name = begin_draft(page)
-    question = page.get_by_role("dialog", name="Discard what you typed?")
+    question = page.get_by_role("dialog", name="Discard your changes?")
     for _ in range(2):
         page.keyboard.press("Escape")
         expect(question).to_be_visible()

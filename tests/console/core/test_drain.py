@@ -52,7 +52,7 @@ def test_a_vm_moves_by_three_clicks(site: SimulatedSite, open_page: Open) -> Non
     page.keyboard.press("m")
     expect(page.get_by_role("radio", checked=True)).to_have_count(1)
     assert barriers(page) == {}
-    page.get_by_role("button", name="Move to n").click()
+    page.get_by_role("button", name="Migrate to n").click()
 
     expect(page.get_by_role("dialog")).to_have_count(0)
     expect(row.locator("[data-column=node]")).not_to_contain_text(before, timeout=MOVES_MS)
@@ -70,7 +70,7 @@ def test_stopped_vm_moves_with_its_local_disk(site: SimulatedSite, open_page: Op
         row.locator("[data-column=memory]").click()
         page.keyboard.press("m")
         expect(page.get_by_role("dialog")).to_contain_text("GiB of its files are copied")
-        page.get_by_role("button", name="Move to n").click()
+        page.get_by_role("button", name="Migrate to n").click()
 
         expect(row.locator("[data-column=node]")).not_to_contain_text(before, timeout=MOVES_MS)
         client.post("/vms/web-1/actions/start").raise_for_status()
@@ -84,34 +84,34 @@ def test_a_node_is_emptied_but_for_one_vm(site: SimulatedSite, open_page: Open) 
     stays = dialog.locator(".staying")
 
     expect(stays).to_contain_text(re.compile(r"apart-\d"))
-    stays.get_by_role("button", name="See nodes").click()
+    stays.get_by_role("button", name="Show nodes").click()
     expect(stays.locator(".candidates li")).to_have_count(2)
     assert barriers(page) == {}
-    stays.get_by_role("button", name="Leave it here").click()
-    expect(dialog).to_contain_text("1 left here")
+    stays.get_by_role("button", name="Skip").click()
+    expect(dialog).to_contain_text("1 skipped")
     dialog.get_by_label("Reason").fill("new memory")
     dialog.get_by_role("button", name=re.compile(r"Drain \d VM")).click()
 
-    verdict = dialog.get_by_text("Do not switch n2 off: 1 VM runs there.")
+    verdict = dialog.get_by_text("Do not power off n2: 1 VM is still running.")
     expect(verdict).to_be_visible(timeout=MOVES_MS)
     assert barriers(page) == {}
     dialog.get_by_role("button", name="Plan again").click()
-    dialog.get_by_role("button", name="Shut it down").click()
-    expect(dialog.get_by_role("button", name="Shut it down")).to_have_count(0, timeout=MOVES_MS)
+    dialog.get_by_role("button", name="Shut down").click()
+    expect(dialog.get_by_role("button", name="Shut down")).to_have_count(0, timeout=MOVES_MS)
     expect(dialog.get_by_label("Reason")).to_have_value("new memory")
     dialog.get_by_role("button", name="Drain", exact=True).click()
-    safe = dialog.get_by_text("Nothing runs on n2: it is safe to switch it off.")
+    safe = dialog.get_by_text("No VMs are running on n2: it is safe to power off.")
     expect(safe).to_be_visible(timeout=MOVES_MS)
 
     dialog.get_by_role("button", name="uncordon").click()
-    expect(dialog).to_contain_text("it takes new VMs again")
+    expect(dialog).to_contain_text("it is no longer cordoned")
 
 
 def test_a_drain_goes_on_without_its_dialog(site: SimulatedSite, open_page: Open) -> None:
     page = open_at(site, open_page, "/nodes/n1")
     page.get_by_role("button", name="Drain").click()
     page.get_by_role("button", name=re.compile(r"Drain \d VM")).click()
-    page.get_by_text("You can close this").wait_for()
+    page.get_by_text("The drain continues").wait_for()
     page.keyboard.press("Escape")
 
     page.get_by_role("link", name="Activity").first.click()
@@ -119,7 +119,7 @@ def test_a_drain_goes_on_without_its_dialog(site: SimulatedSite, open_page: Open
     expect(drain).to_contain_text("Done", timeout=MOVES_MS)
     failed = page.locator(".operation", has_text="Drain n2").first
     expect(failed).to_contain_text("drain_incomplete")
-    expect(failed).to_contain_text("Do: Correct the reasons, and drain again.")
+    expect(failed).to_contain_text("Fix: Correct the reasons, and drain again.")
     with site.client() as client:
         (node,) = [each for each in rows(client, "nodes") if each["name"] == "n1"]
     assert (node["cordoned"], node["allocated"]["vms"]) == (True, 0)
@@ -143,7 +143,7 @@ def test_a_drained_node_names_what_still_runs_there(site: SimulatedSite, open_pa
     dialog = page.get_by_role("dialog", name="Drain n1")
     dialog.get_by_role("button", name=re.compile("^Drain")).click()
 
-    verdict = dialog.get_by_text("Do not switch n1 off yet")
+    verdict = dialog.get_by_text("Do not power off n1 yet")
     expect(verdict).to_be_visible(timeout=MOVES_MS)
-    expect(dialog).to_contain_text(f"these domains there: {domains[0]}.")
+    expect(dialog).to_contain_text(f"these domains: {domains[0]}.")
     assert barriers(page) == {}

@@ -61,7 +61,7 @@ def test_a_person_without_a_role_reads_the_groups_and_the_way_out(
     expect(page).to_have_url(f"{site.url}/login")
 
     page.goto(way_back)
-    expect(page.get_by_role("alert")).to_contain_text("This sign-on is over")
+    expect(page.get_by_role("alert")).to_contain_text("This SSO login has expired")
     assert site.world.provider.calls.count("/token") == 1
 
 
@@ -79,7 +79,7 @@ def test_a_providers_error_is_shown_only_for_an_own_state(
     error = {"error": "access_denied", "error_description": "Call 555-0100"}
 
     page.goto(f"{site.url}/login?{urlencode({**error, 'state': 'foreign'})}")
-    expect(page.get_by_role("alert")).to_contain_text("was begun in another browser")
+    expect(page.get_by_role("alert")).to_contain_text("was started in another browser")
     expect(page.get_by_role("alert")).not_to_contain_text("555")
     assert page.evaluate(HANDLES) == [f"novacron-sign-on:{state}"]
 
@@ -128,7 +128,7 @@ def test_origins_that_name_each_other_send_a_browser_on_only_once(
 
         page.get_by_role("button", name="Log in with company").click()
 
-        expect(page.get_by_role("alert")).to_contain_text(f"would send you back to {other.url}")
+        expect(page.get_by_role("alert")).to_contain_text(f"redirects to {other.url}")
         expect(page).to_have_url(f"{site.url}/login")
 
 
@@ -156,7 +156,7 @@ def test_a_password_goes_only_where_it_was_typed_for(
     expect(page.get_by_role("alert")).to_contain_text("The name or the password is wrong")
     assert site.world.provider.calls == []
 
-    page.get_by_label("Account of").select_option("office")
+    page.get_by_label("Realm").select_option("office")
     expect(page.get_by_label("Password at office")).to_have_value("")
 
     page.reload()

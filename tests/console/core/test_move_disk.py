@@ -15,7 +15,7 @@ def test_disk_is_moved_after_the_dialog_has_shown_its_plan(
     page.get_by_role("button", name="Move root").click()
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("Disk root moves from pool default to fast: 3.0 GiB to copy")
-    dialog.get_by_label("Limit in MiB/s").fill("10")
+    dialog.get_by_label("Rate limit in MiB/s").fill("10")
     expect(dialog).to_contain_text("about 5 min at 10 MiB/s")
     dialog.get_by_role("button", name="Move", exact=True).click()
     expect(dialog).to_be_hidden()

@@ -27,24 +27,24 @@ FORM_AGENTS = """async () => {
 def test_a_dead_node_is_confirmed_off_and_removed(cell: ServedWorld, open_page: Open) -> None:
     page = open_page(cell, "/nodes/n3")
     trouble = page.locator(".trouble")
-    expect(trouble).to_contain_text("Its 10 VMs run on as far as we know.")
+    expect(trouble).to_contain_text("Its 10 VMs may still be running.")
 
     trouble.get_by_role("button", name="Confirm that n3 is off").click()
     dialog = page.get_by_role("dialog")
     expect(dialog.get_by_role("button", name="Cancel")).to_be_focused()
     dialog.get_by_role("textbox").fill("n2")
-    dialog.get_by_role("button", name="It is off").click()
+    dialog.get_by_role("button", name="Confirm power-off").click()
     expect(dialog.get_by_role("alert")).to_have_text("type n3")
     assert not _node(cell, "n3").is_off
     dialog.get_by_role("textbox").fill("n3")
-    dialog.get_by_role("button", name="It is off").click()
+    dialog.get_by_role("button", name="Confirm power-off").click()
 
-    expect(trouble).to_contain_text("n3 is off since")
+    expect(trouble).to_contain_text("n3 has been off since")
     assert _node(cell, "n3").is_off
-    trouble.get_by_role("button", name="Remove n3 for good").click()
-    expect(dialog.get_by_text("10 VMs deleted")).to_be_visible()
-    expect(dialog.get_by_text("200 GiB that only n3 has")).to_be_visible()
-    remove = dialog.get_by_role("button", name="Remove it, with its disks")
+    trouble.get_by_role("button", name="Permanently remove n3").click()
+    expect(dialog.get_by_text("10 VMs will be deleted")).to_be_visible()
+    expect(dialog.get_by_text("200 GiB stored only on n3")).to_be_visible()
+    remove = dialog.get_by_role("button", name="Remove node and disks")
     expect(remove).to_have_attribute("aria-disabled", "true")
     dialog.get_by_role("textbox").fill("n3")
     remove.click()
@@ -57,7 +57,7 @@ def test_power_devices_show_faults_at_their_fields_and_never_a_password(
 ) -> None:
     expected.append("422 for PUT")
     page = open_page(cell, "/nodes/n1?tab=power")
-    page.get_by_role("button", name="Set its power devices").click()
+    page.get_by_role("button", name="Add power device").click()
     dialog = page.get_by_role("dialog")
     dialog.get_by_label("Address").fill("10.0.0.11:623")
     dialog.get_by_label("User").fill("novacron")
@@ -71,9 +71,9 @@ def test_power_devices_show_faults_at_their_fields_and_never_a_password(
 
     expect(dialog).to_have_count(0)
     expect(page.get_by_role("cell", name="10.0.0.11")).to_be_visible()
-    page.get_by_role("button", name="Change…").click()
+    page.get_by_role("button", name="Edit…").click()
     expect(dialog.get_by_label("Password")).to_have_value("")
-    expect(dialog.get_by_text("One is stored.")).to_be_visible()
+    expect(dialog.get_by_text("Leave empty to keep the stored value.")).to_be_visible()
     # An empty field keeps it.
     dialog.get_by_role("button", name="Save").click()
     expect(dialog).to_have_count(0)
@@ -97,10 +97,10 @@ def test_the_form_knows_every_fence_agent(sights: ServedWorld, open_page: Open) 
 
 def test_a_node_is_let_in_by_keyboard(empty_cell: ServedWorld, open_page: Open) -> None:
     page = open_page(empty_cell, "/nodes")
-    expect(page.get_by_role("button", name="Let the first node in")).to_be_visible()
+    expect(page.get_by_role("button", name="Add the first node")).to_be_visible()
 
     page.keyboard.press("n")
-    expect(page.get_by_label("For which node")).to_be_focused()
+    expect(page.get_by_label("Node name")).to_be_focused()
     page.keyboard.type("n4")
     page.keyboard.press("Enter")
 
@@ -115,14 +115,14 @@ def test_a_domain_is_adopted(cell: ServedWorld, open_page: Open) -> None:
     cell.world.foreign_domains = (WEB, ODD)
     page = open_page(cell, "/nodes/n1?tab=adopt")
     expect(page.get_by_role("row", name="odd")).to_contain_text("Cannot be adopted it is transient")
-    expect(page.get_by_label("Choose odd")).to_be_disabled()
+    expect(page.get_by_label("Select odd")).to_be_disabled()
 
-    page.get_by_label("Choose web").check()
-    page.get_by_role("button", name="Only watch").click()
+    page.get_by_label("Select web").check()
+    page.get_by_role("button", name="Watch only").click()
 
     adopted = page.locator(".card", has_text="Adopted from this node")
     expect(adopted.get_by_role("link", name="web")).to_be_visible()
-    expect(adopted).to_contain_text("only watched")
+    expect(adopted).to_contain_text("watched (read-only)")
 
 
 def test_viewers_read_why_they_cannot_act(cell: ServedWorld, open_page: Open) -> None:

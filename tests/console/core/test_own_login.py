@@ -46,7 +46,7 @@ def adding_login(site: ServedWorld, open_page: Open) -> tuple[Page, Locator]:
     log_in(page, "eve", PASSWORD)
     page.get_by_role("button", name="Add login").click()
     form = page.get_by_role("dialog")
-    form.get_by_label("Present password").fill(PASSWORD)
+    form.get_by_label("Current NovaCron password").fill(PASSWORD)
     return page, form
 
 
@@ -64,10 +64,10 @@ def test_a_person_logs_a_terminal_in_and_logs_out_at_the_provider_too(
     *command, code = dialog.locator("code").inner_text().split()
     assert command == ["novacron", "login", "--endpoint", site.url, "--terminal-code"]
     assert ask(site, "POST", "/sessions", {"terminal_code": code})["user_name"] == "ada"
-    dialog.get_by_role("button", name="I have it").click()
+    dialog.get_by_role("button", name="Done").click()
 
     choose(page, "ada", "Log out")
-    dialog.get_by_role("button", name="At company too").click()
+    dialog.get_by_role("button", name="Also log out of company").click()
     page.wait_for_url(f"{ISSUER}/logout?*")
     assert not has_cookie(page)
 
@@ -88,10 +88,10 @@ def test_a_provider_that_is_away_keeps_nobody_logged_in(
     page.route("**/me/provider-logout", answer)
 
     choose(page, "ada", "Log out")
-    expect(page.get_by_role("button", name="At company too")).to_be_disabled()
+    expect(page.get_by_role("button", name="Also log out of company")).to_be_disabled()
     expect(page.get_by_role("alert")).to_have_count(int(fault == "refuses"))
     assert barriers(page) == {}
-    page.get_by_role("button", name="Only here").click()
+    page.get_by_role("button", name="NovaCron only").click()
 
     expect(page.get_by_role("button", name="Log in with company")).to_be_visible()
     assert not has_cookie(page)
@@ -106,8 +106,8 @@ def test_a_login_is_added_and_the_password_ends(site: ServedWorld, open_page: Op
 
     expect(page.get_by_role("region", name="Logins")).to_contain_text("sub-bob")
     expect(page.get_by_role("heading", name="eve")).to_be_visible()
-    expect(page.get_by_role("button", name="Change the password")).to_have_count(0)
-    expect(page.get_by_role("button", name="Add a second factor")).to_have_count(0)
+    expect(page.get_by_role("button", name="Change password")).to_have_count(0)
+    expect(page.get_by_role("button", name="Enable 2FA")).to_have_count(0)
     assert not ask(site, "GET", "/users/eve")["has_password"]
 
 
@@ -120,17 +120,17 @@ def test_a_login_of_a_directory_is_added(
     page, form = adding_login(site, open_page)
     form.get_by_label("Provider").select_option("office")
     form.get_by_label("Keep this password").set_checked(keeps)
-    form.get_by_label("Name in the directory").fill("bob")
-    form.get_by_label("Password in the directory").fill("a wrong one")
+    form.get_by_label("Directory user name").fill("bob")
+    form.get_by_label("Directory password").fill("a wrong one")
     form.get_by_role("button", name="Add").click()
     expect(form.get_by_role("alert")).to_contain_text("password is wrong")
 
-    form.get_by_label("Password in the directory").fill("bob's own")
+    form.get_by_label("Directory password").fill("bob's own")
     form.get_by_role("button", name="Add").click()
 
     expect(page.get_by_role("region", name="Logins")).to_contain_text("guid-bob")
-    expect(page.get_by_role("button", name="Change the password")).to_have_count(int(keeps))
-    expect(page.get_by_role("region", name="Sessions")).to_contain_text("this one")
+    expect(page.get_by_role("button", name="Change password")).to_have_count(int(keeps))
+    expect(page.get_by_role("region", name="Sessions")).to_contain_text("current")
     assert ask(site, "GET", "/users/eve")["has_password"] is keeps
 
 
@@ -141,7 +141,7 @@ def test_a_login_is_not_added_at_another_origin(site: ServedWorld, open_page: Op
 
     form.get_by_role("button", name="Add").click()
 
-    expect(form.get_by_role("alert")).to_contain_text("returns to https://cloud.example.test")
+    expect(form.get_by_role("alert")).to_contain_text("redirects to https://cloud.example.test")
     expect(page).to_have_url(site.url + ACCOUNT)
 
 
@@ -152,22 +152,22 @@ def test_a_person_of_a_directory_adds_a_second_factor_and_needs_it(
     expected.append("401 for POST")
     page = login_page(site, open_page, ACCOUNT)
     form = page.get_by_role("dialog")
-    page.get_by_label("Account of").select_option("office")
+    page.get_by_label("Realm").select_option("office")
     log_in(page, "ada", "ada's own")
-    page.get_by_role("button", name="Add a second factor").click()
+    page.get_by_role("button", name="Enable 2FA").click()
     secret = form.locator("code").inner_text()
-    form.get_by_label("The code").fill(pyotp.TOTP(secret).now())
+    form.get_by_label("Authenticator code").fill(pyotp.TOTP(secret).now())
     form.get_by_role("button", name="Confirm").click()
     expect(form.get_by_role("heading")).to_have_text("Your recovery codes")
     recovery_code = form.locator("code").inner_text().splitlines()[0]
-    form.get_by_role("button", name="I have it").click()
+    form.get_by_role("button", name="Done").click()
 
     choose(page, "ada", "Log out")
     log_in(page, "ada", "ada's own")
-    page.get_by_label("One-time password").fill(recovery_code)
+    page.get_by_label("Authenticator code").fill(recovery_code)
     page.keyboard.press("Enter")
 
-    expect(page.get_by_role("button", name="End the second factor")).to_be_visible()
+    expect(page.get_by_role("button", name="Disable 2FA")).to_be_visible()
 
 
 @pytest.mark.long
@@ -177,14 +177,14 @@ def test_a_key_of_a_providers_person_says_when_it_stops(site: ServedWorld, open_
     form = page.get_by_role("dialog")
     form.get_by_label("Name").fill("nightly")
     form.get_by_role("button", name="Add").click()
-    form.get_by_role("button", name="I have it").click()
+    form.get_by_role("button", name="Done").click()
     row = page.get_by_role("row").filter(has_text="nightly")
-    expect(row).to_contain_text("without another sign-on")
+    expect(row).to_contain_text("without a new SSO login")
 
     page.clock.set_fixed_time(datetime.now(UTC) + timedelta(days=31))
     page.reload()
 
-    expect(row).to_contain_text("stopped until its owner signs on again")
+    expect(row).to_contain_text("suspended until the owner's next SSO login")
 
 
 @pytest.mark.long
@@ -210,10 +210,10 @@ def test_the_pages_of_accounts_work_with_the_answers_of_release_0_5(
         page.route(f"**{BASE}{path}", lambda route, _, body=body: route.fulfill(json=body))
 
     page.goto(site.url + ACCOUNT)
-    expect(page.get_by_role("button", name="Change the password")).to_be_visible()
+    expect(page.get_by_role("button", name="Change password")).to_be_visible()
     expect(page.get_by_role("link", name="Identity providers")).to_have_count(0)
     page.get_by_role("link", name="Users").click()
-    expect(page.get_by_role("row").filter(has_text="eve")).to_contain_text("a password")
+    expect(page.get_by_role("row").filter(has_text="eve")).to_contain_text("password")
     page.goto(f"{site.url}/cluster?tab=settings")
-    expect(page.get_by_role("heading", name="Times and limits")).to_be_visible()
-    expect(page.get_by_role("heading", name="Name and proxies")).to_have_count(0)
+    expect(page.get_by_role("heading", name="Timeouts and limits")).to_be_visible()
+    expect(page.get_by_role("heading", name="Public URL and proxies")).to_have_count(0)

@@ -26,10 +26,10 @@ def test_page_of_a_waiting_vm_says_why_it_waits_and_what_each_node_lacks(
 
     page.get_by_role("link", name="See every node with its reasons").click()
 
-    expect(page.get_by_role("heading", name="None of 4 nodes can take it now.")).to_be_visible()
-    nodes = page.get_by_role("list", name="Nodes, the best first").locator("> li")
+    expect(page.get_by_role("heading", name="None of 4 nodes can run this VM now.")).to_be_visible()
+    nodes = page.get_by_role("list", name="Nodes by rank").locator("> li")
     expect(nodes).to_have_count(4)
-    expect(nodes.filter(has_text="new DIMM")).to_contain_text("Cannot")
+    expect(nodes.filter(has_text="new DIMM")).to_contain_text("Ineligible")
 
 
 def test_page_of_a_waiting_vm_names_the_moves_after_which_it_fits(
@@ -42,7 +42,7 @@ def test_page_of_a_waiting_vm_names_the_moves_after_which_it_fits(
     page.route("**/placement", lambda route: route.fulfill(json=plan))
     page.get_by_role("link", name="See every node with its reasons").click()
 
-    expect(page.get_by_text("It fits after 2 moves (80 GiB), on n2")).to_contain_text(
+    expect(page.get_by_text("The VM fits on n2 after 2 migrations (80 GiB)")).to_contain_text(
         "novacron cluster rebalance --for report-1 --copy-disks"
     )
 
@@ -52,9 +52,9 @@ def test_page_of_a_running_vm_shows_where_it_could_move(
 ) -> None:
     page = open_page(sights, "/vms/web-2?tab=placement")
 
-    nodes = page.get_by_role("list", name="Nodes, the best first").locator("> li")
+    nodes = page.get_by_role("list", name="Nodes by rank").locator("> li")
     expect(nodes.first).to_contain_text("Best")
-    expect(nodes.filter(has_text="It is here")).to_have_count(1)
+    expect(nodes.filter(has_text="Current")).to_have_count(1)
 
 
 def test_page_of_a_vm_shows_its_usage_over_a_chosen_time(
@@ -75,7 +75,7 @@ def test_the_keyboard_alone_gives_a_stopped_vm_more_memory(
 ) -> None:
     expected.append("422 for PATCH")
     page = open_page(cell, "/vms/spare-1")
-    page.get_by_role("button", name="Change").press("Enter")
+    page.get_by_role("button", name="Edit").press("Enter")
     expect(page.get_by_label("Name")).to_be_focused()
     page.keyboard.press("Control+A")
     page.keyboard.type("Not a name")
@@ -96,8 +96,8 @@ def test_stopped_vm_with_old_devices_switches_to_virtio(cell: ServedWorld, open_
     changed(cell, VmPatch(spec=SpecPatch(hardware=HardwarePatch(disk_bus=DiskBus.SATA))))
     page = open_page(cell, "/vms/spare-1")
     expect(page.get_by_text("disks sata", exact=True)).to_be_visible()
-    page.get_by_role("button", name="Change").click()
-    page.get_by_label("Faster devices").check()
+    page.get_by_role("button", name="Edit").click()
+    page.get_by_label("Use VirtIO devices").check()
     page.get_by_role("button", name="Save").click()
 
     expect(page.get_by_text("virtio (original: disks sata)")).to_be_visible()
@@ -115,7 +115,7 @@ def test_conflicting_edit_shows_both_values_before_it_is_saved(
     expect(page.get_by_role("row", name="Description")).to_have_text("Descriptionminetheirs")
     assert vm_named(cell, "spare-1").description == "theirs"
 
-    page.get_by_role("button", name="Save mine").click()
+    page.get_by_role("button", name="Save my changes").click()
     expect(page.get_by_role("dialog")).to_have_count(0)
     assert vm_named(cell, "spare-1").description == "mine"
 
@@ -137,7 +137,7 @@ def test_changes_of_different_fields_are_both_kept(
 def test_a_viewer_sees_why_the_buttons_do_nothing(sights: ServedWorld, open_page: Open) -> None:
     page = open_page(sights, "/vms/web-2", cookie=sights.user_cookie("eve", Role.VIEWER))
 
-    for name in ("Change", "Shut down", "Migrate"):
+    for name in ("Edit", "Shut down", "Migrate"):
         button = page.get_by_role("button", name=name, exact=True)
         expect(button).to_have_attribute("aria-disabled", "true")
         expect(button).to_have_attribute("title", re.compile("vms:write"))
@@ -145,7 +145,7 @@ def test_a_viewer_sees_why_the_buttons_do_nothing(sights: ServedWorld, open_page
 
 def describe(page: Page, text: str) -> None:
     """Open the dialog that changes a VM, and give it another description."""
-    page.get_by_role("button", name="Change").click()
+    page.get_by_role("button", name="Edit").click()
     page.get_by_label("Description").fill(text)
 
 
@@ -161,22 +161,22 @@ def vm_named(cell: ServedWorld, name: str) -> Vm:
 
 def test_change_sets_all_that_the_command_sets(cell: ServedWorld, open_page: Open) -> None:
     page = open_page(cell, "/vms/spare-1")
-    page.get_by_role("button", name="Change").click()
+    page.get_by_role("button", name="Edit").click()
     form = page.get_by_role("dialog")
-    for title in ("CPU and devices", "Restarts and migration", "Placement, from"):
+    for title in ("CPU and devices", "High availability (HA) and migration", "Placement (applied"):
         form.get_by_text(title).click()
     typed = {
         "CPU model": "host-passthrough",
-        "Priority of its restart": "7",
-        "Only on nodes with the labels": "zone=a",
-        "Only on nodes that fit the rules": "rack notin (r1, r2)\n!old\ngen>3",
-        "Also on nodes with the taints": "gpu=a100",
-        "On another node than the groups": "web@rack~1:soft",
+        "HA restart priority": "7",
+        "Required node labels": "zone=a",
+        "Node selector rules": "rack notin (r1, r2)\n!old\ngen>3",
+        "Tolerated taints": "gpu=a100",
+        "Anti-affinity groups": "web@rack~1:soft",
     }
     for label, text in typed.items():
         form.get_by_label(label).fill(text)
-    form.get_by_label("If its node is lost").select_option("wait")
-    form.get_by_label("The guest is Windows").check()
+    form.get_by_label("On node failure").select_option("wait")
+    form.get_by_label("Windows guest").check()
     form.get_by_role("button", name="Save").click()
     expect(form).to_have_count(0)
 
@@ -202,7 +202,7 @@ def test_second_disk_of_a_stopped_vm_is_removed(cell: ServedWorld, open_page: Op
 
     page.get_by_role("button", name="Remove scratch").click()
     expect(page.get_by_role("button", name="Remove root")).to_have_count(0)
-    page.get_by_label("Type scratch to go on").fill("scratch")
+    page.get_by_label("Type scratch to confirm").fill("scratch")
     page.get_by_role("dialog").get_by_role("button", name="Remove").click()
 
     expect(page.get_by_role("row", name="scratch")).to_have_count(0)

@@ -26,9 +26,9 @@ DOT = (
 
 def test_a_vm_without_a_new_enough_backup_comes_first(sights: ServedWorld, open_page: Open) -> None:
     page = open_page(sights, "/backups")
-    late = page.get_by_role("region", name="VMs that lack backups").get_by_role("row")
+    late = page.get_by_role("region", name="VMs with backup problems").get_by_role("row")
     expect(late.nth(1)).to_contain_text("web-2Overdue3 d agonightly, away")
-    expect(page.get_by_text("without a good backup, and in no plan")).to_be_visible()
+    expect(page.get_by_text("with no valid backup and no backup plan")).to_be_visible()
     plan = page.get_by_role("region", name="Backup plans").get_by_role("row", name="shop")
     expect(plan).to_contain_text("nightly, away")
 
@@ -38,14 +38,14 @@ def test_the_passphrase_of_a_new_target_is_shown_once(cell: ServedWorld, open_pa
     page.get_by_role("button", name="Add target").click()
     form = page.get_by_role("dialog")
     form.get_by_label("Name").fill("weekly")
-    form.get_by_label("Where").fill("/weekly")
+    form.get_by_label("Location").fill("/weekly")
     form.get_by_role("button", name="Add").click()
 
     shown = page.get_by_role("dialog", name="Passphrase of weekly")
-    expect(shown).to_contain_text("Losing it loses the backups")
+    expect(shown).to_contain_text("the backups cannot be decrypted without it")
     expect(shown.locator(".secret code")).not_to_be_empty()
     expect(shown.get_by_role("button", name="Copy")).to_be_visible()
-    shown.get_by_role("button", name="I have it").click()
+    shown.get_by_role("button", name="Done").click()
     targets = page.get_by_role("region", name="Backup targets")
     expect(targets.get_by_role("row").filter(has_text="weekly")).to_contain_text("on vault cellar")
 
@@ -58,7 +58,7 @@ def test_a_plan_is_made_changed_and_paused(
     page.get_by_role("button", name="Add plan").click()
     form = page.get_by_role("dialog")
     form.get_by_label("Name").fill("all")
-    form.get_by_label("Times of day").fill("02:00 14:00")
+    form.get_by_label("Start times").fill("02:00 14:00")
     form.get_by_label("Time zone").fill("Europe/Bonn")
     form.get_by_role("button", name="Add", exact=True).click()
     expect(form.locator(".wrong")).to_contain_text("there is no time zone")
@@ -71,20 +71,20 @@ def test_a_plan_is_made_changed_and_paused(
     page.get_by_role("menuitem", name="Pause").click()
     expect(row).to_contain_text("Paused")
     page.get_by_role("button", name="Actions for all").click()
-    page.get_by_role("menuitem", name="Change…").click()
-    expect(form.get_by_label("Times of day")).to_have_value("02:00 14:00")
-    form.get_by_label("Keep daily backups").fill("30")
-    form.get_by_role("button", name="Change").click()
+    page.get_by_role("menuitem", name="Edit…").click()
+    expect(form.get_by_label("Start times")).to_have_value("02:00 14:00")
+    form.get_by_label("Keep daily").fill("30")
+    form.get_by_role("button", name="Save").click()
     expect(row).to_contain_text("30 daily")
 
 
 def test_a_vault_gets_a_token_with_its_command(cell: ServedWorld, open_page: Open) -> None:
     page = open_page(cell, "/backups")
-    page.get_by_role("button", name="Let a vault in").click()
+    page.get_by_role("button", name="Add vault").click()
     form = page.get_by_role("dialog")
-    form.get_by_label("Name of the vault").fill("attic")
+    form.get_by_label("Vault name").fill("attic")
     form.get_by_role("button", name="Create token").click()
-    expect(page.get_by_role("dialog", name="Let attic in").locator("pre")).to_contain_text(
+    expect(page.get_by_role("dialog", name="Add vault attic").locator("pre")).to_contain_text(
         re.compile("novacron-vault join --token-file - .*njt_", re.DOTALL)
     )
 
@@ -96,10 +96,10 @@ def test_a_restore_says_before_what_would_happen(
     page = open_page(cell, "/vms/web-1?tab=backups")
     page.get_by_role("button", name="Restore web-1 as of").first.click()
     form = page.get_by_role("dialog")
-    expect(form.get_by_text("Its disks come to n")).to_be_visible()
-    form.get_by_label("Name of the new VM").fill("web-2")
+    expect(form.get_by_text("The disks will be restored to n")).to_be_visible()
+    form.get_by_label("New VM name").fill("web-2")
     expect(form.get_by_text("is taken by")).to_be_visible()
-    form.get_by_label("Name of the new VM").fill("web-again")
+    form.get_by_label("New VM name").fill("web-again")
     expect(form.get_by_text("is taken by")).not_to_be_visible()
     form.get_by_role("button", name="Restore", exact=True).click()
     expect(form).not_to_be_visible()
@@ -117,16 +117,16 @@ def test_a_member_of_a_tenant_sees_backups_but_no_vaults(
     expect(page.get_by_role("button", name="Restore web-1 as of").first).to_have_attribute(
         "aria-disabled", "true"
     )
-    expect(page.get_by_role("button", name="Let a vault in")).to_have_count(0)
+    expect(page.get_by_role("button", name="Add vault")).to_have_count(0)
 
 
 def test_the_guest_of_a_checked_backup_is_shown(cell: ServedWorld, open_page: Open) -> None:
     cell.call(check_first_backup, cell)
     page = open_page(cell, "/vms/web-1?tab=backups")
-    expect(page.get_by_text("A guest started")).to_be_visible()
-    checked = page.get_by_role("row").filter(has_text="A guest started")
+    expect(page.get_by_text("Boot tested")).to_be_visible()
+    checked = page.get_by_role("row").filter(has_text="Boot tested")
     checked.get_by_role("button", name="Actions for web-1 as of").click()
-    page.get_by_role("menuitem", name="See the guest that was started").click()
+    page.get_by_role("menuitem", name="Show boot test screenshot").click()
     picture = page.get_by_role("img", name="The screen of web-1, started from its backup")
     expect(picture).to_be_visible()
     assert picture.evaluate("image => image.naturalWidth") == 1
@@ -158,4 +158,4 @@ def test_vms_of_a_new_plan_have_no_backup_yet(cell: ServedWorld, open_page: Open
     page = open_page(cell, "/backups")
 
     expect(page.get_by_text("VMs have no backup yet in nightly; the first is due")).to_be_visible()
-    expect(page.get_by_text("each has a good backup")).to_have_count(0)
+    expect(page.get_by_text("all backups are up to date")).to_have_count(0)

@@ -59,19 +59,19 @@ def test_plan_says_what_keeps_vms_and_its_run_evens_them_out(
     site: SimulatedSite, open_page: Open
 ) -> None:
     page = open_at(site, open_page, "/balance")
-    expect(page.get_by_text("No VM would move.")).to_be_visible()
+    expect(page.get_by_text("No migrations are planned.")).to_be_visible()
     expect(page.get_by_role("region", name="VMs that stay")).to_contain_text("ocal disks")
-    expect(page.get_by_role("button", name="Move VMs")).to_be_disabled()
+    expect(page.get_by_role("button", name="Migrate VMs")).to_be_disabled()
 
     with page.expect_request(lambda request: "use_spare_capacity" in (request.post_data or "")):
         page.get_by_label("Use spare capacity").check()
-    page.get_by_label("Also copy disks").check()
-    expect(page.get_by_role("region", name="Planned moves")).to_contain_text("n1 → n2")
+    page.get_by_label("Include VMs with local disks").check()
+    expect(page.get_by_role("region", name="Planned migrations")).to_contain_text("n1 → n2")
     expect(page.get_by_role("meter", name="Memory of n1 afterwards")).to_be_visible()
-    page.get_by_role("button", name=re.compile(r"Move \d+ VMs")).click()
+    page.get_by_role("button", name=re.compile(r"Migrate \d+ VMs")).click()
 
-    expect(page.locator(".balance-run")).to_contain_text("Evening out", timeout=MOVES_MS)
-    expect(page.get_by_text("No VM would move.")).to_be_visible()
+    expect(page.locator(".balance-run")).to_contain_text("Balancing load", timeout=MOVES_MS)
+    expect(page.get_by_text("No migrations are planned.")).to_be_visible()
     assert large_vms_by_node(site) == [2, 2, 2]
     page.goto(f"{site.url}/activity?tab=events")
     expect(page.get_by_text(re.compile(r"was rebalanced: \d+ moved, 0 dropped"))).to_be_visible()
@@ -80,14 +80,14 @@ def test_plan_says_what_keeps_vms_and_its_run_evens_them_out(
 @pytest.mark.long
 def test_cancelled_run_drops_the_moves_that_wait(site: SimulatedSite, open_page: Open) -> None:
     page = open_at(site, open_page, "/balance?copy-disks=1")
-    page.get_by_role("button", name=re.compile(r"Move \d+ VMs")).click()
-    expect(page.get_by_role("region", name="Moves of")).to_contain_text("Waiting")
+    page.get_by_role("button", name=re.compile(r"Migrate \d+ VMs")).click()
+    expect(page.get_by_role("region", name="Migrations of")).to_contain_text("Waiting")
 
     page.get_by_role("button", name="Cancel").click()
 
     expect(page.locator(".balance-run summary")).to_contain_text("Cancelled", timeout=MOVES_MS)
-    expect(page.locator(".balance-run")).to_contain_text("Dropped")
-    expect(page.get_by_role("region", name="Planned moves")).to_be_visible()
+    expect(page.locator(".balance-run")).to_contain_text("Skipped")
+    expect(page.get_by_role("region", name="Planned migrations")).to_be_visible()
     assert barriers(page) == {}
 
 
@@ -98,10 +98,10 @@ def test_unknown_vm_is_named_and_nothing_can_be_started(
     expected.append("404 for POST")
     page = open_page(sights, "/balance")
 
-    page.get_by_label("Only make room for").fill("missing")
+    page.get_by_label("Only free capacity for").fill("missing")
 
     expect(page.get_by_role("alert")).to_contain_text("missing")
-    expect(page.get_by_role("button", name="Move VMs")).to_be_disabled()
+    expect(page.get_by_role("button", name="Migrate VMs")).to_be_disabled()
 
 
 @pytest.mark.long
@@ -109,5 +109,5 @@ def test_viewer_sees_the_plan_and_cannot_start_it(cell: ServedWorld, open_page: 
     page = open_page(cell, "/balance", cookie=cell.user_cookie("eve", Role.VIEWER))
 
     expect(page.get_by_role("region", name="Nodes before and after")).to_contain_text("n1")
-    start = page.get_by_role("button", name=re.compile("^Move"))
+    start = page.get_by_role("button", name=re.compile("^Migrate"))
     expect(start).to_have_attribute("title", re.compile("nodes:write"))

@@ -44,14 +44,14 @@ def test_month_is_shown_divided_and_downloaded_for_all_tenants(
     expect(rows.filter(has_text="shop").get_by_role("cell").nth(1)).to_have_text(
         str(cost_of_shop(sights))
     )
-    expect(page.get_by_role("region", name="Unused room")).to_contain_text("vCPU hours")
+    expect(page.get_by_role("region", name="Unused capacity")).to_contain_text("vCPU hours")
 
-    page.get_by_label("By", exact=True).select_option("label:role")
-    page.get_by_label("A real bill to divide").fill("123456789012.35")
+    page.get_by_label("Group by", exact=True).select_option("label:role")
+    page.get_by_label("Invoice amount to split").fill("123456789012.35")
     page.keyboard.press("Enter")
 
     expect(rows.filter(has_text="Total")).to_contain_text("123,456,789,012.35")
-    expect(rows.filter(has_text="no such label")).to_be_visible()
+    expect(rows.filter(has_text="not labelled")).to_be_visible()
     with page.expect_download() as download:
         page.get_by_role("button", name="Download CSV").click()
     saved = list(csv.DictReader(download.value.path().read_text().splitlines()))
@@ -65,7 +65,9 @@ def test_member_sees_the_own_costs_and_budget_only(aged: ServedWorld, open_page:
 
     expect(page.locator(".headline")).to_have_text(f"{cost_of_shop(aged)} EUR")
     expect(page.get_by_role("region", name="Costs")).to_contain_text("till")
-    expect(page.get_by_text(re.compile("Unused room|A real bill|All tenants"))).to_have_count(0)
+    expect(
+        page.get_by_text(re.compile("Unused capacity|Invoice amount|All tenants"))
+    ).to_have_count(0)
 
     page.get_by_role("link", name="Report").click()
     expect(page.get_by_text(re.compile(r"Budget of shop: [\d.]+ of 500\sEUR"))).to_be_visible()
@@ -81,18 +83,18 @@ def test_price_list_is_corrected_added_and_deleted(
     page.get_by_role("button", name="Add price list").click()
     form.get_by_label("Name", exact=True).fill("next")
     for label, typed in {
-        "From": f"{datetime.now(UTC).year + 2}-01",
+        "Valid from": f"{datetime.now(UTC).year + 2}-01",
         "Currency": "eur",
-        "A vCPU": "0,01",
-        "A GiB of disk": "default=0.05, fast=0,12",
-        "Surcharge for label, a month": "os=windows=15",
+        "vCPU, per hour": "0,01",
+        "GiB of disk": "default=0.05, fast=0,12",
+        "Surcharge for label, per month": "os=windows=15",
     }.items():
         form.get_by_role("textbox", name=label).fill(typed)
     page.keyboard.press("Enter")
     expect(form.locator(".wrong")).to_have_count(2)
 
-    form.get_by_role("textbox", name="A vCPU").fill("0.000000001")
-    form.get_by_role("textbox", name="A GiB of disk").fill("default=0.05, fast=0.12")
+    form.get_by_role("textbox", name="vCPU, per hour").fill("0.000000001")
+    form.get_by_role("textbox", name="GiB of disk").fill("default=0.05, fast=0.12")
     page.keyboard.press("Enter")
 
     expect(page.get_by_role("region", name="Prices of next")).to_contain_text("0.000000001")
@@ -113,7 +115,7 @@ def test_form_of_a_new_vm_tells_the_price_of_a_month(sights: ServedWorld, open_p
 
     price = answer.value.json()["vms"][0]["price"]
     expect(page.get_by_role("complementary", name="Plan")).to_contain_text(
-        f"{price['running']} EUR if it always runs, {price['stopped']} EUR if it is off."
+        f"{price['running']} EUR if always running, {price['stopped']} EUR if stopped."
     )
 
 
@@ -132,7 +134,9 @@ def test_report_without_prices_has_amounts_and_names_its_gap(
 
     expect(page.locator(".headline")).to_have_text("No prices")
     expect(page.get_by_role("region", name="Costs")).to_contain_text("vCPU hours")
-    expect(page.get_by_text(re.compile("01:00 UTC to .*02:00 UTC, nobody could"))).to_be_visible()
+    expect(
+        page.get_by_text(re.compile("01:00 UTC to .*02:00 UTC, usage is unknown"))
+    ).to_be_visible()
 
 
 @pytest.mark.long
@@ -143,12 +147,12 @@ def test_budget_is_refused_set_and_removed(
     page = open_page(aged, "/access?tab=tenants")
     row = page.get_by_role("row").filter(has_text="shop")
     row.get_by_role("button", name="Budget").click()
-    page.get_by_label("Budget a month").fill("lots")
+    page.get_by_label("Monthly budget").fill("lots")
     page.keyboard.press("Enter")
     expect(page.locator(".wrong")).to_contain_text("Budget")
 
     for typed, shown in (("1200.50", "1,200.50"), ("", "–")):
-        page.get_by_label("Budget a month").fill(typed)
+        page.get_by_label("Monthly budget").fill(typed)
         page.keyboard.press("Enter")
         expect(row.get_by_role("cell").nth(2)).to_have_text(shown)
         row.get_by_role("button", name="Budget").click()
@@ -160,7 +164,7 @@ def test_setting_of_the_ledger_is_changed(cell: ServedWorld, open_page: Open, na
     page = open_page(cell, "/cluster?tab=settings")
     row = page.get_by_role("row").filter(has=page.get_by_text(name, exact=True))
 
-    row.get_by_role("button", name="Change").click()
+    row.get_by_role("button", name="Edit").click()
     page.get_by_label("Value").fill("400" if name.startswith("ledger") else "60")
     page.keyboard.press("Enter")
 

@@ -36,16 +36,18 @@ def test_list_of_nodes_leads_to_the_dates_and_planned_vms_count(
         page.locator(".next-full").get_by_role("link").click()
 
     memory, facts = answer.value.json()["forecasts"][0], card(page, "Memory").locator("dl > div")
-    expect(facts.filter(has_text="Order by")).to_contain_text(written(memory["order_by"]))
+    expect(facts.filter(has_text="Order hardware by")).to_contain_text(written(memory["order_by"]))
     expect(facts.filter(has_text="Earliest")).to_contain_text(written(memory["earliest_full_on"]))
     expect(card(page, "Memory").locator("canvas")).to_be_visible()
-    expect(page.get_by_role("region", name="How far off: Memory")).to_contain_text("30 days ahead")
+    expect(page.get_by_role("region", name="Forecast accuracy: Memory")).to_contain_text(
+        "30 days ahead"
+    )
 
-    page.get_by_label("What if more VMs come").fill("20")
-    page.get_by_label("Of flavor").select_option("m.large")
-    page.get_by_role("button", name="Count them in").click()
+    page.get_by_label("What if: additional VMs").fill("20")
+    page.get_by_label("Flavor").select_option("m.large")
+    page.get_by_role("button", name="Simulate").click()
 
-    expect(page.get_by_text("With 20 more VMs: Memory")).to_contain_text("Order now")
+    expect(page.get_by_text("With 20 more VMs: Memory")).to_contain_text("Order hardware now")
     expect(card(page, "vCPUs")).to_contain_text("80 more")
 
 
@@ -72,11 +74,11 @@ def test_young_ledger_gives_no_dates_and_no_recommendations(
     age(cell, days)
     page = open_page(cell, "/forecast")
 
-    expect(page.get_by_text("The ledger has too few days to look ahead.")).to_be_visible()
-    expect(page.get_by_text("Order by", exact=True)).to_have_count(0)
+    expect(page.get_by_text("Not enough history for a forecast yet.")).to_be_visible()
+    expect(page.get_by_text("Order hardware by", exact=True)).to_have_count(0)
     assert barriers(page) == {}
     page.get_by_role("link", name="Recommendations").click()
-    expect(page.get_by_text("The ledger lacks")).to_be_visible()
+    expect(page.get_by_text("Recommendations need 30 days of history")).to_be_visible()
 
 
 @pytest.mark.long

@@ -40,7 +40,7 @@ def test_vm_is_planned_copied_started_and_taken_back(open_page: Open) -> None:
         expect(plan).to_contain_text("Choose a network for vmbr0")
         expect(dialog.get_by_role("button", name="Copy")).to_be_disabled()
         dialog.get_by_label("Network for vmbr0").select_option("office")
-        dialog.get_by_label("Name here").fill("docs")
+        dialog.get_by_label("VM name").fill("docs")
         expect(plan.get_by_role("row", name="NIC 1")).to_contain_text("virtio-net, office")
         expect(plan).to_contain_text("qm shutdown 104")
         assert barriers(page) == {}
@@ -48,16 +48,16 @@ def test_vm_is_planned_copied_started_and_taken_back(open_page: Open) -> None:
         expect(line.get_by_role("progressbar")).to_be_visible()
 
         line.get_by_role("button", name="Start… docs").click()
-        dialog.get_by_label("Start it at once").check()
-        dialog.get_by_role("button", name="start here").click()
-        line.get_by_role("button", name="Go back… docs").click()
+        dialog.get_by_label("Live import (start immediately)").check()
+        dialog.get_by_role("button", name="start").click()
+        line.get_by_role("button", name="Roll back… docs").click()
         expect(plan).to_contain_text("qm unlock 104")
         assert client.get("/vms/docs").json()["status"]["phase"] == "Running"
-        dialog.get_by_role("button", name="Go back").click()
-        expect(line).to_contain_text("Went back")
+        dialog.get_by_role("button", name="Roll back").click()
+        expect(line).to_contain_text("Rolled back")
 
-        choose(page, "docs", "End the import…")
-        dialog.get_by_role("button", name="End").click()
+        choose(page, "docs", "End import…")
+        dialog.get_by_role("button", name="End import").click()
         expect(line).to_have_count(0)
         page.goto("about:blank")
 
@@ -71,16 +71,16 @@ def test_source_is_added_after_its_key_is_confirmed_and_removed(
     dialog = page.get_by_role("dialog")
     page.get_by_role("button", name="Add source").click()
     dialog.get_by_label("Name").fill("kvm")
-    dialog.get_by_label("Where").fill("libvirt://root@kvm8")
-    dialog.get_by_role("button", name="Read its host key").click()
+    dialog.get_by_label("URL").fill("libvirt://root@kvm8")
+    dialog.get_by_role("button", name="Fetch host key").click()
     expect(dialog).to_contain_text("cannot be reached")
-    dialog.get_by_label("Where").fill("libvirt://root@kvm7")
-    dialog.get_by_role("button", name="Read its host key").click()
+    dialog.get_by_label("URL").fill("libvirt://root@kvm7")
+    dialog.get_by_role("button", name="Fetch host key").click()
     expect(dialog).to_contain_text("SHA256:")
-    dialog.get_by_role("button", name="It is the same").click()
+    dialog.get_by_role("button", name="Trust and add").click()
     expect(dialog).to_contain_text("restrict ssh-ed25519")
-    dialog.get_by_role("button", name="show VMs").click()
-    expect(page.get_by_text("There are no VMs there")).to_be_visible()
+    dialog.get_by_role("button", name="Continue").click()
+    expect(page.get_by_text("No VMs found on this source")).to_be_visible()
 
     choose(page, "the source kvm", "Remove…")
     dialog.get_by_role("button", name="Remove").click()
@@ -95,12 +95,14 @@ def test_vms_are_listed_after_a_changed_host_key_is_confirmed(
     page = open_page(cell, "/imports?source=old")
     expect(page.get_by_text("shows another host key")).to_be_visible()
 
-    page.get_by_role("button", name="Check the host key").click()
-    page.get_by_role("button", name="trust it").click()
+    page.get_by_role("button", name="Check host key").click()
+    page.get_by_role("button", name="Trust new key").click()
 
-    vms = page.get_by_role("region", name="VMs at old")
-    expect(vms.get_by_role("row", name="gateway")).to_contain_text("RefusedProxmox's HA")
-    expect(vms.get_by_role("row", name="Office PC")).to_contain_text("With lossesLoses its TPM")
+    vms = page.get_by_role("region", name="VMs on old")
+    expect(vms.get_by_role("row", name="gateway")).to_contain_text("BlockedProxmox's HA")
+    expect(vms.get_by_role("row", name="Office PC")).to_contain_text(
+        "With limitationsLoses its TPM"
+    )
 
 
 def test_copy_of_all_goes_on_after_a_refusal_and_can_be_cancelled(
@@ -112,7 +114,7 @@ def test_copy_of_all_goes_on_after_a_refusal_and_can_be_cancelled(
     dialog = page.get_by_role("dialog", name="Copy 4 VMs from old")
     del machine_of(cell.world).vms["102"]
     dialog.get_by_role("button", name="Copy").click()
-    expect(dialog.get_by_text("Begun")).to_have_count(3)
+    expect(dialog.get_by_text("Started")).to_have_count(3)
     expect(dialog.get_by_role("listitem").first).to_contain_text("has no VM")
     page.keyboard.press("Escape")
 
@@ -154,8 +156,8 @@ def test_bare_disk_gets_a_nic_and_a_further_disk(cell: ServedWorld, open_page: O
     expect(dialog).to_contain_text("the VM has no network")
     machine.add(replace(bare, key="c.vhdx//d.vhdx", disks=disks))
 
-    dialog.get_by_label("Further disks").fill("d")
-    dialog.get_by_label("Network for its NIC").select_option("office")
+    dialog.get_by_label("Additional disks").fill("d")
+    dialog.get_by_label("NIC network").select_option("office")
     dialog.get_by_label("MAC address").fill("00155D010203")
 
     expect(dialog.get_by_role("row", name="NIC 1")).to_contain_text("office, 00:15:5d:01:02:03")
@@ -170,16 +172,16 @@ def test_start_waits_for_a_plan_without_faults(
     page = open_page(cell, "/imports")
     page.get_by_role("button", name="Start… shop").click()
     dialog = page.get_by_role("dialog")
-    start = dialog.get_by_role("button", name="start here")
+    start = dialog.get_by_role("button", name="start")
     expect(dialog).to_contain_text("cannot be reached")
     expect(start).to_be_disabled()
 
     machine_of(cell.world).is_away = False
-    dialog.get_by_label("I confirm that the old guest is off").check()
+    dialog.get_by_label("I confirm that the source VM is off").check()
     expect(dialog).to_contain_text("Its old guest runs")
     expect(start).to_be_disabled()
 
-    dialog.get_by_label("I confirm that the old guest is off").uncheck()
+    dialog.get_by_label("I confirm that the source VM is off").uncheck()
     start.click()
     expect(import_of(page, "shop")).to_contain_text("Starting")
 
@@ -193,16 +195,18 @@ def test_imports_with_both_guests_or_none_stand_out(cell: ServedWorld, open_page
     page.get_by_role("link", name="import shop").click()
 
     expect(import_of(page, "orders").get_by_role("alert")).to_contain_text("qm unlock 101")
-    expect(import_of(page, "shop").get_by_role("alert")).to_contain_text("started the old guest")
-    choose(page, "shop", "Confirm that the old guest is off…")
-    page.get_by_label("Type shop to go on").fill("shop")
-    page.get_by_role("button", name="It is off").click()
-    expect(import_of(page, "shop")).to_contain_text("Started here")
+    expect(import_of(page, "shop").get_by_role("alert")).to_contain_text(
+        "source VM was found running"
+    )
+    choose(page, "shop", "Confirm source VM is off…")
+    page.get_by_label("Type shop to confirm").fill("shop")
+    page.get_by_role("button", name="Confirm power-off").click()
+    expect(import_of(page, "shop")).to_contain_text("Started")
 
 
 def test_copy_of_many_moments_offers_no_restore(sights: ServedWorld, open_page: Open) -> None:
     page = open_page(sights, "/backups")
-    row = page.get_by_role("row").filter(has_text="Of many moments")
+    row = page.get_by_role("row").filter(has_text="Not consistent")
 
     expect(row).to_contain_text("shop import")
     expect(row.get_by_role("button", name="Restore")).to_have_count(0)
@@ -216,5 +220,5 @@ def test_only_roles_in_the_whole_cluster_see_imports(cell: ServedWorld, open_pag
 
     cookie = cell.user_cookie("max", Role.OPERATOR, DEFAULT_TENANT)
     member = open_page(cell, "/imports", cookie=cookie)
-    expect(member.get_by_text("Imports need a role in the whole cluster")).to_be_visible()
+    expect(member.get_by_text("Imports require a cluster-wide role")).to_be_visible()
     expect(member.get_by_role("link", name="Imports")).to_have_count(0)

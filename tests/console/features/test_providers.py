@@ -37,18 +37,20 @@ def test_a_provider_is_added_mended_and_given_a_rule(
     choose(page, "Add provider", "OpenID Connect")
     values = {"Name": "staff", "Issuer": ISSUER, "Client ID": CLIENT_ID, "Client secret": "old"}
     dialog = fill_in(page, "Add", values)
-    expect(page.locator(".card", has_text="To enter at staff")).to_contain_text(f"{site.url}/login")
+    expect(page.locator(".card", has_text="Values to register at staff")).to_contain_text(
+        f"{site.url}/login"
+    )
 
     page.get_by_role("button", name="Test staff").click()
     expect(page.get_by_role("alert")).to_contain_text("secret")
-    choose(page, "Actions for staff", "Change the secret")
-    fill_in(page, "Change", {"Client secret": CLIENT_SECRET})
+    choose(page, "Actions for staff", "Change secret")
+    fill_in(page, "Save", {"Client secret": CLIENT_SECRET})
     page.get_by_role("button", name="Test staff").click()
     expect(dialog).to_contain_text(f"{ISSUER} answers")
     dialog.get_by_role("button", name="Done").click()
 
     page.get_by_role("button", name="Add rule").click()
-    fill_in(page, "Give", {"Group": "6f1c", "Label": "Web team"})
+    fill_in(page, "Assign", {"Group": "6f1c", "Label": "Web team"})
     expect(page.get_by_role("region", name="Rules of staff")).to_contain_text("6f1c Web team")
     (rule,) = ask(site, "GET", "/identity-providers/staff")["rules"]
     assert (rule["role"], rule["tenant"]) == ("operator", "default")
@@ -61,19 +63,19 @@ def test_a_directory_is_added_changed_and_deleted(
     expected.append("422 for POST")
     page = open_page(site, PROVIDERS)
     choose(page, "Add provider", "Active Directory")
-    form = fill_in(page, "Add", {"Name": "branch", "Servers": "dc1", "Base": "x", "CA": "y"})
+    form = fill_in(page, "Add", {"Name": "branch", "Servers": "dc1", "Base DN": "x", "CA": "y"})
     expect(form.locator("[aria-invalid=true]")).to_have_count(3)
     assert barriers(page) == {}
-    fill_in(page, "Add", {"Servers": "ldaps://dc1.test", "Base": "DC=a,DC=test", "CA": ""})
+    fill_in(page, "Add", {"Servers": "ldaps://dc1.test", "Base DN": "DC=a,DC=test", "CA": ""})
     settings = page.locator(".card", has_text="Settings of branch")
     expect(settings).to_contain_text("DC=a,DC=test")
 
-    choose(page, "Actions for branch", "Change the settings")
-    fill_in(page, "Change", {"Servers": "ldaps://dc1.test ldaps://dc2.test"})
+    choose(page, "Actions for branch", "Edit settings")
+    fill_in(page, "Save", {"Servers": "ldaps://dc1.test ldaps://dc2.test"})
     expect(settings).to_contain_text("ldaps://dc1.test, ldaps://dc2.test")
 
     choose(page, "Actions for branch", "Delete")
-    fill_in(page, "Delete", {"Type branch to go on": "branch"})
+    fill_in(page, "Delete", {"Type branch to confirm": "branch"})
     expect(page.get_by_role("row").filter(has_text="branch")).to_have_count(0)
 
 
@@ -84,18 +86,20 @@ def test_a_tenant_admin_manages_the_rules_of_their_tenant_alone(
     web = ask(site, "POST", "/tenants", {"name": "web"})["id"]
     page = open_page(site, PROVIDERS, cookie=site.user_cookie("eve", Role.TENANT_ADMIN, web))
     rules = page.locator(".card", has_text="Rules of company")
-    expect(rules).to_contain_text("A rule gives")
+    expect(rules).to_contain_text("Rules map groups")
     expect(page.get_by_role("button", name="Add provider")).to_be_disabled()
     expect(page.get_by_text(ISSUER)).to_have_count(0)
 
     page.get_by_role("button", name="Add rule").click()
-    expect(page.get_by_label("In", exact=True).get_by_role("option")).to_have_text(["tenant web"])
-    fill_in(page, "Give", {"Group": "devs"})
+    expect(page.get_by_label("Scope", exact=True).get_by_role("option")).to_have_text(
+        ["tenant web"]
+    )
+    fill_in(page, "Assign", {"Group": "devs"})
     expect(rules.get_by_role("cell")).to_have_text(["devs", "operator", "web", "Revoke"])
 
     rules.get_by_role("button", name="Revoke").click()
     fill_in(page, "Revoke", {})
-    expect(rules).to_contain_text("A rule gives")
+    expect(rules).to_contain_text("Rules map groups")
     left = ask(site, "GET", "/identity-providers/company")["rules"]
     assert [each["group"] for each in left] == ["ops"]
 
@@ -105,20 +109,20 @@ def test_roles_by_hand_and_of_groups_are_told_apart(site: ServedWorld, open_page
     page = open_page(site, "/access?tab=users")
     page.get_by_role("button", name="Add user").click()
     form = page.get_by_role("dialog")
-    form.get_by_label("Logs in with").select_option("office")
+    form.get_by_label("Login method").select_option("office")
     fill_in(page, "Add", {"Name": "lovelace", "Subject": "guid-ada"})
     form.get_by_label("Role").select_option("viewer")
-    fill_in(page, "Give", {})
+    fill_in(page, "Assign", {})
     row = page.get_by_role("row").filter(has_text="lovelace")
     expect(row).to_contain_text("viewer in default")
 
     ask(site, "POST", "/sessions", {"provider": "office", "user": "ada", "password": "ada's own"})
 
-    expect(row).to_contain_text("viewer in default by hand")
-    expect(row).to_contain_text("operator in default by the group ops of office")
+    expect(row).to_contain_text("viewer in default assigned directly")
+    expect(row).to_contain_text("operator in default from group ops of office")
     page.get_by_role("link", name="Tenants").click()
     page.get_by_role("button", name="Members").click()
-    expect(row).to_contain_text("by a provider's group")
+    expect(row).to_contain_text("through an SSO group")
 
 
 @pytest.mark.long
@@ -127,17 +131,19 @@ def test_a_trust_in_an_issuer_of_programs_is_added_and_ended(
 ) -> None:
     ask(site, "POST", "/service-accounts", {"name": "ci"})
     page = open_page(site, PROVIDERS)
-    choose(page, "Add provider", "for programs")
+    choose(page, "Add provider", "Workload identity")
     form = fill_in(page, "Add", {"Name": "github", "Issuer": "https://tokens.example.test"})
-    expect(page.locator(".card", has_text="To enter at github")).to_contain_text("novacron:")
+    expect(page.locator(".card", has_text="Values to register at github")).to_contain_text(
+        "novacron:"
+    )
 
     page.get_by_role("link", name="Service accounts").click()
     page.get_by_role("button", name="Add trust").click()
     form.get_by_label("Service account").select_option(label="ci")
-    form.get_by_label("Tokens of").select_option("github")
+    form.get_by_label("Provider").select_option("github")
     fill_in(page, "Add", {"Claims": "sub=a\nsub=b\nref"})
-    expect(form.get_by_role("alert")).to_contain_text("sub is there twice")
-    expect(form.get_by_role("alert")).to_contain_text("ref must be like NAME=VALUE")
+    expect(form.get_by_role("alert")).to_contain_text("sub appears twice")
+    expect(form.get_by_role("alert")).to_contain_text("ref must have the form NAME=VALUE")
     assert barriers(page) == {}
     fill_in(page, "Add", {"Claims": "repository = acme/infra\n\nsub=a=b, c\n"})
     trusts = page.get_by_role("region", name="Trusts")
@@ -145,8 +151,8 @@ def test_a_trust_in_an_issuer_of_programs_is_added_and_ended(
     (trust,) = ask(site, "GET", "/service-accounts/ci")["trusts"]
     assert trust["claims"] == {"repository": "acme/infra", "sub": "a=b, c"}
 
-    trusts.get_by_role("button", name="End").click()
-    fill_in(page, "End", {})
+    trusts.get_by_role("button", name="Revoke").click()
+    fill_in(page, "Revoke", {})
     expect(trusts).to_have_count(0)
 
 
@@ -173,8 +179,8 @@ def test_an_account_is_changed_and_enabling_names_its_keys(
     page.get_by_role("link", name="Users").click()
     choose(page, "Actions for person", "Rename")
     fill_in(page, "Rename", {"Name": "ivan"})
-    choose(page, "Actions for ivan", "Set a provider's login")
-    expect(fill_in(page, "Set", {"Subject": "u1"})).to_have_count(0)
+    choose(page, "Actions for ivan", "Link SSO login")
+    expect(fill_in(page, "Save", {"Subject": "u1"})).to_have_count(0)
     assert [login["subject"] for login in ask(site, "GET", "/users/ivan")["logins"]] == ["u1"]
 
     page.get_by_role("link", name="Service accounts").click()

@@ -32,7 +32,7 @@ def test_operator_applies_a_smaller_size_and_takes_it_back(
     expect(card(page, "mail-1")).to_contain_text(re.compile(r"1 vCPU · costs [\d.]+\sEUR more"))
 
     card(page, "build-1").get_by_role("button", name="Resize").click()
-    expect(page.get_by_role("dialog")).to_contain_text("2 vCPU · 2 GiB from its next start on")
+    expect(page.get_by_role("dialog")).to_contain_text("2 vCPU · 2 GiB at its next start")
     assert aged.call(vm_named, aged.world, "build-1").next_size is None
     page.get_by_role("dialog").get_by_role("button", name="Resize", exact=True).click()
 
@@ -41,8 +41,8 @@ def test_operator_applies_a_smaller_size_and_takes_it_back(
         vcpus=2, memory_mib=2048
     )
     page.goto(f"{aged.url}/vms/build-1")
-    page.get_by_role("button", name="Take back").click()
-    expect(page.get_by_text("Next size", exact=True)).to_have_count(0)
+    page.get_by_role("button", name="Cancel resize").click()
+    expect(page.get_by_text("Pending size", exact=True)).to_have_count(0)
     assert aged.call(vm_named, aged.world, "build-1").next_size is None
 
 
@@ -51,7 +51,7 @@ def test_running_vm_is_changed_for_its_next_start(
 ) -> None:
     expected.append("422 for PATCH")
     page = open_page(cell, "/vms/web-2")
-    page.get_by_role("button", name="Change").click()
+    page.get_by_role("button", name="Edit").click()
     page.get_by_label("vCPUs").fill("200")
     page.keyboard.press("Enter")
     expect(page.locator(".wrong")).to_contain_text("vCPUs")
@@ -59,7 +59,7 @@ def test_running_vm_is_changed_for_its_next_start(
     page.get_by_label("vCPUs").fill("6")
     page.keyboard.press("Enter")
 
-    expect(page.get_by_text("6 vCPU · 2 GiB, from its next start on")).to_be_visible()
+    expect(page.get_by_text("6 vCPU · 2 GiB at the next start")).to_be_visible()
     assert cell.call(vm_named, cell.world, "web-2").spec.vcpus == 2
 
 
@@ -71,8 +71,8 @@ def test_page_of_a_vm_says_why_its_next_size_waits(cell: ServedWorld, open_page:
 
     page = open_page(cell, "/vms/web-2")
 
-    expect(page.get_by_text("Its node lacked the room at the last start")).to_be_visible()
-    page.get_by_role("button", name="Change").click()
+    expect(page.get_by_text("The node had too little capacity at the last start")).to_be_visible()
+    page.get_by_role("button", name="Edit").click()
     expect(page.get_by_label("vCPUs")).to_have_value("8")
 
 
@@ -81,19 +81,19 @@ def test_dismissed_recommendation_keeps_its_reason_and_comes_back(
     aged: ServedWorld, open_page: Open
 ) -> None:
     page = open_page(aged, "/recommendations?kind=idle")
-    card(page, "queue-1").get_by_text("Figures of").click()
+    card(page, "queue-1").get_by_text("Metrics for").click()
     expect(card(page, "queue-1").locator("canvas")).to_be_visible()
     assert barriers(page) == {}
     page.get_by_role("button", name="Dismiss").click()
     page.get_by_label("Reason").fill("a spare")
     page.keyboard.press("Enter")
-    expect(page.get_by_text("There is no recommendation of this kind.")).to_be_visible()
+    expect(page.get_by_text("No recommendations of this type.")).to_be_visible()
 
-    page.get_by_label("Dismissed ones").check()
+    page.get_by_label("Show dismissed").check()
     expect(card(page, "queue-1")).to_contain_text("a spare")
     page.get_by_role("button", name="Show again").click()
 
-    expect(page.get_by_text("Nothing is dismissed.")).to_be_visible()
+    expect(page.get_by_text("No dismissed recommendations.")).to_be_visible()
 
 
 @pytest.mark.long
@@ -118,4 +118,4 @@ def test_viewer_cannot_apply_and_another_tenant_sees_nothing(
 
     resize = card(viewer, "build-1").get_by_role("button", name="Resize")
     expect(resize).to_have_attribute("title", re.compile("vms:write"))
-    expect(other.get_by_text("There is no recommendation.")).to_be_visible()
+    expect(other.get_by_text("No recommendations.")).to_be_visible()

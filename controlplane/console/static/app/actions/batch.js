@@ -20,19 +20,19 @@ const NAMED_MAX = 5;
 export const VERBS = [
   { id: "start", label: "Start" },
   { id: "shutdown", label: "Shut down", text: "The guests are asked to shut down." },
-  { id: "reboot", label: "Restart", text: "The guests are asked to restart." },
+  { id: "reboot", label: "Reboot", text: "The guests are asked to reboot." },
   { id: "migrate", label: "Migrate" },
   {
     id: "stop",
-    label: "Stop at once",
+    label: "Power off",
     danger: true,
-    text: "The guests are cut off as if their power failed.",
+    text: "The VMs are powered off without a guest shutdown. Unsaved data is lost.",
   },
   {
     id: "delete",
     label: "Delete…",
     danger: true,
-    text: "Their disks are deleted, too, with any copies of standbys. Volumes stay. This cannot be undone.",
+    text: "Their disks and standby copies are also deleted. Volumes are kept. This cannot be undone.",
   },
 ];
 
@@ -82,5 +82,5 @@ function summary(refused) {
   const lines = refused.slice(0, NAMED_MAX);
   const more = refused.length - NAMED_MAX;
   if (more > 0) lines.push({ message: `and ${more} more` });
-  return { message: `${counted(refused.length, "VM")} refused`, errors: lines };
+  return { message: `failed for ${counted(refused.length, "VM")}`, errors: lines };
 }

@@ -7,14 +7,15 @@ import { openForm } from "../parts/form.js";
 export function setBudget(tenant) {
   openForm({
     title: `Budget of ${tenant.name}`,
-    verb: "Set",
-    text: "The tenant is warned at 80 %, and as soon as the month, going on like this, will exceed it. Nothing is stopped.",
+    verb: "Save",
+    text: "The tenant is warned at 80 %, and when the month's projected cost exceeds the budget. No " +
+      "VMs are stopped.",
     values: { budget: tenant.budget ?? "" },
     fields: [
       {
         name: "budget",
-        label: "Budget a month",
-        hint: "in the price list's currency; empty: none",
+        label: "Monthly budget",
+        hint: "In the price list's currency. Leave empty for no budget.",
       },
     ],
     send: ({ budget }, key) =>

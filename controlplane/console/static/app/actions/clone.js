@@ -90,7 +90,7 @@ function Fields({ vm, choice, change, problem }) {
     "form",
     { id: FORM, onSubmit: (/** @type {Event} */ event) => event.preventDefault() },
     h(TextField, {
-      label: "Name of the clone",
+      label: "Clone name",
       value: choice.name,
       error: errorAt(problem, "/name"),
       onChange: (name) => change({ name }),
@@ -101,14 +101,14 @@ function Fields({ vm, choice, change, problem }) {
         value: choice.snapshot,
         error: errorAt(problem, "/snapshot"),
         options: [
-          { value: "", label: "as they are now" },
-          ...snapshots.map(({ name }) => ({ value: name, label: `as in the snapshot ${name}` })),
+          { value: "", label: "Current state" },
+          ...snapshots.map(({ name }) => ({ value: name, label: `Snapshot ${name}` })),
         ],
         onChange: (snapshot) => change({ snapshot }),
       }),
     h(TextField, {
       label: "Storage pool",
-      hint: `Empty for the pools of ${vm.name}.`,
+      hint: `Leave empty to use the same pools as ${vm.name}.`,
       value: choice.pool,
       error: errorAt(problem, "/pool"),
       onChange: (pool) => change({ pool }),

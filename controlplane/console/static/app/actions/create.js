@@ -125,7 +125,7 @@ export function CreateDialog({ close, like }) {
     setProblem(null);
     setForm((before) => before && { ...before, ...changes });
   };
-  const not = forbidden("vms:write") || (order ? "" : "choose what it is made from");
+  const not = forbidden("vms:write") || (order ? "" : "select a source");
   const verb = count > 1 ? `Create ${count} VMs` : "Create";
   return h(
     Dialog,
@@ -135,7 +135,7 @@ export function CreateDialog({ close, like }) {
       wide: true,
       actions: [
         h("span", { class: "keys-hint quiet" }, h("kbd", null, "Ctrl Enter")),
-        h(Button, { not, onClick: () => create(true) }, "Create and open screen"),
+        h(Button, { not, onClick: () => create(true) }, "Create and open console"),
         h(Button, { look: "primary", not, onClick: () => create(false) }, verb),
       ],
     },
@@ -175,7 +175,7 @@ function NoSource({ close }) {
   return h(
     Empty,
     { action: link },
-    "A VM begins with an image or a template, and there is neither yet.",
+    "To create a VM, add an image or a template first.",
   );
 }
 
@@ -194,7 +194,7 @@ function Basics({ form, source, vm, fault, names, change }) {
       h(TextField, {
         label: "Name",
         value: form.name,
-        error: nameFault && !form.name.trim() ? "is needed" : nameFault,
+        error: nameFault && !form.name.trim() ? "is required" : nameFault,
         hint: names.length > 1 ? `${names[0]} to ${names.at(-1)}` : "",
         onChange: (name) => change({ name }),
       }),
@@ -248,12 +248,12 @@ function Basics({ form, source, vm, fault, names, change }) {
       ),
     h(ChipsField, {
       key: "keys",
-      label: "SSH keys that may log in",
+      label: "SSH keys",
       value: keys,
       options: choices("ssh-key"),
       hint: keys.length
         ? ""
-        : "Without one, only those can log in who know a password of the image.",
+        : "Without a key, you can log in only with a password set in the image.",
       error: errorAt(fault, ...POINTERS.keys),
       onChange: (next) => change({ keys: next }),
     }),
@@ -273,20 +273,20 @@ function From({ value, vm, error, onChange }) {
   const images = tables.image.all().filter((each) => each.state === "ready");
   /** @type {[string, string, {name: string, description?: string}[]][]} */
   const groups = [
-    ["vm", "Like a VM", vm ? [vm] : []],
+    ["vm", "Existing VM", vm ? [vm] : []],
     ["template", "Templates", tables.template.all()],
     ["image", "Images", images.filter((each) => each.format !== "iso")],
-    ["cd", "Install from a CD", images.filter((each) => each.format === "iso")],
+    ["cd", "Install from ISO", images.filter((each) => each.format === "iso")],
   ];
   const filled = groups.filter(([, , rows]) => rows.length);
   return h(
     Field,
-    { label: "From", error },
+    { label: "Source", error },
     h(
       "select",
       {
         value,
-        ...named("From", error),
+        ...named("Source", error),
         onChange: withValue(onChange),
       },
       filled.map(([kind, label, rows]) =>
@@ -325,7 +325,7 @@ async function createMore(order, names, key) {
   };
   await Promise.all(Array.from({ length: AT_ONCE }, work));
   if (!refused.length) return;
-  const message = `${counted(refused.length, "VM")} of ${names.length + 1} refused`;
+  const message = `${counted(refused.length, "VM")} of ${names.length + 1} could not be created`;
   notifyFailure(`Create ${order.name} and more`, { message, errors: refused });
 }
 

@@ -27,7 +27,7 @@ export function sizesFor(source) {
   return [
     ...(first ? [{ value: "", label: `${first}, as in ${source.name}` }] : []),
     ...flavors,
-    { value: "own", label: "Other figures…" },
+    { value: "own", label: "Custom…" },
   ];
 }
 

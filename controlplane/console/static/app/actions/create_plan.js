@@ -20,7 +20,7 @@ export function CreatePlan({ answer, order, names }) {
   return h(
     "aside",
     { class: `create-plan ${isOld ? "old" : ""}`, "aria-label": "Plan" },
-    h("h3", null, "Where it would go"),
+    h("h3", null, "Placement preview"),
     planned && h(Whereabouts, { planned, names }),
     !planned && answer.problem && h("p", { class: "quiet" }, "Correct the form first."),
     !planned && !answer.problem && order && h(Loading, { rows: 3 }),
@@ -34,24 +34,24 @@ export function CreatePlan({ answer, order, names }) {
 function Whereabouts({ planned, names }) {
   const { placement } = planned;
   if (!placement)
-    return h("p", null, "It is created stopped, and gets its node when it is started.");
+    return h("p", null, "The VM is created stopped. A node is selected at its first start.");
   return [
     !placement.node &&
       h(
         Band,
         { key: "waits", look: "warn" },
-        "No node can take it now. Create it all the same: it will wait, and start once one can.",
+        "No node can run this VM now. If you create it, it stays pending until a node can.",
       ),
     placement.node &&
       !placement.candidates.length &&
-      h("p", { key: "fits", class: "good" }, "There is room for it."),
+      h("p", { key: "fits", class: "good" }, "There is enough capacity."),
     h(Candidates, { key: "candidates", placement }),
     names.length > 1 &&
       placement.node &&
       h(
         "p",
         { key: "more", class: "quiet" },
-        "This is for the first. Each further one gets the best node then.",
+        "This preview is for the first VM. Each VM is placed separately.",
       ),
   ];
 }
@@ -74,7 +74,7 @@ function MadeAs({ made }) {
       .join(" "),
   ];
   return [
-    h("h3", { key: "title" }, "As made"),
+    h("h3", { key: "title" }, "Configuration"),
     h(
       "ul",
       { key: "lines", class: "made-as" },
@@ -90,18 +90,18 @@ function Price({ price, count }) {
     h(
       "h3",
       { key: "title" },
-      count > 1 ? "What each costs in a month" : "What it costs in a month",
+      count > 1 ? "Monthly cost per VM" : "Monthly cost",
     ),
     h(
       "p",
       { key: "price" },
       h("strong", null, money(running, currency)),
-      ` if it always runs, ${money(stopped, currency)} if it is off.`,
+      ` if always running, ${money(stopped, currency)} if stopped.`,
     ),
     h(
       "p",
       { key: "list", class: "quiet" },
-      `For all of ${monthName(price.month)}, by the price list ${price.price_list}.`,
+      `For all of ${monthName(price.month)}, based on price list ${price.price_list}.`,
       unpriced.length > 0 && ` It has no price for ${unpriced.join(", ")}.`,
     ),
   ];
@@ -111,7 +111,7 @@ function Price({ price, count }) {
 function Command({ order, names }) {
   const text = commandOf(order, names);
   return [
-    h("h3", { key: "title" }, "The command that does the same"),
+    h("h3", { key: "title" }, "Equivalent command"),
     h(
       "div",
       { key: "text", class: "command-text" },
@@ -122,7 +122,7 @@ function Command({ order, names }) {
       h(
         "p",
         { key: "note", class: "quiet" },
-        "It reads the data for cloud-init from files, since they may hold secrets.",
+        "The command reads cloud-init data from files, since it may contain secrets.",
       ),
   ];
 }

@@ -75,16 +75,16 @@ function Disks({ form, source, fault, change }) {
       error: found?.length ? "wrong" : "",
     },
     h(TextField, {
-      label: "Size of the first disk in GiB",
+      label: "Root disk size in GiB",
       type: "number",
       min: 1,
       value: form.rootGib,
-      placeholder: "as usual",
+      placeholder: "default",
       error: [at(0), ...whole].filter(Boolean).join("; "),
       onChange: (rootGib) => change({ rootGib }),
     }),
     h(Pool, {
-      label: "Pool of the first disk",
+      label: "Root disk pool",
       value: form.rootPool,
       usual: source.spec.disks?.[0]?.pool,
       onChange: (rootPool) => change({ rootPool }),
@@ -124,7 +124,7 @@ function Disks({ form, source, fault, change }) {
             disks: [...form.disks, { name: `data${form.disks.length || ""}`, gib: "10", pool: "" }],
           }),
       },
-      "Add a disk",
+      "Add disk",
     ),
   );
 }
@@ -166,20 +166,21 @@ function Hardware({ form, source, fault, change }) {
       onChange: (isUefi) => change({ isUefi }),
     }),
     h(CheckField, {
-      label: "The guest is Windows",
-      hint: "local time, a tablet and Hyper-V's interfaces; its installer needs the CD with virtio drivers",
+      label: "Windows guest",
+      hint: "Enables local time, a tablet pointer and Hyper-V enlightenments. The installer needs " +
+        "the VirtIO driver ISO.",
       checked: form.isWindows,
       onChange: (isWindows) => change({ isWindows }),
     }),
     h(ChipsField, {
-      label: source.kind === "cd" ? "More CDs" : "CDs",
+      label: source.kind === "cd" ? "Additional CDs" : "CDs",
       value: form.cds,
       options: cds.map(({ name }) => ({ value: name, label: name })),
       onChange: (next) => change({ cds: next }),
     }),
     h(TextField, {
       label: "CPU model",
-      placeholder: source.spec.cpu ?? "the cluster's",
+      placeholder: source.spec.cpu ?? "cluster default",
       hint: "such as x86-64-v3 or host-passthrough",
       value: form.cpu,
       error: errors.cpu,
@@ -209,7 +210,7 @@ function CloudInit({ form, fault, change }) {
     Section,
     {
       title: "Cloud-init",
-      about: form.userData || form.networkConfig ? "has data" : "",
+      about: form.userData || form.networkConfig ? "configured" : "",
       error: Object.values(errors).join(""),
     },
     h(TextField, {
@@ -231,7 +232,7 @@ function CloudInit({ form, fault, change }) {
     h(TextField, {
       label: "Network configuration",
       rows: 3,
-      placeholder: "made from the networks above",
+      placeholder: "generated from the networks above",
       value: form.networkConfig,
       error: errors.network,
       onChange: (networkConfig) => change({ networkConfig }),
@@ -256,7 +257,7 @@ function Placement({ form, fault, change }) {
     },
     may("nodes:read") &&
       h(ChipsField, {
-        label: "Only on nodes with the label",
+        label: "Required node labels",
         value: form.nodeLabels,
         options: nodeLabels(),
         error: errors.labels,
@@ -266,13 +267,13 @@ function Placement({ form, fault, change }) {
       "div",
       { class: "form-row" },
       h(TextField, {
-        label: "On the same node as the group",
+        label: "Affinity group",
         value: form.beside,
         error: errors.beside,
         onChange: (beside) => change({ beside }),
       }),
       h(TextField, {
-        label: "On another node than the group",
+        label: "Anti-affinity group",
         value: form.apart,
         error: errors.apart,
         onChange: (apart) => change({ apart }),
@@ -281,10 +282,11 @@ function Placement({ form, fault, change }) {
     h(
       "p",
       { class: "field-hint" },
-      "VMs that name the same group belong together, such as all of a database.",
+      "VMs in an affinity group share a node. VMs in an anti-affinity group run on different " +
+        "nodes.",
     ),
     h(CheckField, {
-      label: "Only if there is room: groups never keep it from starting",
+      label: "Soft rule: start the VM even if its group rules cannot be met",
       checked: form.isSoft,
       onChange: (isSoft) => change({ isSoft }),
     }),
@@ -315,7 +317,7 @@ function Others({ form, source, fault, change }) {
   return h(
     Section,
     {
-      title: "Labels, description, start",
+      title: "Labels and options",
       about: form.labels,
       error: error + wrongText,
     },
@@ -331,26 +333,26 @@ function Others({ form, source, fault, change }) {
       value: form.labels,
       error,
       hint: there.length
-        ? `besides ${there.map((each) => each.join("=")).join(" ")} of the template`
+        ? `in addition to the template's labels: ${there.map((each) => each.join("=")).join(" ")}`
         : "",
       onChange: (labels) => change({ labels }),
     }),
     h(CheckField, {
-      label: "Leave it stopped",
+      label: "Do not start after creation",
       checked: form.isStopped,
       onChange: (isStopped) => change({ isStopped }),
     }),
     h(CheckField, {
-      label: "If its node is lost, wait for it",
+      label: "Disable HA restart",
       hint:
-        "otherwise it restarts on another node once its own is proven off, but only if all its " +
-        "disks are in shared pools or its standby restarts it",
+        "HA restarts the VM on another node once its failed node is confirmed off. This " +
+          "requires shared storage for all disks, or replication with automatic failover.",
       checked: form.waitsForNode,
       onChange: (waitsForNode) => change({ waitsForNode }),
     }),
     h(CheckField, {
-      label: "Rebalancing leaves it alone",
-      hint: "drains still move it",
+      label: "Exclude from load balancing",
+      hint: "A drain still migrates the VM.",
       checked: form.staysPut,
       onChange: (staysPut) => change({ staysPut }),
     }),

@@ -21,7 +21,7 @@ import { power } from "./vm.js";
 const DRAIN = "node.drain";
 /** The action for a VM of another node whose only standby copies are on the drained one. */
 const MOVE_COPIES = "move copies";
-const STEPS = ["Plan", "Moving", "Empty"];
+const STEPS = ["Plan", "Migrate", "Result"];
 const MOVERS_SHOWN = 24;
 
 /** @param {{node: NodeRow, close: () => void}} props */
@@ -56,7 +56,8 @@ export function DrainDialog({ node, close }) {
             h(
               "p",
               { key: "note", class: "quiet" },
-              "You can close this: the drain goes on. It stays in sight in Activity and on the node's page.",
+              "The drain continues if you close this dialog. Follow it under Activity or on " +
+                "the node's page.",
             ),
         ]
       : h(DrainPlan, props),
@@ -108,8 +109,8 @@ function DrainPlan({ node, reason, setReason, close, onStart }) {
       key: "reason",
       label: "Reason",
       value: reason,
-      placeholder: "such as: new memory",
-      hint: "Others see it at the node while it takes no new VMs.",
+      placeholder: "such as: memory upgrade",
+      hint: "Shown on the node while it is cordoned.",
       autofocus: true,
       onChange: setReason,
     }),
@@ -152,14 +153,14 @@ function DrainPlan({ node, reason, setReason, close, onStart }) {
  */
 function sumOf(node, moving, staying, skipped) {
   const parts = [
-    moving.length ? `${counted(moving.length, "VM moves", "VMs move")}` : "",
-    staying.length ? `${staying.length} cannot` : "",
-    skipped.length ? `${skipped.length} left here` : "",
+    moving.length ? `${counted(moving.length, "VM")} to migrate` : "",
+    staying.length ? `${staying.length} blocked` : "",
+    skipped.length ? `${skipped.length} skipped` : "",
   ].filter(Boolean);
   const first = parts.join(" · ") || `${node.name} has no VMs`;
   return node.cordoned
-    ? `${first} · it takes no new VMs already`
-    : `${first} · new VMs stay away at once`;
+    ? `${first} · the node is already cordoned`
+    : `${first} · the node will accept no new VMs`;
 }
 
 /** A VM that cannot leave, and what can be done. @param {{vm: Moved, skip: () => void}} props */
@@ -182,16 +183,16 @@ function Staying({ vm, skip }) {
     h(
       "div",
       { class: "buttons" },
-      h(Button, { onClick: skip }, isHere ? "Leave it here" : "Leave its copies here"),
+      h(Button, { onClick: skip }, isHere ? "Skip" : "Skip standby copies"),
       runs &&
         h(
           Button,
           { not: forbidden("vms:write"), onClick: () => power(name, "shutdown") },
-          "Shut it down",
+          "Shut down",
         ),
       vm.placement &&
         vm.placement.candidates.length > 0 &&
-        h(Button, { look: "quiet", pressed: isOpen, onClick: () => setOpen(!isOpen) }, "See nodes"),
+        h(Button, { look: "quiet", pressed: isOpen, onClick: () => setOpen(!isOpen) }, "Show nodes"),
     ),
     isOpen && vm.placement && h(Candidates, { placement: vm.placement, hidden: vm.node }),
   );
@@ -206,12 +207,12 @@ function Skipped({ vm, back }) {
       "div",
       null,
       h("strong", null, vm.vm_name),
-      h("span", { class: "reasons" }, "is left here as it is"),
+      h("span", { class: "reasons" }, "stays on this node"),
     ),
     h(
       "div",
       { class: "buttons" },
-      h(Button, { look: "quiet", onClick: back }, "Move it after all"),
+      h(Button, { look: "quiet", onClick: back }, "Include"),
     ),
   );
 }
@@ -223,7 +224,7 @@ function Moving({ vms }) {
   const more = vms.length - shown.length;
   return h(
     "ul",
-    { class: "movers", "aria-label": "VMs that move" },
+    { class: "movers", "aria-label": "VMs to migrate" },
     shown.map((vm) => h("li", { key: vm.vm }, h("strong", null, vm.vm_name), ` ${whither(vm)}`)),
     more > 0 &&
       h(
@@ -236,12 +237,12 @@ function Moving({ vms }) {
 
 /** @param {Moved} vm */
 function whither(vm) {
-  if (vm.action === "wait") return "leaves as soon as it can";
+  if (vm.action === "wait") return "migrates as soon as possible";
   if (vm.action === MOVE_COPIES)
     return `gets a standby copy on ${vm.target_name ?? "another node"}`;
   const to = vm.target_name ? `→ ${vm.target_name}` : "→ any node, at its next start";
   if (vm.notes?.length) return `${to} (${vm.notes.join("; ")})`;
-  return vm.action === "release" ? `${to} (it is stopped)` : to;
+  return vm.action === "release" ? `${to} (stopped)` : to;
 }
 
 /**

@@ -41,11 +41,11 @@ export function DrainProgress({ operation, onAgain }) {
       h(
         "span",
         { class: "quiet" },
-        isCancelling ? "being cancelled" : `${moves.length} under way · every VM runs on`,
+        isCancelling ? "cancelling" : `${moves.length} in progress · VMs keep running`,
       ),
       h(CancelButton, {
         operation: live,
-        title: `What has moved stays, and ${name} takes VMs again`,
+        title: `Uncordons ${name}. Migrated VMs stay on their new nodes`,
       }),
     ),
     h(
@@ -73,7 +73,7 @@ export function Move({ operation }) {
     h("progress", {
       max: 100,
       value: figures?.percent ?? 0,
-      "aria-label": `Move of ${operation.target_name}`,
+      "aria-label": `Migration of ${operation.target_name}`,
     }),
     h(
       "span",
@@ -122,19 +122,19 @@ function End({ operation, node, name, onAgain }) {
   const here = useVmsOn(node);
   const { data: whole } = useRead(node ? `/nodes/${node.id}` : null, [node?.revision]);
   if (!node && table("node").state.value !== "ready") return null;
-  if (!node) return h("p", { class: "quiet" }, `${name} is not in the cluster any more.`);
+  if (!node) return h("p", { class: "quiet" }, `${name} is no longer in the cluster.`);
   const open =
     node.cordoned &&
     h(
       Button,
       { not: forbidden("nodes:write"), onClick: () => uncordon(node) },
-      "Take it back: uncordon",
+      "Uncordon",
     );
   if (operation.state === "cancelled") {
     return h(
       Band,
       { look: "info", actions: open },
-      `The drain was cancelled. What has moved stays where it is${node.cordoned ? "" : `, and ${name} takes VMs`}.`,
+      `The drain was cancelled. Migrated VMs stay on their new nodes${node.cordoned ? "" : `, and ${name} accepts new VMs`}.`,
     );
   }
   if (!here || !whole) return null;
@@ -154,9 +154,9 @@ function End({ operation, node, name, onAgain }) {
       h(
         "strong",
         null,
-        `Do not switch ${name} off: ${counted(running.length, "VM runs", "VMs run")} there.`,
+        `Do not power off ${name}: ${counted(running.length, "VM is", "VMs are")} still running.`,
       ),
-      node.cordoned ? " It takes no new VMs." : " It takes new VMs again.",
+      node.cordoned ? " The node is cordoned." : " The node accepts new VMs again.",
       h(
         "ul",
         null,
@@ -171,28 +171,31 @@ function End({ operation, node, name, onAgain }) {
     return h(
       Band,
       { look: "bad", actions: open },
-      h("strong", null, `Do not switch ${name} off yet: it runs what NovaCron does not manage.`),
-      ` A drain leaves these domains there: ${others.join(", ")}. Shut them down, or adopt them on the node's page and drain again.`,
+      h("strong", null, `Do not power off ${name} yet: it is running unmanaged VMs.`),
+      ` A drain does not migrate these domains: ${others.join(", ")}. Shut them down, or adopt them on the node's page and drain again.`,
     );
   }
   if (node.state !== "ready") {
-    const text = `${name} does not answer: what runs there now is unknown.`;
+    const text = `${name} is unreachable, so the state of its VMs is unknown.`;
     return h(Band, { look: "info", actions: open }, text);
   }
   if (node.allocated.memory_mib > 0) {
     return h(
       Band,
       { look: "warn", actions: open },
-      `No VM of this cluster runs on ${name}, but others use memory there, such as VMs that NovaCron does not manage. `,
-      "Look at them before you switch it off.",
+      `No managed VMs are running on ${name}, but memory is still in use, for example by ` +
+        "unmanaged VMs. ",
+      "Check the node before you power it off.",
     );
   }
   if (!node.cordoned) {
-    return h(Band, { look: "info" }, `Nothing runs on ${name} now, but it takes new VMs again.`);
+    return h(Band, { look: "info" }, `No VMs are running on ${name}, but it is no longer cordoned.`);
   }
   const rest = here.length
-    ? `Nothing runs on ${name}: it is safe to switch it off. ${counted(here.length, "stopped VM stays", "stopped VMs stay")} there: ${here.map((vm) => vm.name).join(", ")}.`
-    : `${name} is empty: it is safe to switch it off.`;
+    ? `No VMs are running on ${name}: it is safe to power off. ` +
+      `${counted(here.length, "stopped VM stays", "stopped VMs stay")} on the node: ` +
+      `${here.map((vm) => vm.name).join(", ")}.`
+    : `${name} is empty and safe to power off.`;
   return h(
     Band,
     { look: "good", actions: [here.length > 0 && planAgain, open] },

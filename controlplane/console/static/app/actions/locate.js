@@ -40,10 +40,10 @@ export function LocateDialog({ vm, close }) {
       "form",
       { id: "locate", onSubmit: (/** @type {Event} */ event) => event.preventDefault() },
       h(TextField, {
-        label: "Node that has it",
+        label: "Current node",
         hint:
-          "If the guest runs there, it continues. Otherwise the VM is stopped: make sure that " +
-          "the guest runs on no machine outside the cluster.",
+          "If the guest is running on that node, it keeps running. Otherwise the VM is marked " +
+            "as stopped: make sure that it is not running on a host outside the cluster.",
         value: node,
         onChange: setNode,
         autofocus: true,

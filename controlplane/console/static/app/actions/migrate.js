@@ -42,8 +42,8 @@ export function MigrateDialog({ vm, close }) {
   const hasTarget = !!(picked ?? first?.target);
   const not =
     forbidden("vms:write") ||
-    (first && !hasTarget ? "no other node can take it now" : "") ||
-    (reasons.length ? "the nodes refuse it: see above" : "");
+    (first && !hasTarget ? "no other node can run this VM now" : "") ||
+    (reasons.length ? "migration is blocked: see above" : "");
   const latest = useRef(move);
   latest.current = move;
   useKeys([{ keys: "Ctrl+Enter", does: "Migrate", run: () => void latest.current() }]);
@@ -59,7 +59,7 @@ export function MigrateDialog({ vm, close }) {
         h(
           Button,
           { look: "primary", autofocus: true, not, onClick: move },
-          target ? `Move to ${target}` : "Migrate",
+          target ? `Migrate to ${target}` : "Migrate",
         ),
       ],
     },
@@ -69,7 +69,7 @@ export function MigrateDialog({ vm, close }) {
       h(
         Band,
         { look: "bad" },
-        hasTarget ? `It cannot move to ${target}:` : "It cannot leave its node now:",
+        hasTarget ? `Cannot migrate to ${target}:` : "The VM cannot be migrated now:",
         h(
           "ul",
           null,
@@ -93,8 +93,8 @@ export function MigrateDialog({ vm, close }) {
         "p",
         { class: "quiet" },
         vm.phase === "Stopped"
-          ? "It stays stopped. Its old node deletes its files only once the new one has them all."
-          : "The VM runs on while its memory is copied, and pauses for a moment at the end.",
+          ? "Offline migration: the source files are deleted only after the copy is complete."
+          : "Live migration: the VM keeps running and pauses briefly at switchover.",
       ),
   );
 }

@@ -52,20 +52,19 @@ export async function confirmOff(node) {
   const { StandbyLosses } = await loaded(() => import("./node_standbys.js"));
   const key = newKey();
   ask({
-    title: `Is ${node.name} switched off?`,
+    title: `Is ${node.name} powered off?`,
     text: [
-      h("p", null, `After this, VMs of ${node.name} start on other nodes at once.`),
+      h("p", null, `HA immediately restarts the VMs of ${node.name} on other nodes.`),
       h(
         "p",
         null,
-        h("strong", null, `If ${node.name} still runs, they run twice and damage their disks.`),
-        " Silence does not prove that it is off: look at the machine or its management " +
-          "controller, or pull its plug.",
+        h("strong", null, `If ${node.name} is still on, its VMs will run twice and corrupt their disks.`),
+        " An unreachable node may still be running. Check the server or its BMC, or unplug it.",
       ),
       h(StandbyLosses, { node, action: "confirm-off" }),
     ],
     typed: node.name,
-    verb: "It is off",
+    verb: "Confirm power-off",
     run: () => act(node, "confirm-off", key),
   });
 }
@@ -78,18 +77,18 @@ export async function fence(node) {
   const { StandbyLosses } = await loaded(() => import("./node_standbys.js"));
   const key = newKey();
   ask({
-    title: `Switch ${node.name} off?`,
+    title: `Fence ${node.name}?`,
     text: [
       h(
         "p",
         null,
-        "Its power devices cut it off, with all VMs that still run there. These then start on " +
-          `other nodes, and ${node.name} is switched on again.`,
+        "The node is powered off, along with any VMs still running on it. HA then restarts " +
+          `the VMs on other nodes, and ${node.name} is powered on again.`,
       ),
       h(StandbyLosses, { node, action: "fence" }),
     ],
     typed: node.name,
-    verb: "Switch it off",
+    verb: "Fence",
     run: () => act(node, "fence", key),
   });
 }
@@ -106,7 +105,7 @@ export async function removeNode(node) {
   ask({
     title: `Remove ${node.name}?`,
     text: [
-      h("p", null, "Its certificate is revoked. To add it again, let it join with a new token."),
+      h("p", null, "The node's certificate is revoked. Adding it again requires a new join token."),
       h(LostCopies, { node }),
     ],
     verb: "Remove",
@@ -139,14 +138,14 @@ function act(node, action, key) {
 export function nodeActions(node) {
   const not = forbidden("nodes:write");
   const isReady = node.state === "ready";
-  const notSilent = isReady ? "it is heard, so it is on" : isOff(node) ? "it is off already" : "";
+  const notSilent = isReady ? "the node is online" : isOff(node) ? "the node is already off" : "";
   const vms = node.allocated.vms;
   return [
     {
       id: "drain",
       label: "Drain…",
       icon: "move",
-      not: not || (isReady ? "" : "it is not heard, so its VMs cannot move"),
+      not: not || (isReady ? "" : "the node is unreachable, so its VMs cannot migrate"),
       run: () => drain(node),
     },
     node.cordoned
@@ -154,7 +153,7 @@ export function nodeActions(node) {
       : { id: "cordon", label: "Cordon…", icon: "lock", not, run: () => cordon(node) },
     {
       id: "confirm-off",
-      label: "Confirm that it is off…",
+      label: "Confirm power-off…",
       icon: "stop",
       danger: true,
       not: not || notSilent,
@@ -162,10 +161,10 @@ export function nodeActions(node) {
     },
     {
       id: "fence",
-      label: "Switch it off…",
+      label: "Fence…",
       icon: "alert",
       danger: true,
-      not: not || notSilent || (node.has_power ? "" : "it has no power devices"),
+      not: not || notSilent || (node.has_power ? "" : "the node has no power devices"),
       run: () => fence(node),
     },
     {
@@ -183,6 +182,6 @@ export function nodeActions(node) {
 /** @param {NodeRow} node @param {boolean} isReady @param {number} vms */
 function whyKept(node, isReady, vms) {
   if (isOff(node) || !vms) return "";
-  const left = `it still has ${counted(vms, "VM")}`;
+  const left = `the node still has ${counted(vms, "VM")}`;
   return isReady ? `${left}: drain it first` : `${left}: confirm that it is off first`;
 }

@@ -39,7 +39,7 @@ export function JoinDialog({ close, made }) {
   return h(
     Dialog,
     {
-      title: "Let a node in",
+      title: "Add node",
       onClose: close,
       wide: token !== null,
       actions: token
@@ -61,21 +61,21 @@ export function JoinDialog({ close, made }) {
           h(
             "p",
             null,
-            "The machine needs the agent first. The playbook ",
+            "The node needs the NovaCron agent. The playbook ",
             h("code", null, "add_node"),
-            " installs it and lets it in. To do the second part by hand, create a token: it lets ",
-            "one node in, once, within 15 minutes.",
+            " installs the agent and enrols the node. To enrol it manually, create a join token, ",
+            "which is valid for one use within 15 minutes.",
           ),
           h(TextField, {
-            label: "For which node",
+            label: "Node name",
             value: name,
             onChange: setName,
-            hint: "a name such as n4, or a pattern such as rack1-*; empty: any node",
+            hint: "A name such as n4, or a pattern such as rack1-*. Leave empty to allow any node.",
             error: errorAt(problem, "/nodes"),
             autofocus: true,
           }),
           h(CheckField, {
-            label: "Somebody has to approve it",
+            label: "Require approval",
             checked: needsApproval,
             onChange: setNeedsApproval,
           }),
@@ -111,8 +111,9 @@ function Ready({ token }) {
     h(
       "p",
       { class: "quiet" },
-      `The token is shown only now. It works once, until ${time(token.expires_at)}.`,
-      token.needs_approval && " Afterwards, approve the node on the page Cluster.",
+      "The token will not be shown again. It is valid for one use, until " +
+        `${time(token.expires_at)}.`,
+      token.needs_approval && " Afterwards, approve the node on the Cluster page.",
     ),
     joined
       ? h(Band, { look: "good" }, h("a", { href: nodePath(joined) }, joined.name), " has joined.")

@@ -46,7 +46,7 @@ export function LostDialog({ node, close, onRemoved }) {
   return h(
     Dialog,
     {
-      title: `Remove ${node.name} for good`,
+      title: `Permanently remove ${node.name}`,
       onClose: close,
       wide: plan !== null && plan.losses.length > 0,
       actions: [
@@ -59,25 +59,25 @@ export function LostDialog({ node, close, onRemoved }) {
               ? isTyped
                 ? ""
                 : `type ${node.name} first`
-              : "what goes with it is not known yet",
+              : "the affected VMs and disks are not known yet",
             onClick: remove,
           },
-          plan?.losses.length ? "Remove it, with its disks" : "Remove",
+          plan?.losses.length ? "Remove node and disks" : "Remove",
         ),
       ],
     },
     h(
       "p",
       null,
-      `Only for a machine that never returns. If ${node.name} can be repaired, switch it on ` +
-        "instead: it comes back with its disks.",
+      `Use this only for a node that is permanently lost. If ${node.name} can be repaired, ` +
+        "power it on instead: it rejoins with its disks.",
     ),
     !plan && !problem && h(Loading, { rows: 3 }),
     plan && h(Losses, { node, plan }),
     h(ProblemBand, { problem, retry: plan ? undefined : look }),
     plan &&
       h(TextField, {
-        label: `Type ${node.name} to remove it`,
+        label: `Type ${node.name} to confirm`,
         value: typed,
         onChange: setTyped,
       }),
@@ -93,24 +93,24 @@ function Losses({ node, plan }) {
   const moved = named("move");
   const exposed = named("lose copies");
   if (!vms.length && !losses.length) {
-    return h("p", null, `Nothing goes with it: no VM and no volume is left on ${node.name}.`);
+    return h("p", null, `No VMs or volumes are left on ${node.name}.`);
   }
   const size = losses.reduce((sum, each) => sum + each.size_gib, 0);
   return [
     deleted.length > 0 &&
-      h(Names, { title: `${counted(deleted.length, "VM")} deleted`, names: deleted }),
+      h(Names, { title: `${counted(deleted.length, "VM")} will be deleted`, names: deleted }),
     moved.length > 0 &&
       h(Names, {
-        title: `${counted(moved.length, "VM")} kept, and moved to other nodes`,
+        title: `${counted(moved.length, "VM")} will move to other nodes`,
         names: moved,
       }),
     exposed.length > 0 &&
       h(Names, { title: "These VMs lose their only standby copies", names: exposed }),
     losses.length > 0 && [
-      h("h3", { class: "bad" }, `Lost: ${gib(size)} that only ${node.name} has`),
+      h("h3", { class: "bad" }, `Data loss: ${gib(size)} stored only on ${node.name}`),
       h(
         Table,
-        { titles: ["What", "Name", "Pool", "Size"], label: "What is lost" },
+        { titles: ["Type", "Name", "Pool", "Size"], label: "Data loss" },
         losses.map((each) =>
           h(
             "tr",

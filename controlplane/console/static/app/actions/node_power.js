@@ -34,7 +34,7 @@ export function removePower(node) {
   const key = newKey();
   ask({
     title: `Remove the power devices of ${node.name}?`,
-    text: `If ${node.name} dies, its VMs then wait until a person has confirmed that it is off.`,
+    text: `If ${node.name} fails, HA will wait until an administrator confirms that it is off.`,
     verb: "Remove",
     run: () => send("DELETE", `/nodes/${node.id}/power`, undefined, { key }),
   });
@@ -44,12 +44,12 @@ export function removePower(node) {
 export function testPower(node) {
   const key = newKey();
   ask({
-    title: `Switch ${node.name} off for a test?`,
+    title: `Test fencing of ${node.name}?`,
     text:
-      `${node.name} has no VMs now. It is switched off until the cluster has seen that this node, ` +
-      "and no other, falls silent. Then it is switched on again.",
+      `${node.name} has no VMs. The test powers it off, checks that only this node becomes ` +
+        "unreachable, then powers it on again.",
     typed: node.name,
-    verb: "Switch it off",
+    verb: "Power off and test",
     run: () => send("POST", `/nodes/${node.id}/actions/test-power`, undefined, { key }),
   });
 }
@@ -141,16 +141,16 @@ function PowerDialog({ node, power, close }) {
           onClick: () =>
             setDevices([...devices, newDevice(devices.at(-1)?.agent, devices.at(-1)?.group)]),
         },
-        "Another device",
+        "Add device",
       ),
       h(
         "p",
         { class: "quiet" },
-        "A machine with two supplies needs both, to be tried together. Devices that are tried after " +
-          "them are for the case that one of the first does not answer.",
+        "For redundant power supplies, put both devices on the same fencing level. The next " +
+          "level is used if a device does not respond.",
       ),
       h(CheckField, {
-        label: "Switch the node on again once its VMs were let go",
+        label: "Power the node on again after fencing",
         checked: onAgain,
         onChange: setOnAgain,
       }),
@@ -238,7 +238,7 @@ function DeviceFields({ device, place, problem, isAlone, onChange, onRemove }) {
         value: device.password,
         onChange: (password) => onChange({ password }),
         error: fault("password"),
-        hint: device.hasPassword ? "One is stored. Leave this empty to keep it." : undefined,
+        hint: device.hasPassword ? "Leave empty to keep the stored value." : undefined,
       }),
       !isAlone && h(GroupField, { value: device.group, onChange: (group) => onChange({ group }) }),
     ),
@@ -251,7 +251,7 @@ function AgentField({ value, error, onChange }) {
   const groups = [...new Set(AGENTS.map((each) => each.group))];
   return h(
     Field,
-    { label: "Kind", error },
+    { label: "Type", error },
     h(
       "select",
       { value, onChange: withValue(onChange) },
@@ -270,10 +270,10 @@ function AgentField({ value, error, onChange }) {
 
 /** @param {{value: number, onChange: (value: number) => void}} props */
 function GroupField({ value, onChange }) {
-  const names = ["first", "second, if one of the first fails", "third"];
+  const names = ["1", "2 (if level 1 fails)", "3 (if level 2 fails)"];
   return h(
     Field,
-    { label: "Tried" },
+    { label: "Fencing level" },
     h(
       "select",
       {
@@ -320,7 +320,7 @@ function Options({ agent, device, fault, onChange }) {
         h(Button, {
           look: "quiet",
           icon: "cross",
-          label: `Leave ${name} out`,
+          label: `Remove option ${name}`,
           onClick: () => set(name, null),
         }),
       ),

@@ -16,8 +16,8 @@ export function StandbyLosses({ node, action }) {
   return h(
     Table,
     {
-      titles: ["VM with a standby", "Then", "Its copy lacks", "Details"],
-      label: "VMs with a standby",
+      titles: ["Replicated VM", "Outcome", "Data loss", "Details"],
+      label: "Replicated VMs",
     },
     plan.vms.map((vm) =>
       h(
@@ -25,7 +25,7 @@ export function StandbyLosses({ node, action }) {
         { key: vm.vm },
         h("th", { scope: "row" }, vm.vm_name),
         h("td", null, vm.action === "wait" ? "waits" : `starts on ${vm.target_name}`),
-        h("td", null, vm.missing_s ? duration(vm.missing_s) : "nothing"),
+        h("td", null, vm.missing_s ? duration(vm.missing_s) : "none"),
         h("td", null, sentence(vm.notes?.join("; ") ?? "")),
       ),
     ),

@@ -35,8 +35,8 @@ export async function endSignOn(provider) {
  */
 function LogOutQuestion({ provider, close }) {
   const { data, problem } = useRead("/me/provider-logout");
-  const lacksPage = data && !data.url ? `${provider} has no page for logging out` : "";
-  const not = problem?.message ?? (data ? lacksPage : `${provider} is being asked`);
+  const lacksPage = data && !data.url ? `${provider} has no logout page` : "";
+  const not = problem?.message ?? (data ? lacksPage : `waiting for ${provider}`);
   /** @param {string | null} [next] */
   const end = async (next) => {
     const isOut = await attempt("Log out", logOut);
@@ -49,18 +49,18 @@ function LogOutQuestion({ provider, close }) {
       title: "Log out",
       onClose: close,
       actions: [
-        h(Button, { not, onClick: () => end(data?.url) }, `At ${provider} too`),
-        h(Button, { look: "primary", autofocus: true, onClick: () => end() }, "Only here"),
+        h(Button, { not, onClick: () => end(data?.url) }, `Also log out of ${provider}`),
+        h(Button, { look: "primary", autofocus: true, onClick: () => end() }, "NovaCron only"),
       ],
     },
     h(ProblemBand, { problem }),
     h(
       "p",
       null,
-      `While you stay logged in at ${provider}, whoever uses this browser can come back in as you. `,
+      `While your ${provider} session is active, anyone using this browser can log in as you. `,
       lacksPage
         ? `${lacksPage}: log out there yourself.`
-        : "Logging out there can end your logins in other applications, too.",
+        : "Logging out there may also log you out of other applications.",
     ),
   );
 }

@@ -133,7 +133,7 @@ function Candidate({ candidate, isBest, isPicked, onPick }) {
   const words = [
     h(Icon, { name: fits ? "check" : "cross", label: fits ? "fits" : "does not fit" }),
     h("strong", null, name),
-    isBest && h("span", { class: "quiet" }, "the best now"),
+    isBest && h("span", { class: "quiet" }, "recommended"),
     !fits &&
       h("span", { class: "reasons" }, reasons.map((each) => inShort(each.message)).join("; ")),
   ];

@@ -20,11 +20,11 @@ export function silence({ rule, labels, summary }) {
   openForm({
     title: "Silence alert",
     verb: "Silence",
-    text: `No messages are sent about this for a while: ${summary}`,
+    text: `Temporarily suppress notifications for this alert: ${summary}`,
     values: { lifetime: LIFETIMES[1]?.value },
     fields: [
-      { name: "lifetime", label: "For", type: "choice", options: LIFETIMES },
-      { name: "comment", label: "Why, for others to see" },
+      { name: "lifetime", label: "Duration", type: "choice", options: LIFETIMES },
+      { name: "comment", label: "Comment" },
     ],
     send: ({ lifetime, comment = "" }, key) => {
       const match = { ...labels, rule };

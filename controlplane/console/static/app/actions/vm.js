@@ -20,11 +20,11 @@ import { ask, openDialog } from "../parts/overlay.js";
 const POWER = {
   start: { label: "Start", phases: ["Stopped", "Crashed"], icon: "run", key: "s" },
   shutdown: { label: "Shut down", phases: ["Running"], icon: "stop", key: "s" },
-  reboot: { label: "Restart the guest", phases: ["Running"], icon: "run" },
+  reboot: { label: "Reboot", phases: ["Running"], icon: "run" },
   pause: { label: "Pause", phases: ["Running"], icon: "pause" },
   resume: { label: "Resume", phases: ["Paused"], icon: "run" },
   stop: {
-    label: "Stop at once",
+    label: "Power off",
     phases: ["Running", "Paused", "Starting", "Stopping", "Pending"],
     icon: "stop",
   },
@@ -43,8 +43,8 @@ export function power(vm, verb) {
   const run = () => send("POST", `/vms/${vm.id}/actions/${verb}`, {}, { key });
   if (!CUTS.has(verb)) return attempt(`${label}: ${vm.name}`, run);
   ask({
-    title: `${label}: ${vm.name}?`,
-    text: "The guest is cut off as if its power failed. What it has not written is lost.",
+    title: `${label} ${vm.name}?`,
+    text: "The guest OS is not shut down first. Unsaved data is lost.",
     verb: label,
     run,
   });
@@ -56,7 +56,7 @@ export function deleteVm(vm) {
   const key = newKey();
   ask({
     title: `Delete ${vm.name}?`,
-    text: "Its disks are deleted, too, with any copies of a standby. Volumes stay. This cannot be undone.",
+    text: "Its disks and standby copies are also deleted. Volumes are kept. This cannot be undone.",
     verb: "Delete",
     run: () => send("DELETE", `/vms/${vm.id}`, undefined, { key }),
   });
@@ -114,14 +114,14 @@ export function vmActions(vm) {
     icon: each.icon,
     key: each.key,
     danger: CUTS.has(id),
-    not: notWrite || (each.phases.includes(phase) ? "" : `it is ${phase.toLowerCase()}`),
+    not: notWrite || (each.phases.includes(phase) ? "" : `the VM is ${phase.toLowerCase()}`),
     run: () => power(vm, id),
   }));
   const isRunning = phase === "Running";
   return [
     {
       id: "screen",
-      label: "Open screen",
+      label: "Open console",
       icon: "screen",
       key: "c",
       not: consoleForbidden(isRunning),
@@ -144,20 +144,20 @@ export function vmActions(vm) {
       key: "m",
       not:
         notWrite ||
-        (vm.migration ? "it moves already" : "") ||
-        (isRunning || phase === "Stopped" ? "" : "only a running or a stopped VM can move"),
+        (vm.migration ? "a migration is in progress" : "") ||
+        (isRunning || phase === "Stopped" ? "" : "the VM must be running or stopped"),
       run: () => migrate(vm),
     },
     {
       id: "clone",
       label: "Clone…",
       icon: "copy",
-      not: notWrite || (vm.adoption ? "it was adopted: restore a backup of it as a new VM" : ""),
+      not: notWrite || (vm.adoption ? "adopted VMs cannot be cloned: restore a backup as a new VM" : ""),
       run: () => cloneVm(vm),
     },
     {
       id: "like",
-      label: "Create one like it…",
+      label: "Create similar VM…",
       icon: "copy",
       not: forbidden("vms:write"),
       run: () => createLike(vm),
@@ -167,7 +167,7 @@ export function vmActions(vm) {
       label: "Delete…",
       icon: "cross",
       danger: true,
-      not: notWrite || (vm.protected ? "it is protected from deletion" : ""),
+      not: notWrite || (vm.protected ? "the VM is protected from deletion" : ""),
       run: () => deleteVm(vm),
     },
   ];
@@ -176,5 +176,5 @@ export function vmActions(vm) {
 /** @param {boolean} isRunning */
 function consoleForbidden(isRunning) {
   if (!may("vms:console")) return forbidden("vms:console");
-  return isRunning ? "" : "it is not running";
+  return isRunning ? "" : "the VM is not running";
 }

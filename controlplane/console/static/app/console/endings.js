@@ -14,21 +14,21 @@ export const REFUSED = 4401;
 
 /** @type {Record<number, Next>} */
 const ENDINGS = {
-  1012: { next: "again", note: "This replica restarts. Connecting again." },
+  1012: { next: "again", note: "The server is restarting. Reconnecting." },
   [REFUSED]: { next: "again", note: "" },
   4403: { next: "stop", note: "" },
-  4408: { next: "back", note: "Nothing has happened for an hour. The console opens when you do." },
+  4408: { next: "back", note: "Disconnected after an idle hour. Press a key to reconnect." },
   4409: {
     next: "stop",
-    note: "Another window or user has opened this serial console. It has one user at a time.",
+    note: "This serial console was opened elsewhere. It allows one connection at a time.",
   },
-  4410: { next: "wait", note: "The guest has ended. Its console opens again when the VM runs." },
-  4411: { next: "again", note: "The VM has moved to another node. Connecting again." },
-  4412: { next: "stop", note: "Your login has ended, or may not open consoles any more." },
+  4410: { next: "wait", note: "The VM has stopped. The console reconnects when it starts." },
+  4411: { next: "again", note: "The VM has migrated to another node. Reconnecting." },
+  4412: { next: "stop", note: "Your session has ended or no longer has console access." },
   4429: { next: "stop", note: "" },
   4503: { next: "again", note: "" },
 };
-const BROKEN = "The connection broke. Connecting again.";
+const BROKEN = "Connection lost. Reconnecting.";
 
 /**
  * @param {{code: number, reason: string}} ending
@@ -46,9 +46,9 @@ export function afterClose({ code, reason }) {
  */
 export function afterProblem(problem) {
   if (problem.code === "state_conflict") {
-    return { next: "wait", note: "The VM is not running. Its console opens when it runs." };
+    return { next: "wait", note: "The VM is not running. The console connects when it starts." };
   }
   if (problem.code === "forbidden")
-    return { next: "stop", note: "Your role may not open consoles." };
+    return { next: "stop", note: "Your role does not allow console access." };
   return { next: problem.retryable ? "again" : "stop", note: sentence(problem.message) };
 }

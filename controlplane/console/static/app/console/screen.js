@@ -128,7 +128,7 @@ class Screen {
       withCtrlAlt("Del", DELETE),
       ...SCREENS.map((number) => withCtrlAlt(`F${number}`, functionKey(number))),
       ...HOLDS.map(([name, label]) => ({
-        label: `Keep ${label} down`,
+        label: `Hold ${label}`,
         checked: this.held.peek().includes(name),
         run: () => this.toggleHeld(name),
       })),

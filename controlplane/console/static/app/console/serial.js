@@ -172,12 +172,12 @@ class Serial {
     return [
       ...KEYS.map(([label, text]) => ({ label, run: () => this.terminal.input(text) })),
       {
-        label: `Tell the shell this size: ${cols}×${rows}`,
+        label: `Set terminal size to ${cols}×${rows}`,
         run: () => this.terminal.input(`stty cols ${cols} rows ${rows}\r`),
       },
-      { label: "Save the log", run: () => this.#save() },
+      { label: "Download log", run: () => this.#save() },
       {
-        label: "For screen readers",
+        label: "Screen reader mode",
         checked: isRead,
         run: () => {
           choose("screenReader", !isRead);

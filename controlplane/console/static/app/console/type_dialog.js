@@ -22,7 +22,7 @@ export function TypeDialog({ guest, kind, close }) {
     event.preventDefault();
     const missing = guest.type(text, layout);
     if (missing.length) {
-      setError(`This keyboard has no ${missing.join(" ")}. Nothing was typed.`);
+      setError(`This keyboard layout has no ${missing.join(" ")}. Nothing was typed.`);
       return;
     }
     close();
@@ -52,7 +52,7 @@ export function TypeDialog({ guest, kind, close }) {
       { id: "type-text", onSubmit: submit },
       h(TextField, {
         label: "Text",
-        hint: "A line's end presses Enter.",
+        hint: "Line breaks are sent as Enter.",
         rows: 5,
         value: text,
         error,
@@ -64,8 +64,8 @@ export function TypeDialog({ guest, kind, close }) {
       }),
       kind === "screen" &&
         h(SelectField, {
-          label: "Keyboard of the guest",
-          hint: "As it is set in the guest. Other keyboards write other characters.",
+          label: "Guest keyboard layout",
+          hint: "Must match the layout set in the guest, or the wrong characters are typed.",
           value: layout,
           options: OPTIONS,
           onChange: (next) => choose("guestKeyboard", next),

@@ -32,7 +32,7 @@ export function ConsolePage({ reference, kind }) {
     return h(
       "p",
       { class: "guest-none" },
-      `${vm.name} was made without a screen. It has a serial console.`,
+      `${vm.name} has no display. Use the serial console.`,
     );
   }
   return [h(Console, { key: "console", vm, kind }), h(Overlays, { key: "overlays" })];
@@ -89,16 +89,16 @@ function Console({ vm, kind }) {
       },
       h("div", { ref: frame, class: "guest-target" }),
       guest?.picture.value &&
-        h("img", { class: "guest-last", src: guest.picture.value, alt: "The last picture" }),
+        h("img", { class: "guest-last", src: guest.picture.value, alt: "Last screen image" }),
     ),
     !problem &&
       state.phase !== "open" &&
       h(
         "div",
         { class: `guest-note ${state.phase}`, role: "status" },
-        h("span", null, state.note || (state.phase === "over" ? "Closed." : "Connecting.")),
+        h("span", null, state.note || (state.phase === "over" ? "Disconnected." : "Connecting.")),
         state.phase === "over" &&
-          h(Button, { look: "primary", onClick: () => guest?.session.start() }, "Connect again"),
+          h(Button, { look: "primary", onClick: () => guest?.session.start() }, "Reconnect"),
       ),
   );
 }
@@ -106,18 +106,18 @@ function Console({ vm, kind }) {
 /** @param {{guest: Guest, vm: VmView, kind: Kind}} props */
 function Tools({ guest, vm, kind }) {
   const isOpen = guest.session.state.value.phase === "open";
-  const not = isOpen ? "" : "it is not connected";
+  const not = isOpen ? "" : "not connected";
   const typing = guest.typing.value;
   const pop = () => {
     openWindow(vm, kind);
-    guest.session.stop("It has a window of its own now.");
+    guest.session.stop("The console is open in another window.");
   };
   return [
     !IS_EMBEDDED && h("h1", { key: "name" }, vm.name),
     h(
       Button,
-      { key: "keys", opens: true, not, onClick: (event) => openMenu(event, guest.keys(), "Keys") },
-      "Keys",
+      { key: "keys", opens: true, not, onClick: (event) => openMenu(event, guest.keys(), "Send keys") },
+      "Send keys",
     ),
     "heldNames" in guest &&
       guest
@@ -125,8 +125,8 @@ function Tools({ guest, vm, kind }) {
         .map(([name, label]) =>
           h(
             Button,
-            { key: name, pressed: true, title: "Let go", onClick: () => guest.toggleHeld(name) },
-            `${label} is down`,
+            { key: name, pressed: true, title: "Release", onClick: () => guest.toggleHeld(name) },
+            `${label} held`,
           ),
         ),
     typing
@@ -145,7 +145,7 @@ function Tools({ guest, vm, kind }) {
       { key: "hint", class: "guest-hint" },
       "All keys go to the guest. ",
       h("kbd", null, "Shift F12"),
-      " leaves it.",
+      " releases the keyboard.",
     ),
     "toggleFit" in guest &&
       h(
@@ -154,7 +154,7 @@ function Tools({ guest, vm, kind }) {
         "Fit",
       ),
     h(FullScreen, { key: "full", guest }),
-    IS_EMBEDDED && h(Button, { key: "window", look: "quiet", onClick: pop }, "Own window"),
+    IS_EMBEDDED && h(Button, { key: "window", look: "quiet", onClick: pop }, "New window"),
   ];
 }
 

@@ -29,7 +29,7 @@ const TABS = [
 export default function Activity() {
   const tabs = TABS.filter((each) => may(each.needs));
   const open = tabs.find((each) => each.id === place.value.query.get("tab")) ?? tabs[0];
-  if (!open) return h(Empty, null, "Your role does not see what happens.");
+  if (!open) return h(Empty, null, "Your role does not allow viewing activity.");
   return [
     h(PageHead, { key: "head", title: "Activity", command: open.command }),
     h(Tabs, {

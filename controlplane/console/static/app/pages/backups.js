@@ -30,11 +30,11 @@ function AllBackups() {
   const answer = useBackups(vm.trim());
   return h(
     Card,
-    { title: "All backups, the newest first" },
+    { title: "All backups" },
     h(TextField, {
-      label: "Of the VM",
+      label: "Filter by VM",
       type: "search",
-      hint: "its name, also if it was deleted",
+      hint: "the name of an existing or deleted VM",
       value: vm,
       onChange: setVm,
     }),

@@ -33,7 +33,7 @@ export default function Balance() {
   return h(
     "div",
     { class: "balance" },
-    h(PageHead, { title: "Balance", command: commandOf(order) }),
+    h(PageHead, { title: "Load balancing", command: commandOf(order) }),
     open && h(OpenRun, { run: open }),
     !open && (runs.data || runs.problem) && h(Planned, { key: ended?.items[0]?.id, order }),
     h(EarlierRuns, { answer: { ...runs, data: ended } }),
@@ -76,16 +76,16 @@ function Planned({ order }) {
   const count = plan?.moves.length ?? 0;
   const not =
     forbidden("nodes:write") ||
-    (answer.isOld ? "the plan is being made" : count ? "" : "the plan has no moves");
+    (answer.isOld ? "the plan is being calculated" : count ? "" : "no migrations are planned");
   const start = () => attempt("Rebalance", () => send("POST", "/rebalances", order, { key }));
   const actions = h(
     "span",
     { class: "buttons" },
-    h(Button, { onClick: () => setRound(round + 1) }, "Plan again"),
+    h(Button, { onClick: () => setRound(round + 1) }, "Recalculate"),
     h(
       Button,
       { look: "primary", icon: "move", not, onClick: start },
-      count ? `Move ${counted(count, "VM")}` : "Move VMs",
+      count ? `Migrate ${counted(count, "VM")}` : "Migrate VMs",
     ),
   );
   return [
@@ -107,26 +107,26 @@ function Options({ order }) {
     "div",
     { class: "balance-options" },
     h(CheckField, {
-      label: "Only repair broken rules",
-      hint: "Node labels, groups and placement rules.",
+      label: "Only fix rule violations",
+      hint: "Node labels, affinity groups and placement rules.",
       checked: Boolean(order.rules_only),
       onChange: (on) => setQuery({ "rules-only": on ? "1" : "", for: "" }),
     }),
     h(CheckField, {
-      label: "Also copy disks",
-      hint: "Otherwise VMs with local disks stay.",
+      label: "Include VMs with local disks",
+      hint: "Their disks are copied to the new node.",
       checked: Boolean(order.copy_disks),
       onChange: (on) => setQuery({ "copy-disks": on ? "1" : "" }),
     }),
     h(CheckField, {
       label: "Use spare capacity",
-      hint: "The VMs of a failed node may then not all fit elsewhere.",
+      hint: "May leave too little capacity for HA restarts.",
       checked: Boolean(order.use_spare_capacity),
       onChange: (on) => setQuery({ "use-spare-capacity": on ? "1" : "" }),
     }),
     h(TextField, {
-      label: "Only make room for",
-      placeholder: "name of a VM",
+      label: "Only free capacity for",
+      placeholder: "VM name",
       value: place.value.query.get("for") ?? "",
       onChange: (vm) => setQuery({ for: vm, "rules-only": "" }),
     }),

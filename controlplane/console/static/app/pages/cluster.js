@@ -16,7 +16,7 @@ const TABS = [
     draw: ControlPlane,
     command: "novacron cluster status",
   },
-  { id: "joining", label: "Nodes to let in", draw: Joining, command: "novacron node join-token" },
+  { id: "joining", label: "Node enrolment", draw: Joining, command: "novacron node join-token" },
   { id: "settings", label: "Settings", draw: Settings, command: "novacron cluster settings" },
   {
     id: "upkeep",

@@ -90,7 +90,7 @@ function Report({ question, tenant }) {
       seesCell.value &&
         chosen.value !== "*" &&
         h(SelectField, {
-          label: "Of",
+          label: "Scope",
           value: tenant ? "all" : "one",
           options: [
             { value: "all", label: "All tenants" },
@@ -132,7 +132,7 @@ function Month({ month }) {
   return h(
     "div",
     { class: "buttons month" },
-    h(Button, { icon: "left", label: "Month before", onClick: step(-1) }),
+    h(Button, { icon: "left", label: "Previous month", onClick: step(-1) }),
     h("h2", { "aria-live": "polite" }, monthName(month)),
     h(Button, { icon: "right", label: "Next month", not, onClick: step(1) }),
   );
@@ -145,7 +145,7 @@ function View({ by }) {
     .flatMap((vm) => Object.keys(vm.labels).map((key) => `label:${key}`));
   const others = [...new Set([...labels, by])].filter((each) => !(each in VIEWS)).sort();
   return h(SelectField, {
-    label: "By",
+    label: "Group by",
     value: by,
     options: [
       ...Object.entries(VIEWS).map(([value, label]) => ({ value, label })),
@@ -167,11 +167,11 @@ function Split({ split }) {
     "form",
     { onSubmit: submit },
     h(TextField, {
-      label: "A real bill to divide",
+      label: "Invoice amount to split",
       placeholder: "such as 4200",
       value: draft,
       onChange: setDraft,
     }),
-    h(Button, { type: "submit" }, "Divide"),
+    h(Button, { type: "submit" }, "Split"),
   );
 }

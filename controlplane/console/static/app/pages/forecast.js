@@ -42,7 +42,7 @@ export default function Forecast() {
         value: by,
         options: [...labels.add("")]
           .sort()
-          .map((value) => ({ value, label: value ? `by ${value}` : "all together" })),
+          .map((value) => ({ value, label: value ? `by ${value}` : "all nodes" })),
         onChange: (value) => setQuery({ by: value }),
       }),
       h(WhatIf, { key: `${add} ${flavor} ${on}`, question }),
@@ -67,33 +67,33 @@ function WhatIf({ question }) {
     "form",
     { onSubmit: submit },
     h(TextField, {
-      label: "What if more VMs come",
+      label: "What if: additional VMs",
       type: "number",
       min: 1,
-      placeholder: "how many",
+      placeholder: "count",
       required: true,
       value: draft.add,
       onChange: (add) => setDraft({ ...draft, add }),
     }),
     h(SelectField, {
-      label: "Of flavor",
+      label: "Flavor",
       value: flavor,
       options: flavors,
       onChange: (value) => setDraft({ ...draft, flavor: value }),
     }),
     h(TextField, {
-      label: "On (empty: at once)",
+      label: "Date (default: today)",
       type: "date",
       value: draft.on,
       onChange: (on) => setDraft({ ...draft, on }),
     }),
     h(
       Button,
-      { type: "submit", not: flavor ? "" : "add a flavor to the library first" },
-      "Count them in",
+      { type: "submit", not: flavor ? "" : "add a flavor first" },
+      "Simulate",
     ),
     (question.add || question.flavor || question.on) &&
-      h(Button, { onClick: () => setQuery({ add: "", flavor: "", on: "" }) }, "Leave them out"),
+      h(Button, { onClick: () => setQuery({ add: "", flavor: "", on: "" }) }, "Reset"),
   );
 }
 
@@ -106,7 +106,7 @@ function Forecasts({ answer, question }) {
     return h(
       Empty,
       null,
-      "Once nodes have reported their room, this page says when it will be full.",
+      "No capacity data yet. Forecasts appear once nodes have reported their capacity.",
     );
   }
   const { look, text } = verdictOf(answer);
@@ -141,7 +141,7 @@ function CpuUse({ groups }) {
     { title: "CPU use in the last four weeks" },
     h(
       Table,
-      { label: "CPU use", titles: ["Nodes", "Mean", "Busiest quarter hours", "Figures"] },
+      { label: "CPU use", titles: ["Nodes", "Average", "15-minute peaks", "Data coverage"] },
       groups.map((each) =>
         h(
           "tr",
@@ -158,7 +158,8 @@ function CpuUse({ groups }) {
           h(
             "td",
             null,
-            `${counted(Math.round(each.hours), "hour")} of ${each.nodes_read} of ${counted(each.nodes, "node")}`,
+            `${counted(Math.round(each.hours), "hour")} from ${each.nodes_read} of ` +
+              `${counted(each.nodes, "node")}`,
           ),
         ),
       ),

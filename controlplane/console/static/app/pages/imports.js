@@ -12,7 +12,7 @@ import { Sources } from "./imports/sources.js";
 
 export default function Imports() {
   if (!may("imports:read")) {
-    const text = "Imports need a role in the whole cluster. Ask an administrator for one.";
+    const text = "Imports require a cluster-wide role. Ask an administrator.";
     return [h(PageHead, { key: "head", title: "Imports" }), h(Empty, { key: "text" }, text)];
   }
   return h(Whole, {});

@@ -38,12 +38,12 @@ export default function Login() {
     loginNote.value && h(Band, { look: "info" }, loginNote.value),
     isSuspended.value &&
       issuers.length > 0 &&
-      h("p", { class: "quiet" }, "A provider opens in a new tab. Return to this one afterwards."),
+      h("p", { class: "quiet" }, "SSO login opens in a new tab. Return here afterwards."),
     h(ProblemBand, { problem }),
     problem &&
       me.value &&
       !isSuspended.value &&
-      h("p", null, h("a", { href: "/" }, `Go on as ${me.value.name}`)),
+      h("p", null, h("a", { href: "/" }, `Continue as ${me.value.name}`)),
     issuers.length > 0 &&
       h(
         "div",
@@ -55,11 +55,11 @@ export default function Login() {
     !byToken &&
       directories.length > 0 &&
       h(SelectField, {
-        label: "Account of",
+        label: "Realm",
         value: directory,
         options: [
           { value: "", label: "NovaCron" },
-          ...directories.map((name) => ({ value: name, label: `the directory ${name}` })),
+          ...directories.map((name) => ({ value: name, label: `${name} (directory)` })),
         ],
         onChange: (name) => {
           forget();
@@ -76,15 +76,15 @@ export default function Login() {
       h(
         Button,
         { look: "quiet", onClick: () => setByToken(!byToken) },
-        byToken ? "Log in with a name and a password" : "Log in with a token",
+        byToken ? "Log in with a password" : "Log in with a token",
       ),
     ),
     h(
       "p",
       { class: "quiet" },
-      "With the command: ",
+      "From the CLI: ",
       h("code", null, "novacron web"),
-      " prints a link that logs you in.",
+      " prints a login link.",
     ),
   );
 }

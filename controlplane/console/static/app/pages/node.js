@@ -29,7 +29,7 @@ const TABS = {
   summary: ["Summary", Summary],
   vms: ["VMs", NodeVms],
   storage: ["Storage and networks", Storage],
-  power: ["Power", Power],
+  power: ["Fencing", Power],
   adopt: ["Adopt", Adopt],
   activity: ["Activity", Activity],
 };
@@ -99,7 +99,7 @@ function Known({ row }) {
     ),
     h(Attention, { row, node }),
     h(Tabs, {
-      label: `Parts of ${row.name}`,
+      label: `Sections of ${row.name}`,
       open,
       tabs: Object.entries(TABS).map(([id, [label]]) => ({
         id,

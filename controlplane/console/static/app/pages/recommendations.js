@@ -31,13 +31,13 @@ export default function Recommendations() {
       "div",
       { class: "questions" },
       h(SelectField, {
-        label: "Kind",
+        label: "Type",
         value: kind,
         options: [{ value: "", label: "All" }, ...kinds],
         onChange: (value) => setQuery({ kind: value }),
       }),
       h(CheckField, {
-        label: "Dismissed ones",
+        label: "Show dismissed",
         checked: dismissed,
         onChange: (on) => setQuery({ dismissed: on ? "1" : "" }),
       }),
@@ -91,10 +91,11 @@ function Summary({ list, dismissed, kind }) {
   const notes = list.notes.map((text) => h("p", { class: "quiet" }, h(Words, { text })));
   if (!list.count) {
     const text = dismissed
-      ? "Nothing is dismissed."
+      ? "No dismissed recommendations."
       : kind
-        ? "There is no recommendation of this kind."
-        : "There is no recommendation. This page lists VMs that are too large, too small, idle or long off, and forgotten volumes and snapshots, from 30 days of figures.";
+        ? "No recommendations of this type."
+        : "No recommendations. This page uses 30 days of metrics to find oversized, undersized, " +
+          "idle and long-stopped VMs, unused volumes and old snapshots.";
     return [notes.length > 0 && h(Band, { look: "info" }, notes), h(Empty, null, text)];
   }
   const sums = [freedText(list.frees), savingText(list.saves)].filter(Boolean);
@@ -105,9 +106,9 @@ function Summary({ list, dismissed, kind }) {
     h(
       "p",
       { class: "quiet" },
-      "Worked out ",
+      "Calculated ",
       h(Ago, { at: list.as_of }),
-      ". Nothing is applied unasked.",
+      ". Nothing is applied automatically.",
     ),
     notes,
   );

@@ -35,19 +35,19 @@ export default function Standbys() {
   return h(
     "div",
     null,
-    h(PageHead, { title: "Standbys", actions: add, command: "novacron standby ls" }),
+    h(PageHead, { title: "Replication", actions: add, command: "novacron standby ls" }),
     h(
       Card,
       null,
       listing({
         answer: answerOf(standbys),
         label: "Standbys",
-        head: ["Standby", "VMs", "Copies", "To", "When a node is lost", ""],
+        head: ["Standby", "VMs", "Schedule", "Target", "On node failure", ""],
         empty: h(
           Empty,
           null,
-          "With a standby, another node keeps copies of a VM's disks that are minutes old. The VM " +
-            "can start from them when its node is lost.",
+          "A standby is a replication job: it copies a VM's disks to another node every few " +
+            "minutes. If the VM's node fails, the VM can start from a standby copy.",
         ),
         row: rowOf,
       }),
@@ -88,13 +88,13 @@ function itemsFor(standby) {
     const key = newKey();
     ask({
       title: `Delete the standby ${standby.name}?`,
-      text: "The copies of its VMs are deleted, too, unless another standby covers them.",
+      text: "The standby copies of its VMs are also deleted, unless another standby covers them.",
       verb: "Delete",
       run: () => send("DELETE", `/standbys/${segment(standby.id)}`, undefined, { key }),
     });
   };
   return [
-    { label: "Change…", not, run: () => changeStandby(standby) },
+    { label: "Edit…", not, run: () => changeStandby(standby) },
     { label: "Delete…", icon: "cross", danger: true, not, run: remove },
   ];
 }
@@ -106,11 +106,11 @@ function CoveredVms() {
   const more = (answer.data?.vms ?? 0) - (items?.length ?? 0);
   return h(
     Card,
-    { title: "Their VMs, the worst first" },
+    { title: "Replication status" },
     listing({
       answer: { ...answer, data: items && { items } },
-      label: "VMs with a standby",
-      head: ["VM", "State", "Newest copy", "Copies", "Standby", "Why"],
+      label: "Replicated VMs",
+      head: ["VM", "State", "Latest copy", "Copies", "Standby", "Details"],
       empty: h(Empty, null, "No VM matches a standby."),
       row: (each) => [
         h("a", { href: `/vms/${segment(each.vm_name)}?tab=standby` }, each.vm_name),
@@ -121,6 +121,6 @@ function CoveredVms() {
         sentence(each.detail),
       ],
     }),
-    more > 0 && h("p", { class: "quiet" }, `and ${counted(more, "more VM")}, none of them worse`),
+    more > 0 && h("p", { class: "quiet" }, `and ${counted(more, "more VM")} (problems are listed first)`),
   );
 }

@@ -32,7 +32,7 @@ const TABS = [
   ["network", "Network", NetworkTab],
   ["snapshots", "Snapshots", SnapshotsTab],
   ["backups", "Backups", BackupsTab],
-  ["standby", "Standby", StandbyTab],
+  ["standby", "Replication", StandbyTab],
   ["activity", "Activity", ActivityTab],
   ["placement", "Placement", PlacementTab],
 ];
@@ -65,7 +65,7 @@ export default function VmPage({ vm: reference }) {
   if (!shown.current.id) return h(Missing, { reference, all });
   return [
     h(Band, { key: "gone", look: "info" }, `${reference} was deleted.`),
-    h(Empty, { key: "all", action: all }, "What happened to it stays in Activity."),
+    h(Empty, { key: "all", action: all }, "Its history is still available under Activity."),
   ];
 }
 
@@ -74,9 +74,9 @@ function Missing({ reference, all }) {
   const others = useVmsOfOtherTenants(reference);
   if (!others.length) return h(Empty, { action: all }, `There is no VM ${reference} here.`);
   const action = others.map((vm) =>
-    h(Button, { onClick: () => openInItsTenant(vm) }, `Open it in tenant ${tenantOf(vm)}`),
+    h(Button, { onClick: () => openInItsTenant(vm) }, `Open in tenant ${tenantOf(vm)}`),
   );
-  return h(Empty, { action }, `There is no VM ${reference} in this tenant, but in another one.`);
+  return h(Empty, { action }, `The VM ${reference} belongs to another tenant.`);
 }
 
 /** Show one VM before the list of all VMs has arrived. @param {string} name */
@@ -106,7 +106,7 @@ function Vm({ row }) {
     h(Notes, { row, vm }),
     vm && open !== "standby" && h(StandbyNotes, { row, vm }),
     h(Tabs, {
-      label: `Parts of ${row.name}`,
+      label: `Sections of ${row.name}`,
       open,
       tabs: TABS.map(([id, label]) => ({ id, label, href: id ? `${path}?tab=${id}` : path })),
     }),

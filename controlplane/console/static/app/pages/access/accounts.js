@@ -25,7 +25,8 @@ export function Users() {
     kind: "user",
     title: "Users",
     about:
-      "People who log in with a password, or at an identity provider. Each gets roles in tenants, or in the whole cluster.",
+      "Users log in with a password or through single sign-on (SSO). Roles apply to a tenant " +
+        "or to the whole cluster.",
   });
 }
 
@@ -34,7 +35,7 @@ export function ServiceAccounts() {
     kind: "service-account",
     title: "Service accounts",
     about:
-      "Programs that use API keys. Each gets a role of its own, so that it can do no more than it needs.",
+      "Service accounts let scripts use the API with their own keys and roles.",
   });
   return h("div", null, accounts, may("identity-providers:read") && h(Trusts, {}));
 }
@@ -51,7 +52,7 @@ function Accounts({ kind, title, about }) {
     listing({
       answer,
       label: title,
-      head: ["Name", "Roles", ...(kind === "user" ? ["Logs in with"] : []), "", "Created", ""],
+      head: ["Name", "Roles", ...(kind === "user" ? ["Login method"] : []), "", "Created", ""],
       empty: h(Empty, null, about),
       row: (account) => [
         h("span", null, account.name, h("small", { class: "quiet" }, ` ${account.description}`)),
@@ -59,7 +60,7 @@ function Accounts({ kind, title, about }) {
         ...("has_password" in account ? [waysIn(account)] : []),
         account.disabled
           ? h(Badge, { look: "idle", icon: "lock" }, "Disabled")
-          : hasSecondFactor(account) && h(Badge, { look: "good", icon: "lock" }, "Second factor"),
+          : hasSecondFactor(account) && h(Badge, { look: "good", icon: "lock" }, "2FA"),
         h(Ago, { at: account.created_at }),
         h(Button, {
           look: "quiet",
@@ -77,15 +78,15 @@ function Accounts({ kind, title, about }) {
 function rolesOf(account) {
   const own = account.roles.map((each) => `${each.role} in ${placeOf(each)}`).join(", ");
   const ofGroups = "group_roles" in account ? account.group_roles : [];
-  if (!own && !ofGroups.length) return h("span", { class: "warn" }, "none: it can do nothing yet");
+  if (!own && !ofGroups.length) return h("span", { class: "warn" }, "no roles assigned");
   /** @param {string} role @param {string} source */
   const line = (role, source) => h("div", null, role, h("small", { class: "quiet" }, source));
   return [
-    own && line(own, ofGroups.length ? " by hand" : ""),
+    own && line(own, ofGroups.length ? " assigned directly" : ""),
     ofGroups.map((each) =>
       line(
         `${each.role} in ${placeOf(each)}`,
-        ` by the group ${each.label || each.group} of ${each.provider_name}`,
+        ` from group ${each.label || each.group} of ${each.provider_name}`,
       ),
     ),
   ];
@@ -95,7 +96,7 @@ function rolesOf(account) {
 function waysIn(user) {
   // A replica of 0.5 sends no logins.
   const providers = (user.logins ?? []).map((each) => each.provider_name ?? "a deleted provider");
-  return [...(user.has_password ? ["a password"] : []), ...providers].join(", ") || "API keys only";
+  return [...(user.has_password ? ["password"] : []), ...providers].join(", ") || "API keys only";
 }
 
 /** Whether it logs in with one; service accounts have none. @param {Account} account */
@@ -108,7 +109,7 @@ function create(kind, noun) {
   openForm({
     title: `Add ${noun}`,
     verb: "Add",
-    text: "You choose next what it may do.",
+    text: "You assign a role in the next step.",
     fields: [
       { name: "name", label: "Name", required: true },
       { name: "description", label: "Description" },
@@ -128,7 +129,7 @@ function create(kind, noun) {
 const SUBJECT = {
   name: "subject",
   label: "Subject",
-  hint: "who they are at the provider: a refused sign-on shows it, after the colon",
+  hint: "The user's ID at the provider. A rejected SSO login shows it after the colon.",
   pointer: "/login/subject",
   required: true,
 };
@@ -137,7 +138,7 @@ function providerOptions() {
   return table("identity-provider")
     .all()
     .filter(({ kind }) => kind !== "programs")
-    .map(({ name }) => ({ value: name, label: `the provider ${name}` }));
+    .map(({ name }) => ({ value: name, label: `provider ${name}` }));
 }
 
 /** Return the fields that say how a new user logs in. @returns {FormField[]} */
@@ -145,17 +146,17 @@ function loginFields() {
   return [
     {
       name: "provider",
-      label: "Logs in with",
+      label: "Login method",
       type: "choice",
-      options: () => [{ value: "", label: "a password" }, ...providerOptions()],
+      options: () => [{ value: "", label: "password" }, ...providerOptions()],
       pointer: "/login/provider",
       when: () => providerOptions().length > 0,
     },
     {
       name: "password",
-      label: "First password",
+      label: "Initial password",
       type: "password",
-      hint: "they can change it after their first login",
+      hint: "The user can change it after logging in.",
       required: true,
       when: ({ provider }) => !provider,
     },
@@ -173,13 +174,13 @@ function itemsFor(kind, account) {
   const notGive = forbidden("service-accounts:write");
   const notWrite = forbidden(`${kind}s:write`);
   /** @type {import("../../parts/overlay.js").Item[]} */
-  const items = [{ label: "Give a role…", not: notGive, run: () => grant(path, account) }];
+  const items = [{ label: "Assign role…", not: notGive, run: () => grant(path, account) }];
   for (const each of account.roles) {
     items.push({
-      label: `Take the role in ${placeOf(each)}`,
+      label: `Revoke role in ${placeOf(each)}`,
       not: notGive,
       run: () =>
-        attempt(`Take the role of ${account.name}`, () =>
+        attempt(`Revoke role of ${account.name}`, () =>
           send("POST", `${path}/actions/revoke`, { tenant: each.tenant }),
         ),
     });
@@ -187,17 +188,17 @@ function itemsFor(kind, account) {
   if (kind === "user") {
     items.push(
       { label: "Rename…", not: notWrite, run: () => rename(account) },
-      { label: "Set a new password…", not: notWrite, run: () => setPassword(path, account) },
+      { label: "Reset password…", not: notWrite, run: () => setPassword(path, account) },
     );
     if (providerOptions().length) {
-      items.push({ label: "Set a provider's login…", not: notWrite, run: () => setLogin(account) });
+      items.push({ label: "Link SSO login…", not: notWrite, run: () => setLogin(account) });
     }
     if (hasSecondFactor(account)) {
       items.push({
-        label: "End the second factor",
+        label: "Disable 2FA",
         not: notWrite,
         run: () =>
-          attempt(`End the second factor of ${account.name}`, () =>
+          attempt(`Disable 2FA for ${account.name}`, () =>
             send("POST", `${path}/actions/end-second-factor`, {}),
           ),
       });
@@ -221,7 +222,8 @@ function itemsFor(kind, account) {
       run: () =>
         ask({
           title: `Delete ${account.name}?`,
-          text: "Its sessions and API keys end at once. What it has made stays.",
+          text: "The account's sessions and API keys are revoked immediately. Resources it created " +
+            "are kept.",
           verb: "Delete",
           run: () => send("DELETE", path),
         }),
@@ -245,7 +247,7 @@ async function enable(path, account) {
   }
   const run = () => send("PATCH", path, { disabled: false });
   if (!names.length) return run();
-  const text = "These API keys work again. Delete any that may be lost first.";
+  const text = "These API keys will work again. First delete any that may be compromised.";
   return ask({
     title: `Enable ${account.name}?`,
     text,
@@ -259,10 +261,10 @@ async function enable(path, account) {
 /** @param {string} path @param {Account} account */
 function grant(path, account) {
   openForm({
-    title: `Give ${account.name} a role`,
-    verb: "Give",
+    title: `Assign role to ${account.name}`,
+    verb: "Assign",
     values: usualRole(),
-    text: "One role in each tenant, and one in the whole cluster, which holds in every tenant.",
+    text: "An account can have one role per tenant, plus a cluster role that applies to all tenants.",
     fields: ROLE_FIELDS,
     send: ({ role, tenant }, key) =>
       send("POST", `${path}/actions/grant`, { role, tenant: tenant || null }, { key }),
@@ -274,7 +276,7 @@ function rename(user) {
   openForm({
     title: `Rename ${user.name}`,
     verb: "Rename",
-    text: "Their roles, sessions and API keys stay.",
+    text: "Roles, sessions and API keys are kept.",
     values: { name: user.name },
     fields: [{ name: "name", label: "Name", required: true }],
     send: ({ name }, key) => send("PATCH", `/users/${segment(user.id)}`, { name }, { key }),
@@ -284,12 +286,12 @@ function rename(user) {
 /** @param {Account} user */
 function setLogin(user) {
   openForm({
-    title: `Login of ${user.name}`,
-    verb: "Set",
-    text: "It replaces their login at that provider, and ends the sessions of that login.",
+    title: `SSO login for ${user.name}`,
+    verb: "Save",
+    text: "This replaces the user's login at that provider and ends its sessions.",
     values: { provider: providerOptions()[0]?.value },
     fields: [
-      { name: "provider", label: "Logs in with", type: "choice", options: providerOptions },
+      { name: "provider", label: "Login method", type: "choice", options: providerOptions },
       SUBJECT,
     ],
     send: ({ provider, subject }, key) => {
@@ -303,8 +305,8 @@ function setLogin(user) {
 function setPassword(path, account) {
   openForm({
     title: `New password for ${account.name}`,
-    verb: "Set",
-    text: "Their sessions end.",
+    verb: "Save",
+    text: "The user is logged out of all sessions.",
     fields: [{ name: "password", label: "Password", type: "password", required: true }],
     send: ({ password }) => send("POST", `${path}/actions/set-password`, { password }),
   });

@@ -33,13 +33,13 @@ export function ApiKeys() {
     listing({
       answer,
       label: "API keys",
-      head: ["Name", "Of", "Tenant", "May", "Ends", "Last used", ""],
-      empty: h(Empty, null, "A program needs a key of its own, which you can delete without harm."),
+      head: ["Name", "Owner", "Tenant", "Permissions", "Expires", "Last used", ""],
+      empty: h(Empty, null, "No API keys. Create one per script, so that each can be revoked separately."),
       row: (key) => [
         key.name,
         key.owner_name || "novacron init",
         key.tenant_name ?? "all",
-        key.scopes ? key.scopes.join(", ") : "all that its account may",
+        key.scopes ? key.scopes.join(", ") : "same as account",
         endOf(key),
         key.used_at ? h(Ago, { at: key.used_at }) : "never",
         h(Button, { look: "danger", not, onClick: () => remove(key, answer.reload) }, "Delete"),
@@ -55,8 +55,8 @@ function endOf({ expires_at: end, stops_at: stop }) {
   return [
     ends,
     Date.parse(stop) > Date.now()
-      ? h("div", { class: "quiet" }, `stops ${fullTime(stop)} without another sign-on`)
-      : h("div", { class: "warn" }, "stopped until its owner signs on again"),
+      ? h("div", { class: "quiet" }, `suspended on ${fullTime(stop)} without a new SSO login`)
+      : h("div", { class: "warn" }, "suspended until the owner's next SSO login"),
   ];
 }
 
@@ -77,27 +77,27 @@ function create(reload) {
     verb: "Add",
     values: { days: 90 },
     fields: [
-      { name: "name", label: "Name", hint: "what it is for", required: true },
+      { name: "name", label: "Name", hint: "what the key is used for", required: true },
       {
         name: "account",
-        label: "Acts as",
+        label: "Account",
         type: "choice",
         options: accounts,
         pointer: "/service_account",
       },
       {
         name: "scopes",
-        label: "May",
+        label: "Permissions",
         type: "chips",
         options: scopes,
-        hint: "none chosen: all that the account may",
+        hint: "Leave empty for all of the account's permissions.",
       },
       {
         name: "days",
-        label: "Ends after days",
+        label: "Lifetime in days",
         type: "number",
         pointer: "/lifetime_s",
-        hint: "empty: never",
+        hint: "Leave empty for no expiry.",
       },
     ],
     send: ({ name, account, scopes: chosen, days }, key) =>
@@ -123,7 +123,7 @@ function create(reload) {
 function remove(key, reload) {
   ask({
     title: `Delete the API key ${key.name}?`,
-    text: "Programs that use it are refused at once.",
+    text: "Clients that use this key lose access immediately.",
     verb: "Delete",
     run: async () => {
       await send("DELETE", `/api-keys/${segment(key.id)}`);

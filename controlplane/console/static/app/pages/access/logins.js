@@ -21,16 +21,16 @@ export function Logins({ person, providers }) {
   return h(
     Card,
     {
-      title: "Logins at identity providers",
+      title: "Single sign-on (SSO) logins",
       actions: h(Button, { icon: "plus", not, onClick: () => add(person, left) }, "Add login"),
     },
     listing({
       answer: { data: { items }, problem: null, reload: () => undefined },
       label: "Logins",
-      head: ["Provider", "Subject", "Last sign-on"],
-      empty: h(Empty, null, "Add your company's login to this account: its roles and keys stay."),
+      head: ["Provider", "Subject", "Last login"],
+      empty: h(Empty, null, "Link your company login to this account. Roles and API keys are kept."),
       row: (login) => [
-        login.provider_name ?? "one that was deleted",
+        login.provider_name ?? "deleted provider",
         h("code", null, login.subject),
         login.signed_on_at ? h(Ago, { at: login.signed_on_at }) : "never",
       ],
@@ -46,25 +46,25 @@ function add(person, providers) {
   const options = providers.map(({ name }) => ({ value: name, label: name }));
   /** @type {FormField[]} */
   const present = [
-    { name: "password", label: "Present password of NovaCron", type: "password", required: true },
+    { name: "password", label: "Current NovaCron password", type: "password", required: true },
     {
       name: "keep",
       label: "Keep this password",
       type: "check",
-      hint: "otherwise it ends, and so do the sessions that began with it",
+      hint: "Otherwise the password is removed and its sessions end.",
     },
   ];
   /** @type {FormField[]} */
   const atDirectory = [
-    { name: "user", label: "Name in the directory" },
-    { name: "secret", label: "Password in the directory", type: "password" },
-    ...(person.second_factor ? [{ name: "code", label: "One-time password of your app" }] : []),
+    { name: "user", label: "Directory user name" },
+    { name: "secret", label: "Directory password", type: "password" },
+    ...(person.second_factor ? [{ name: "code", label: "Authenticator code" }] : []),
   ];
   openForm({
     title: "Add login",
     verb: "Add",
     values: { provider: providers[0]?.name },
-    text: `You sign on at the provider now. From then on that login opens the account ${person.name}.`,
+    text: `Log in at the provider to link that login to the account ${person.name}.`,
     fields: [
       { name: "provider", label: "Provider", type: "choice", options },
       ...(person.has_password ? present : []),
@@ -85,7 +85,7 @@ async function join({ provider, password, keep, user, secret, code }) {
   // The session's cookie is not at the other origin, where a sign-on would make a second account.
   const origin = otherOrigin(begun);
   if (origin) {
-    throw refusal(`the provider returns to ${origin}: log in there, and add the login there`);
+    throw refusal(`the provider redirects to ${origin}: open the console there to add the login`);
   }
   visitProvider(provider, begun, "/access?tab=me");
 }

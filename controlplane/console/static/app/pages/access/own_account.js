@@ -35,12 +35,12 @@ export function OwnAccount() {
         { title: person.name },
         h(Facts, {
           facts: [
-            ["Kind", person.kind === "token" ? "token of novacron init" : person.kind],
-            ["In the cluster", person.cluster_role],
-            ["In tenants", person.tenants.map((each) => `${each.name}: ${each.role}`).join(", ")],
-            ["Works in", person.tenant_name],
-            ["Signed on at", person.provider],
-            ["Login ends", person.expires_at && fullTime(person.expires_at)],
+            ["Type", person.kind === "token" ? "token from novacron init" : person.kind],
+            ["Cluster role", person.cluster_role],
+            ["Tenant roles", person.tenants.map((each) => `${each.name}: ${each.role}`).join(", ")],
+            ["Current tenant", person.tenant_name],
+            ["Identity provider", person.provider],
+            ["Session expires", person.expires_at && fullTime(person.expires_at)],
           ],
         }),
       ),
@@ -55,18 +55,18 @@ export function OwnAccount() {
 function Password({ person }) {
   return h(
     Card,
-    { title: "Password and second factor" },
+    { title: "Password and two-factor authentication (2FA)" },
     h(
       "p",
       null,
       person.second_factor
-        ? "A login with your password also needs a one-time password of your app."
-        : "Your password alone lets you in. An app with one-time passwords makes it safer.",
+        ? "2FA is enabled: password logins also require a code from your authenticator app."
+        : "2FA is disabled. Protect your account with an authenticator app (TOTP).",
     ),
     h(
       "p",
       { class: "buttons" },
-      h(Button, { onClick: changePassword }, "Change the password"),
+      h(Button, { onClick: changePassword }, "Change password"),
       h(SecondFactorButton, { person }),
     ),
   );
@@ -76,13 +76,13 @@ function Password({ person }) {
 function DirectoryFactor({ person }) {
   return h(
     Card,
-    { title: "Second factor" },
+    { title: "Two-factor authentication (2FA)" },
     h(
       "p",
       null,
       person.second_factor
-        ? "A login with the directory's password also needs a one-time password of your app."
-        : "The directory's password alone lets you in. An app with one-time passwords makes it safer.",
+        ? "2FA is enabled: directory logins also require a code from your authenticator app."
+        : "2FA is disabled. Protect your directory login with an authenticator app (TOTP).",
     ),
     h("p", { class: "buttons" }, h(SecondFactorButton, { person })),
   );
@@ -91,23 +91,23 @@ function DirectoryFactor({ person }) {
 /** @param {{person: MeView}} props */
 function SecondFactorButton({ person }) {
   return person.second_factor
-    ? h(Button, { onClick: endSecondFactor }, "End the second factor")
-    : h(Button, { onClick: beginSecondFactor }, "Add a second factor");
+    ? h(Button, { onClick: endSecondFactor }, "Disable 2FA")
+    : h(Button, { onClick: beginSecondFactor }, "Enable 2FA");
 }
 
 function changePassword() {
   openForm({
-    title: "Change the password",
-    verb: "Change",
-    text: "Your other sessions end.",
+    title: "Change password",
+    verb: "Save",
+    text: "Your other sessions will be logged out.",
     fields: [
-      { name: "current", label: "Present password", type: "password", required: true },
+      { name: "current", label: "Current password", type: "password", required: true },
       { name: "new", label: "New password", type: "password", required: true },
-      { name: "repeated", label: "New password, once more", type: "password", required: true },
+      { name: "repeated", label: "Confirm new password", type: "password", required: true },
     ],
     send: async (values) => {
       if (values.new !== values.repeated) {
-        const errors = [{ pointer: "/repeated", code: "differs", message: "is not the same" }];
+        const errors = [{ pointer: "/repeated", code: "differs", message: "does not match" }];
         throw new ApiProblem({ title: "the passwords differ", errors });
       }
       await send("PUT", "/me/password", { current: values.current, new: values.new });
@@ -116,25 +116,25 @@ function changePassword() {
 }
 
 function beginSecondFactor() {
-  return attempt("Add a second factor", async () => {
+  return attempt("Enable 2FA", async () => {
     const { secret, uri } = await send("POST", "/me/actions/begin-second-factor", {});
     openForm({
-      title: "Add a second factor",
+      title: "Enable 2FA",
       verb: "Confirm",
       text: [
-        "Enter this key in your app for one-time passwords, or ",
+        "Enter this key in your authenticator app, or ",
         h("a", { href: uri }, "open the app on this device"),
         ":",
         h("span", { class: "secret" }, h("code", null, secret)),
       ],
-      fields: [{ name: "code", label: "The code that the app shows now", required: true }],
+      fields: [{ name: "code", label: "Authenticator code", required: true }],
       send: ({ code }) => send("POST", "/me/actions/confirm-second-factor", { code }),
       after: ({ recovery_codes: codes }) => {
         void findMe();
         showSecret(
           "Your recovery codes",
           codes.join("\n"),
-          h("p", null, "Each lets you in once, if you lose the app."),
+          h("p", null, "If you lose your authenticator, each code is valid for one login."),
         );
       },
     });
@@ -143,9 +143,9 @@ function beginSecondFactor() {
 
 function endSecondFactor() {
   openForm({
-    title: "End the second factor",
-    verb: "End it",
-    text: "Your password alone will then let you in.",
+    title: "Disable 2FA",
+    verb: "Disable",
+    text: "Logging in will require only your password.",
     fields: [{ name: "password", label: "Password", type: "password", required: true }],
     send: ({ password }) => send("POST", "/me/actions/end-second-factor", { password }),
     after: () => void findMe(),
@@ -156,24 +156,24 @@ function Sessions() {
   const answer = useRead("/sessions", [me.value], { query: { limit: 100 } });
   /** @param {SessionView} session */
   const end = (session) =>
-    attempt("End the session", async () => {
+    attempt("Revoke session", async () => {
       await send("DELETE", `/sessions/${segment(session.id)}`);
       answer.reload();
     });
   return h(
     Card,
-    { title: "Where you are logged in" },
+    { title: "Active sessions" },
     listing({
       answer,
       label: "Sessions",
-      head: ["Since", "From", "With", "Ends", ""],
-      empty: h(Empty, null, "You have no session: this login is an API key."),
+      head: ["Started", "Address", "Client", "Expires", ""],
+      empty: h(Empty, null, "No sessions: you are logged in with an API key."),
       row: (session) => [
         h(Ago, { at: session.created_at }),
         session.address,
-        session.browser ? "a browser" : "the command",
+        session.browser ? "browser" : "CLI",
         fullTime(session.expires_at),
-        session.current ? "this one" : h(Button, { onClick: () => end(session) }, "End"),
+        session.current ? "current" : h(Button, { onClick: () => end(session) }, "Revoke"),
       ],
     }),
   );

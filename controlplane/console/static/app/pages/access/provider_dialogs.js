@@ -16,13 +16,13 @@ import { Band } from "../../parts/page.js";
 
 /** @type {Record<string, string>} */
 export const KINDS = {
-  oidc: "OpenID Connect, for people",
-  programs: "Issuer of tokens, for programs",
+  oidc: "OpenID Connect",
+  programs: "Workload identity (token issuer)",
   directory: "Active Directory or LDAP",
 };
 
 /** @type {FormField} */
-const ISSUER = { name: "issuer", label: "Issuer", hint: "its URL", required: true };
+const ISSUER = { name: "issuer", label: "Issuer", hint: "the issuer URL", required: true };
 /** @type {FormField} */
 const SECRET = { name: "client_secret", label: "Client secret", type: "password" };
 /** @type {FormField} */
@@ -30,7 +30,7 @@ const CA = {
   name: "ca",
   label: "CA",
   type: "lines",
-  hint: "as PEM, unless the replicas' system trusts the certificate",
+  hint: "In PEM format. Not needed if the control-plane servers already trust the certificate.",
 };
 
 /** The fields of each kind, named as in the API. @type {Record<string, FormField[]>} */
@@ -39,8 +39,8 @@ const FIELDS = {
     ISSUER,
     { name: "client_id", label: "Client ID", required: true },
     SECRET,
-    { name: "subject_claim", label: "Claim that names a person", hint: "empty: sub; it stays" },
-    { name: "groups_claim", label: "Claim with the groups", hint: "usually groups" },
+    { name: "subject_claim", label: "Subject claim", hint: "Default: sub. Cannot be changed later." },
+    { name: "groups_claim", label: "Groups claim", hint: "usually groups" },
     { name: "scopes", label: "Scopes", hint: "usually openid profile email" },
     CA,
   ],
@@ -61,10 +61,10 @@ const FIELDS = {
       hint: "such as ldaps://dc1.example.com ldaps://dc2.example.com",
       required: true,
     },
-    { name: "base", label: "Base", hint: "such as DC=example,DC=com", required: true },
+    { name: "base", label: "Base DN", hint: "such as DC=example,DC=com", required: true },
     {
       name: "person",
-      label: "DN of a person",
+      label: "User DN template",
       hint: "such as uid={},ou=people,dc=example,dc=com; empty for Active Directory",
     },
     CA,
@@ -123,13 +123,13 @@ function given(values, before = {}) {
  * @returns {import("../../parts/overlay.js").Item[]}
  */
 export function itemsFor(provider, not) {
-  const secret = { label: "Change the secret…", not, run: () => changeSecret(provider) };
-  const pause = { label: "Unlock a person…", not, run: () => unlock(provider) };
-  const issuer = { label: "Change the issuer…", not, run: () => changeIssuer(provider) };
+  const secret = { label: "Change secret…", not, run: () => changeSecret(provider) };
+  const pause = { label: "Unlock user…", not, run: () => unlock(provider) };
+  const issuer = { label: "Change issuer…", not, run: () => changeIssuer(provider) };
   return [
     ...(provider.kind === "oidc" ? [secret] : []),
     provider.kind === "directory" ? pause : issuer,
-    { label: "Change the settings…", not, run: () => change(provider) },
+    { label: "Edit settings…", not, run: () => change(provider) },
     { label: "Delete…", icon: "cross", danger: true, not, run: () => remove(provider) },
   ];
 }
@@ -138,8 +138,8 @@ export function itemsFor(provider, not) {
 function changeSecret(provider) {
   openForm({
     title: `New secret for ${provider.name}`,
-    verb: "Change",
-    text: "Sessions go on. The next sign-on uses the new secret.",
+    verb: "Save",
+    text: "Existing sessions stay valid. New logins use the new secret.",
     fields: [{ ...SECRET, required: true }],
     send: (values, key) => send("PATCH", providerPath(provider), given(values), { key }),
     after: refresh,
@@ -150,8 +150,9 @@ function changeSecret(provider) {
 function changeIssuer(provider) {
   openForm({
     title: `New issuer for ${provider.name}`,
-    verb: "Change",
-    text: "Only for the same provider at a new URL: whoever has a subject there gets the account of that subject here. Rules and trusts stay.",
+    verb: "Save",
+    text: "Use this only if the same provider has a new URL: its subjects get access to the " +
+      "existing accounts with the same subject. Rules and trusts are kept.",
     fields: [ISSUER, ...(provider.setup?.has_secret ? [{ ...SECRET, required: true }] : [])],
     send: (values, key) =>
       send("PATCH", providerPath(provider), { ...given(values), same_subjects: true }, { key }),
@@ -162,10 +163,11 @@ function changeIssuer(provider) {
 /** @param {IdentityProviderView} provider */
 function unlock(provider) {
   openForm({
-    title: `Unlock a person of ${provider.name}`,
+    title: `Unlock a user of ${provider.name}`,
     verb: "Unlock",
-    text: "This ends the pause after wrong passwords. Further ones may lock the account in the directory.",
-    fields: [{ name: "user", label: "Name at the directory", required: true }],
+    text: "This clears the lockout after failed logins. More failures may lock the account in the " +
+      "directory.",
+    fields: [{ name: "user", label: "Directory user name", required: true }],
     send: ({ user }, key) =>
       send("POST", `${providerPath(provider)}/actions/unlock`, { user }, { key }),
   });
@@ -185,8 +187,8 @@ function change(provider) {
   const own = (FIELDS[provider.kind] ?? []).filter(({ name }) => !NOT_CHANGED.includes(name));
   openForm({
     title: `Settings of ${provider.name}`,
-    verb: "Change",
-    text: "An empty field keeps its setting.",
+    verb: "Save",
+    text: "Empty fields keep their current values.",
     values: before,
     fields: [{ name: "description", label: "Description" }, ...own],
     send: (values, key) => send("PATCH", providerPath(provider), given(values, before), { key }),
@@ -203,7 +205,7 @@ export function test(provider) {
       h(
         Dialog,
         { title, onClose: close, actions: h(Button, { look: "primary", onClick: close }, "Done") },
-        h(Band, { look: "good" }, `Replica ${replica} has found no fault.`),
+        h(Band, { look: "good" }, `The test passed on replica ${replica}.`),
         h(
           "ul",
           { class: "names" },
@@ -218,7 +220,9 @@ export function test(provider) {
 function remove(provider) {
   ask({
     title: `Delete the provider ${provider.name}?`,
-    text: "Its sessions, rules and trusts end at once, and API keys of people without another login stop. Their accounts stay, but do not belong to a provider that is added again.",
+    text: "The provider's sessions, rules and trusts are removed immediately. API keys of users " +
+      "with no other login stop working. Accounts are kept, but are not linked again if you " +
+      "re-add the provider.",
     typed: provider.name,
     verb: "Delete",
     run: () => send("DELETE", providerPath(provider)).then(refresh),

@@ -26,8 +26,8 @@ export function Rules({ provider }) {
     listing({
       answer: { data: { items }, problem: null, reload: refresh },
       label: `Rules of ${provider.name}`,
-      head: ["Group", "Role", "In", ""],
-      empty: h(Empty, null, "A rule gives a group's people a role. Without a role nobody gets in."),
+      head: ["Group", "Role", "Scope", ""],
+      empty: h(Empty, null, "Rules map groups to roles. Users without a role cannot log in."),
       row: (rule) => [
         h("span", null, rule.group, h("small", { class: "quiet" }, ` ${rule.label}`)),
         rule.role,
@@ -41,13 +41,14 @@ export function Rules({ provider }) {
 /** @param {IdentityProviderView} provider */
 function grant(provider) {
   openForm({
-    title: `Give a group of ${provider.name} a role`,
-    verb: "Give",
+    title: `Assign role to a group of ${provider.name}`,
+    verb: "Assign",
     values: usualRole(),
-    text: "Its people have the role from their next sign-on. It replaces the group's role in that place.",
+    text: "Members get the role at their next login. It replaces the group's current role in this " +
+      "scope.",
     fields: [
       { name: "group", label: "Group", hint: "as the provider sends it", required: true },
-      { name: "label", label: "Label", hint: "what the group is, if its name is a number" },
+      { name: "label", label: "Label", hint: "a display name, if the provider sends only an ID" },
       ...ROLE_FIELDS,
     ],
     send: ({ group, label, role, tenant }, key) =>
@@ -66,7 +67,8 @@ function revoke(provider, rule) {
   const { group, tenant } = rule;
   ask({
     title: `Revoke the role of ${rule.label || group}?`,
-    text: `Its people lose the role ${rule.role} in ${placeOf(rule)} within seconds. Roles given by hand stay.`,
+    text: `Members lose the role ${rule.role} in ${placeOf(rule)} within seconds. Directly assigned ` +
+      "roles are kept.",
     verb: "Revoke",
     run: () =>
       send("POST", `${providerPath(provider)}/actions/revoke`, { group, tenant }).then(refresh),

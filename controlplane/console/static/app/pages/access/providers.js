@@ -16,7 +16,8 @@ import { Rules } from "./provider_rules.js";
 /** @import { IdentityProviderView, ProviderSetup } from "../../api" */
 
 const ABOUT =
-  "With a provider, people log in with their company's accounts, and programs without a stored secret. docs/sign-on.md has the steps.";
+  "Add an identity provider for single sign-on (SSO) with company accounts, or to let CI jobs " +
+    "log in without a stored secret. See docs/sign-on.md for the steps.";
 
 export function Providers() {
   const providers = table("identity-provider");
@@ -24,7 +25,7 @@ export function Providers() {
   const open = providers.find(place.value.query.get("provider") ?? "") ?? providers.all()[0];
   const kinds = Object.entries(KINDS).map(([kind, label]) => ({ label, run: () => create(kind) }));
   /** @param {Event} event */
-  const add = (event) => openMenu(event, kinds, "Kind of provider");
+  const add = (event) => openMenu(event, kinds, "Provider type");
   return [
     h(
       Card,
@@ -36,7 +37,7 @@ export function Providers() {
       listing({
         answer: tableAnswer(providers),
         label: "Identity providers",
-        head: ["Name", "Kind", "Rules", ""],
+        head: ["Name", "Type", "Rules", ""],
         empty: h(Empty, null, withPages(ABOUT)),
         row: (provider) => cellsOf(provider, provider.id === open?.id, not),
       }),
@@ -90,28 +91,28 @@ function Setup({ provider, setup }) {
       h(Facts, {
         facts: [
           ["Issuer", setup.issuer],
-          ["Client", setup.client_id],
+          ["Client ID", setup.client_id],
           ["Secret", kind === "oidc" && (setup.has_secret ? "stored" : "none")],
-          ["Person's claim", setup.subject_claim],
-          ["Groups' claim", setup.groups_claim],
+          ["Subject claim", setup.subject_claim],
+          ["Groups claim", setup.groups_claim],
           ["Scopes", setup.scopes.join(" ")],
           ["Servers", setup.ldap.join(", ")],
-          ["Base", setup.base],
-          ["A person", kind === "directory" && (setup.person ?? "as in Active Directory")],
-          ["Trusted CAs", setup.has_ca ? "its own" : "those of the system"],
-          ["Keys", setup.has_keys && "stored: the issuer is not asked"],
+          ["Base DN", setup.base],
+          ["User DN template", kind === "directory" && (setup.person ?? "Active Directory default")],
+          ["Trusted CAs", setup.has_ca ? "custom CA" : "system CAs"],
+          ["Keys", setup.has_keys && "stored, not fetched from the issuer"],
         ],
       }),
     ),
     kind !== "directory" &&
       h(
         Card,
-        { title: `To enter at ${name}` },
+        { title: `Values to register at ${name}` },
         setup.redirect_uris.length > 0 &&
-          copied("Redirect addresses, after a sign-on and after a log-out:", setup.redirect_uris),
+          copied("Redirect URIs for login and logout:", setup.redirect_uris),
         setup.back_channel_logout_uri &&
-          copied("Back-channel log-out:", [setup.back_channel_logout_uri]),
-        setup.audience && copied("Audience of the tokens of programs:", [setup.audience]),
+          copied("Back-channel logout URI:", [setup.back_channel_logout_uri]),
+        setup.audience && copied("Audience for workload tokens:", [setup.audience]),
       ),
   );
 }

@@ -6,17 +6,17 @@ import { table } from "../../core/store.js";
 /** @typedef {import("../../parts/form.js").FormField} FormField */
 
 const ROLES = [
-  { value: "viewer", label: "viewer: sees" },
-  { value: "operator", label: "operator: creates and changes" },
-  { value: "tenant-admin", label: "tenant-admin: also gives roles (in a tenant)" },
-  { value: "cluster-admin", label: "cluster-admin: everything (in the whole cluster)" },
+  { value: "viewer", label: "viewer: read-only" },
+  { value: "operator", label: "operator: creates and edits resources" },
+  { value: "tenant-admin", label: "tenant-admin: also assigns roles in a tenant" },
+  { value: "cluster-admin", label: "cluster-admin: full access to the cluster" },
 ];
 const WHOLE_CLUSTER = "the whole cluster";
 
 /** @type {FormField[]} */
 export const ROLE_FIELDS = [
   { name: "role", label: "Role", type: "choice", options: ROLES },
-  { name: "tenant", label: "In", type: "choice", options: places },
+  { name: "tenant", label: "Scope", type: "choice", options: places },
 ];
 
 /** Return the values with which these fields begin. */

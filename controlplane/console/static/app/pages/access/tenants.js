@@ -46,11 +46,11 @@ export function Tenants() {
     listing({
       answer,
       label: "Tenants",
-      head: ["Name", "Uses", "Budget a month", ""],
+      head: ["Name", "Usage", "Monthly budget", ""],
       empty: h(
         Empty,
         null,
-        "A tenant is a team with VMs, members and limits of its own. What belongs to one does not exist for the others.",
+        "A tenant has its own VMs, members and quota. Tenants cannot see each other's resources.",
       ),
       row: (tenant) => [
         h("span", null, tenant.name, h("small", { class: "quiet" }, ` ${tenant.description}`)),
@@ -60,13 +60,13 @@ export function Tenants() {
           "span",
           { class: "buttons" },
           h(Button, { not: notSee, onClick: () => showMembers(tenant) }, "Members"),
-          h(Button, { not, onClick: () => setLimits(tenant) }, "Limits"),
+          h(Button, { not, onClick: () => setLimits(tenant) }, "Quota"),
           h(Button, { not, onClick: () => setBudget(tenant) }, "Budget"),
           h(
             Button,
             {
               look: "danger",
-              not: not || (tenant.id === DEFAULT ? "it is always there" : ""),
+              not: not || (tenant.id === DEFAULT ? "the default tenant cannot be deleted" : ""),
               onClick: () => remove(tenant),
             },
             "Delete",
@@ -90,7 +90,7 @@ function usage(tenant) {
   );
   return parts.length
     ? parts.flatMap((part, index) => (index ? [" · ", part] : [part]))
-    : "nothing";
+    : "none";
 }
 
 /** @param {TenantView} tenant */
@@ -109,16 +109,16 @@ function Members({ tenant, close }) {
     listing({
       answer,
       label: "Members",
-      head: ["Name", "Kind", "Role", "Given"],
-      empty: h(Empty, null, "Nobody has a role in this tenant alone."),
+      head: ["Name", "Type", "Role", "Assigned"],
+      empty: h(Empty, null, "No roles are assigned in this tenant."),
       row: (member) => [
         member.disabled ? `${member.name} (disabled)` : member.name,
         member.kind.replace("-", " "),
         member.role,
-        member.by_group ? "by a provider's group" : "by hand",
+        member.by_group ? "through an SSO group" : "directly",
       ],
     }),
-    answer.data?.next_cursor && h("p", { class: "quiet" }, `These are the first ${MEMBERS_SHOWN}.`),
+    answer.data?.next_cursor && h("p", { class: "quiet" }, `Showing the first ${MEMBERS_SHOWN}.`),
   );
 }
 
@@ -138,9 +138,9 @@ function create() {
 /** @param {TenantView} tenant */
 function setLimits(tenant) {
   openForm({
-    title: `Limits of ${tenant.name}`,
-    verb: "Set",
-    text: "Empty: no limit. A limit below the present usage stops nothing.",
+    title: `Quota of ${tenant.name}`,
+    verb: "Save",
+    text: "Leave a field empty for no limit. A limit below current usage does not stop any VMs.",
     values: Object.fromEntries(LIMITS.map(([name]) => [name, tenant.quota[name] ?? ""])),
     fields: LIMITS.map(([name, label]) => ({
       name,
@@ -161,7 +161,7 @@ function setLimits(tenant) {
 function remove(tenant) {
   ask({
     title: `Delete the tenant ${tenant.name}?`,
-    text: "It must be empty: no VMs, images, volumes, networks or templates.",
+    text: "The tenant must be empty: no VMs, images, volumes, networks or templates.",
     verb: "Delete",
     run: () => send("DELETE", `/tenants/${segment(tenant.id)}`),
   });

@@ -31,11 +31,12 @@ export function Trusts() {
     listing({
       answer: { ...accounts, data: { items } },
       label: "Trusts",
-      head: ["Account", "Tokens of", "With the claims", "Tenant", "May", ""],
+      head: ["Account", "Provider", "Required claims", "Tenant", "Permissions", ""],
       empty: h(
         Empty,
         null,
-        "With a trust, a job of GitHub, GitLab or Kubernetes logs in with its own token, and needs no API key.",
+        "A trust lets a GitHub, GitLab or Kubernetes job log in with its own token instead of " +
+          "an API key.",
       ),
       row: ({ account, trust }) => [
         account.name,
@@ -45,8 +46,8 @@ export function Trusts() {
           trust.warning && h("small", { class: "warn" }, trust.warning),
         ],
         trust.tenant_name ?? "all",
-        trust.scopes ? trust.scopes.join(", ") : "all that its account may",
-        h(Button, { look: "danger", not, onClick: () => end(account, trust) }, "End"),
+        trust.scopes ? trust.scopes.join(", ") : "same as account",
+        h(Button, { look: "danger", not, onClick: () => end(account, trust) }, "Revoke"),
       ],
     }),
   );
@@ -73,7 +74,7 @@ function add() {
       .map(({ id, name }) => ({ value: id, label: name })),
   ];
   const tenants = () => [
-    { value: "", label: "where the account has its role" },
+    { value: "", label: "same as account" },
     ...tenantOptions(),
   ];
   const scopes = (me.peek()?.permissions ?? []).map((each) => ({ value: each, label: each }));
@@ -89,21 +90,21 @@ function add() {
         options: accounts,
         required: true,
       },
-      { name: "provider", label: "Tokens of", type: "choice", options: issuers, required: true },
+      { name: "provider", label: "Provider", type: "choice", options: issuers, required: true },
       {
         name: "claims",
         label: "Claims",
         type: "lines",
-        hint: "one a line, such as repository_id=4711",
+        hint: "one per line, such as repository_id=4711",
         required: true,
       },
-      { name: "tenant", label: "Holds in", type: "choice", options: tenants },
+      { name: "tenant", label: "Tenant", type: "choice", options: tenants },
       {
         name: "scopes",
-        label: "May",
+        label: "Permissions",
         type: "chips",
         options: scopes,
-        hint: "none chosen: all that the account may",
+        hint: "Leave empty for all of the account's permissions.",
       },
     ],
     send: ({ account, provider, claims, tenant, scopes: chosen }, key) =>
@@ -132,12 +133,12 @@ function claimsOf(text) {
   const faults = [];
   for (const line of text.split("\n").filter((each) => each.trim())) {
     const [, name = "", value = ""] = /^\s*([^=]*?)\s*=\s*(.*?)\s*$/.exec(line) ?? [];
-    if (!name || !value) faults.push(`${line.trim()} must be like NAME=VALUE`);
-    else if (claims.has(name)) faults.push(`${name} is there twice: add a trust for each value`);
+    if (!name || !value) faults.push(`${line.trim()} must have the form NAME=VALUE`);
+    else if (claims.has(name)) faults.push(`${name} appears twice: add a trust for each value`);
     else claims.set(name, value);
   }
   const errors = faults.map((message) => ({ pointer: "/claims", code: "bad_format", message }));
-  if (errors.length) throw new ApiProblem({ title: "the claims cannot be read", errors });
+  if (errors.length) throw new ApiProblem({ title: "invalid claims", errors });
   return Object.fromEntries(claims);
 }
 
@@ -145,9 +146,10 @@ function claimsOf(text) {
 function end(account, trust) {
   const { provider, claims } = trust;
   ask({
-    title: `End this trust of ${account.name}?`,
-    text: `Programs that have logged in with a token of ${trust.provider_name} for ${claimLines(trust).join(", ")} are refused at once.`,
-    verb: "End",
+    title: `Revoke this trust of ${account.name}?`,
+    text: `Clients logged in with a ${trust.provider_name} token for ` +
+      `${claimLines(trust).join(", ")} lose access immediately.`,
+    verb: "Revoke",
     run: () =>
       send("POST", `/service-accounts/${segment(account.id)}/actions/untrust`, {
         provider,

@@ -70,7 +70,7 @@ export function Audit() {
         null,
         search
           ? `No audit record matches ${search}`
-          : "Every change that somebody asks for is recorded here.",
+          : "No audit records yet. Every requested change is recorded here.",
       ),
     h(
       "ul",
@@ -81,7 +81,7 @@ export function Audit() {
     listed &&
       listed.length >= LAST &&
       shown.length <= count &&
-      h("p", { class: "quiet" }, `These are the newest ${LAST}. The export has all.`),
+      h("p", { class: "quiet" }, `Showing the latest ${LAST}. Export to get all records.`),
   );
 }
 
@@ -109,7 +109,7 @@ function Record({ record }) {
           ? h(
               "span",
               null,
-              h(Badge, { look: "bad", icon: "lock" }, "Refused"),
+              h(Badge, { look: "bad", icon: "lock" }, "Denied"),
               ` ${record.object}`,
               count > 1 && ` · ${count} times`,
             )
@@ -119,16 +119,16 @@ function Record({ record }) {
       changes.length > 0 && h(Changes, { changes }),
       h(Facts, {
         facts: [
-          ["When", fullTime(record.at)],
-          ["From", record.address],
+          ["Time", fullTime(record.at)],
+          ["Source address", record.address],
           ["Action", record.action],
           ["Object", refused ? record.object : h(Named, object)],
-          ["Id", refused ? "" : record.object],
-          ["Refused", refused && `${refused}, ${counted(count, "time")}`],
+          ["ID", refused ? "" : record.object],
+          ["Denied", refused && `${refused}, ${counted(count, "time")}`],
           ["Tenant", record.tenant],
           ["Account", record.account],
           ["Request", record.request_id],
-          ["Link", record.link && h("code", null, record.link)],
+          ["Chain hash", record.link && h("code", null, record.link)],
         ],
       }),
     ),
@@ -171,13 +171,13 @@ function Value({ value }) {
 function Verification() {
   const [answer, setAnswer] = useState(/** @type {AuditVerification | null} */ (null));
   const verify = () =>
-    attempt("Check the audit records", async () =>
+    attempt("Verify audit log", async () =>
       setAnswer(await get("/audit-records/verification")),
     );
   const button = h(
     Button,
     { not: forbidden("cluster:read"), onClick: verify },
-    answer ? "Check again" : "Check them",
+    answer ? "Verify again" : "Verify",
   );
   if (!answer) {
     return h(
@@ -186,7 +186,7 @@ function Verification() {
       h(
         "span",
         { class: "quiet" },
-        "Each record is tied to the one before, so that a missing or changed one is found. ",
+        "Records form a hash chain, so missing or altered records can be detected. ",
       ),
       button,
     );
@@ -195,8 +195,8 @@ function Verification() {
     return h(
       Band,
       { look: "good", actions: button },
-      `${counted(answer.checked, "record")} checked: none is missing, none was changed.`,
-      h("small", null, "Last link: ", h("code", null, answer.chain)),
+      `${counted(answer.checked, "record")} verified: none missing or altered.`,
+      h("small", null, "Latest hash: ", h("code", null, answer.chain)),
     );
   }
   return h(
@@ -205,9 +205,9 @@ function Verification() {
     h(
       "strong",
       null,
-      `${counted(answer.faults.length, "fault")} in ${counted(answer.checked, "record")}. `,
+      `${counted(answer.faults.length, "error")} in ${counted(answer.checked, "record")}. `,
     ),
-    "Ask the other replicas, each at its own address: every one has its own copy.",
+    "Each replica keeps its own copy. Open the console on the other replicas to verify theirs.",
     h(
       "ul",
       null,

@@ -66,7 +66,7 @@ export function Events() {
           pressed: held !== null,
           onClick: () => setHeld(held ? null : all),
         },
-        held ? `Go on${missed ? ` (${missed} new)` : ""}` : "Pause",
+        held ? `Resume${missed ? ` (${missed} new)` : ""}` : "Pause",
       ),
     ),
     h(ProblemBand, { problem, retry: reload }),
@@ -78,7 +78,7 @@ export function Events() {
         null,
         search
           ? `No event matches ${search}`
-          : "Everything that happens to VMs and nodes is listed here.",
+          : "No events yet.",
       ),
     h(
       "ul",

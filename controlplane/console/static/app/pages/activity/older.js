@@ -44,8 +44,8 @@ export function Older({ search, known, add }) {
   return [
     h(ProblemBand, { key: "problem", problem }),
     hasEnded
-      ? h("p", { key: "end", class: "quiet" }, "These are all that the cluster remembers.")
-      : h(Button, { key: "older", onClick: read }, "Look for older ones"),
+      ? h("p", { key: "end", class: "quiet" }, "No older operations are retained.")
+      : h(Button, { key: "older", onClick: read }, "Load older operations"),
   ];
 }
 

@@ -100,8 +100,8 @@ function useWaits(all, version) {
 /** @param {{search: string}} props */
 function Nothing({ search }) {
   if (!search)
-    return h(Empty, null, "Every change that takes a while is listed here, with how far it is.");
-  const clear = h(Button, { onClick: () => setQuery({ q: "", state: "" }) }, "Clear the search");
+    return h(Empty, null, "No operations yet. Long-running tasks and their progress appear here.");
+  const clear = h(Button, { onClick: () => setQuery({ q: "", state: "" }) }, "Clear search");
   return h(Empty, { action: clear }, `No recent operation matches ${search}`);
 }
 
@@ -152,7 +152,7 @@ function Line({ operation, moves, waits }) {
         h(Route, { operation }),
         operation.kind === "cluster.rebalance" && [
           " · ",
-          h("a", { href: "/balance" }, "see Balance"),
+          h("a", { href: "/balance" }, "see Load balancing"),
         ],
         operation.kind === "cluster.selftest" && [
           " · ",
@@ -211,7 +211,7 @@ function Now({ operation, waits }) {
     h(
       "span",
       { class: "quiet" },
-      awaited ? `waits for ${awaited}` : figuresOf(figures) || now?.detail,
+      awaited ? `waiting for ${awaited}` : figuresOf(figures) || now?.detail,
     ),
   );
 }
@@ -234,7 +234,7 @@ function Fault({ error }) {
             h("li", null, h("strong", null, each.pointer.split("/").at(-1)), ` ${each.message}`),
           ),
       ),
-    todo && h("p", null, h("strong", null, "Do: "), todo),
+    todo && h("p", null, h("strong", null, "Fix: "), todo),
   );
 }
 
@@ -259,7 +259,7 @@ function Steps({ operation, moves, waits }) {
     moves.length > 0 &&
       h(
         "ul",
-        { class: "operations", "aria-label": "Started by it" },
+        { class: "operations", "aria-label": "Child operations" },
         moves.map((each) => h(Line, { key: each.id, operation: each, moves: [], waits })),
       ),
     h("p", { class: "quiet" }, h("code", null, operation.id)),

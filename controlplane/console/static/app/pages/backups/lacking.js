@@ -34,7 +34,7 @@ export function Lacking() {
       h(
         Band,
         { key: "without", look: "warn" },
-        `${counted(data.no_plan, "VM")} without a good backup, and in no plan: `,
+        `${counted(data.no_plan, "VM")} with no valid backup and no backup plan: `,
         h(Names, { items: without, count: data.no_plan }),
       ),
   ];
@@ -59,12 +59,12 @@ function NoBackupYet({ summary: { items, no_backup_yet: count, first_due_at: at 
 function BackedUp({ summary: { planned, backed_up: good, without_data: empty } }) {
   const all = `${counted(planned, "VM")} in a plan`;
   if (good === planned) {
-    return h(Band, { look: "good" }, `${all}: each has a good backup that is new enough.`);
+    return h(Band, { look: "good" }, `${all}: all backups are up to date.`);
   }
   return h(
     Band,
     { look: "info" },
-    `${all}: ${counted(good, "has", "have")} a good backup that is new enough.`,
+    `${all}: ${counted(good, "has", "have")} an up-to-date backup.`,
     empty > 0 && ` ${counted(empty, "has", "have")} nothing to back up: no disk, or never started.`,
   );
 }
@@ -75,13 +75,13 @@ function Late({ items, count }) {
   const shown = isWhole ? items : items.slice(0, ROWS_MAX);
   return h(
     Card,
-    { title: count === 1 ? "1 VM lacks backups" : `${count} VMs lack backups` },
+    { title: count === 1 ? "1 VM with backup problems" : `${count} VMs with backup problems` },
     h(
       Table,
       {
         wraps: true,
-        titles: ["VM", "", "Last good backup", "Target", "Why", ""],
-        label: "VMs that lack backups",
+        titles: ["VM", "", "Last good backup", "Target", "Reason", ""],
+        label: "VMs with backup problems",
       },
       shown.map((each) =>
         h(
@@ -91,7 +91,7 @@ function Late({ items, count }) {
           h("td", null, h(Lack, { lack: each.lack })),
           h("td", null, h(When, { at: each.last_at })),
           h("td", null, each.target_names.join(", ")),
-          h("td", null, each.detail ? sentence(each.detail) : "None was made in time"),
+          h("td", null, each.detail ? sentence(each.detail) : "No backup completed on schedule"),
           h(
             "td",
             { class: "row-actions" },

@@ -31,8 +31,8 @@ export function useBackups(vm) {
 export function BackupList({ answer, withVm }) {
   const { data, problem, reload } = answer;
   if (!data) return problem ? h(ProblemBand, { problem, retry: reload }) : h(Loading, { rows: 3 });
-  if (!data.items.length) return h(Empty, null, "There is no backup yet.");
-  const titles = ["Made", "Target", "Disks", "Added there", "Checked", ""];
+  if (!data.items.length) return h(Empty, null, "No backups yet.");
+  const titles = ["Created", "Target", "Disks", "New data", "Verification", ""];
   return [
     h(
       Table,
@@ -48,7 +48,8 @@ export function BackupList({ answer, withVm }) {
       h(
         "p",
         { key: "more", class: "quiet" },
-        `These are the newest ${counted(data.items.length, "backup")}. For all: novacron backup ls.`,
+        `Showing the latest ${counted(data.items.length, "backup")}. To list all: novacron ` +
+          "backup ls.",
       ),
   ];
 }
@@ -57,7 +58,7 @@ export function BackupList({ answer, withVm }) {
 function Row({ backup, withVm }) {
   const made = [
     h(Ago, { key: "at", at: backup.at }),
-    !backup.plan && h("small", { key: "plan", class: "quiet" }, " by hand"),
+    !backup.plan && h("small", { key: "plan", class: "quiet" }, " manual"),
     backup.many_moments && [" ", h(ManyMoments, { key: "moments" })],
     // A replica of 0.6 does not send this field.
     backup.missing_disks?.length > 0 && [
@@ -65,7 +66,7 @@ function Row({ backup, withVm }) {
       h(
         Badge,
         { key: "missing", look: "warn", icon: "alert" },
-        `Lacks ${backup.missing_disks.join(", ")}`,
+        `Missing ${backup.missing_disks.join(", ")}`,
       ),
     ],
   ];
@@ -88,20 +89,20 @@ function Row({ backup, withVm }) {
 
 /** Marks the copy that an import has made of a running guest. */
 export function ManyMoments() {
-  const title = "copied while its guest ran: it can be tried, but not restored";
-  return h(Badge, { look: "idle", title }, "Of many moments");
+  const title = "Copied while the guest was running: it can be tested, but not restored";
+  return h(Badge, { look: "idle", title }, "Not consistent");
 }
 
 /** @param {{backup: BackupView}} props */
 export function Checked({ backup }) {
   const { verification, check_failure: failure } = backup;
   if (!verification && failure) {
-    return h(Badge, { look: "warn", icon: "alert", title: failure.detail }, "The check failed");
+    return h(Badge, { look: "warn", icon: "alert", title: failure.detail }, "Could not verify");
   }
-  if (!verification) return h("span", { class: "quiet" }, "not yet");
+  if (!verification) return h("span", { class: "quiet" }, "not verified");
   const { problem, booted } = verification;
-  if (problem) return h(Badge, { look: "bad", icon: "cross", title: problem }, "Bad");
-  return h(Badge, { look: "good", icon: "check" }, booted ? "A guest started" : "Read as a whole");
+  if (problem) return h(Badge, { look: "bad", icon: "cross", title: problem }, "Failed");
+  return h(Badge, { look: "good", icon: "check" }, booted ? "Boot tested" : "Verified");
 }
 
 /** @param {{backup: BackupView}} props */
@@ -112,7 +113,7 @@ function Actions({ backup }) {
   /** @param {boolean} boot */
   const verify = (boot) => {
     const key = newKey();
-    return attempt(`Check the backup of ${name}`, () =>
+    return attempt(`Verify the backup of ${name}`, () =>
       send("POST", `${path}/actions/verify`, { boot }, { key }),
     );
   };
@@ -120,7 +121,8 @@ function Actions({ backup }) {
     const key = newKey();
     ask({
       title: `Delete the backup of ${name}?`,
-      text: "Later backups stay whole. Its vault refuses to delete what is younger than its own limit.",
+      text: "Later backups are not affected. The vault refuses to delete backups within its minimum " +
+        "retention period.",
       verb: "Delete",
       run: () => send("DELETE", path, undefined, { key }),
     });
@@ -131,15 +133,15 @@ function Actions({ backup }) {
     ...(verification?.screenshot
       ? [
           {
-            label: "See the guest that was started",
+            label: "Show boot test screenshot",
             not: forbidden("vms:console"),
             run: () =>
               void openDialog((close) => h(PictureDialog, { backup, at: verification.at, close })),
           },
         ]
       : []),
-    { label: "Check: read it as a whole", not, run: () => verify(false) },
-    { label: "Check: also start a guest of it", not, run: () => verify(true) },
+    { label: "Verify", not, run: () => verify(false) },
+    { label: "Verify with boot test", not, run: () => verify(true) },
     { label: "Delete…", icon: "cross", danger: true, not, run: remove },
   ];
   return [

@@ -14,7 +14,7 @@ import { Ago } from "../../parts/page.js";
 /** @param {{vm: {id: string, name: string}, look?: "primary", not?: string}} props */
 export function BackUpNow({ vm, look, not }) {
   const targets = table("backup-target").all();
-  const why = not || forbidden("vms:write") || (targets.length ? "" : "there is no target yet");
+  const why = not || forbidden("vms:write") || (targets.length ? "" : "add a backup target first");
   return h(
     Button,
     { look, not: why, label: `Back up now: ${vm.name}`, onClick: () => backUp(vm, targets) },
@@ -39,7 +39,7 @@ function backUp(vm, targets) {
         label: "Target",
         type: "choice",
         options: [
-          { value: "", label: "that of its plan" },
+          { value: "", label: "Backup plan's target" },
           ...targets.map((each) => ({ value: each.name, label: each.name })),
         ],
       },

@@ -24,7 +24,7 @@ export function PictureDialog({ backup, at, close }) {
   return h(
     Dialog,
     {
-      title: `${backup.vm_name}, checked on ${fullTime(at)}`,
+      title: `${backup.vm_name}, verified on ${fullTime(at)}`,
       onClose: close,
       wide: true,
       actions: h(Button, { look: "primary", onClick: close }, "Close"),

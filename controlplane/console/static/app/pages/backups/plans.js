@@ -31,12 +31,12 @@ export function Plans() {
   );
   return h(
     Card,
-    { title: "Plans", actions: add },
+    { title: "Backup plans", actions: add },
     listing({
       answer: answerOf(plans),
       label: "Backup plans",
-      head: ["Plan", "VMs", "When", "Targets", "Keeps", ""],
-      empty: h(Empty, null, "A plan backs VMs up by itself, and deletes old backups."),
+      head: ["Plan", "VMs", "Schedule", "Targets", "Retention", ""],
+      empty: h(Empty, null, "A backup plan backs up VMs on a schedule and prunes old backups."),
       row: (plan) => [
         [plan.name, plan.paused && [" ", h(Badge, { look: "warn", icon: "pause" }, "Paused")]],
         [`${plan.vms} `, selectorOf(plan)],
@@ -62,7 +62,7 @@ export function Plans() {
 /** @param {BackupPlanView} plan */
 function selectorOf(plan) {
   const tenants = plan.tenant_names.map((name) => `tenant ${name}`);
-  if (!tenants.length && !Object.keys(plan.labels).length) return "of all";
+  if (!tenants.length && !Object.keys(plan.labels).length) return "(all VMs)";
   return [h(Labels, { labels: plan.labels }), tenants.join(", ")];
 }
 
@@ -82,9 +82,9 @@ function keptOf(keep) {
 function itemsFor(plan) {
   const not = forbidden("backup-plans:write");
   const path = `/backup-plans/${segment(plan.id)}`;
-  const verb = plan.paused ? "Let it go on" : "Pause";
+  const verb = plan.paused ? "Resume" : "Pause";
   return [
-    { label: "Change…", not, run: () => edit(plan) },
+    { label: "Edit…", not, run: () => edit(plan) },
     {
       label: verb,
       icon: plan.paused ? "run" : "pause",
@@ -105,7 +105,7 @@ function itemsFor(plan) {
         const key = newKey();
         ask({
           title: `Delete the plan ${plan.name}?`,
-          text: "Its backups stay until somebody deletes them.",
+          text: "Existing backups are kept until you delete them.",
           verb: "Delete",
           run: () => send("DELETE", path, undefined, { key }),
         });
@@ -115,10 +115,10 @@ function itemsFor(plan) {
 }
 
 /** Open the form for a new plan, or for one that exists. @param {BackupPlanView | null} plan */
-function edit(plan) {
+export function edit(plan) {
   openForm({
-    title: plan ? `Change ${plan.name}` : "Add plan",
-    verb: plan ? "Change" : "Add",
+    title: plan ? `Edit ${plan.name}` : "Add plan",
+    verb: plan ? "Save" : "Add",
     values: plan ? valuesOf(plan) : NEW(),
     fields: [...(plan ? [] : [{ name: "name", label: "Name", required: true }]), ...FIELDS],
     send: (values, key) =>
@@ -135,45 +135,45 @@ const FIELDS = [
     label: "Targets",
     type: "chips",
     options: () => choices("backup-target"),
-    hint: "a second one is a second, independent copy",
+    hint: "Each target gets an independent copy.",
   },
   {
     name: "labels",
-    label: "Only VMs with the labels",
-    hint: "such as tier=gold; empty: all VMs",
+    label: "VM labels",
+    hint: "For example tier=gold. Leave empty for all VMs.",
   },
-  { name: "at", label: "Times of day", pointer: "/schedule/at", hint: "such as 02:00 14:00" },
+  { name: "at", label: "Start times", pointer: "/schedule/at", hint: "such as 02:00 14:00" },
   {
     name: "days",
-    label: "Only on",
+    label: "Days of week",
     type: "chips",
     pointer: "/schedule/days",
     options: DAYS.map((day) => ({ value: day, label: sentence(day) })),
-    hint: "none: every day",
+    hint: "Leave empty for every day.",
   },
   { name: "timezone", label: "Time zone", pointer: "/schedule/timezone" },
   ...KEPT.map((name) => ({
     name,
-    label: name === "last" ? "Keep the last backups" : `Keep ${name} backups`,
+    label: name === "last" ? "Keep last" : `Keep ${name}`,
     type: /** @type {const} */ ("number"),
     pointer: name === "last" ? ["/keep/last", "/keep"] : `/keep/${name}`,
   })),
   {
     name: "alarm",
-    label: "Alert after hours without a good backup",
+    label: "Alert if no valid backup for (hours)",
     type: "number",
     pointer: "/alarm_h",
   },
   {
     name: "verify",
-    label: "Check the newest backups every so many days",
+    label: "Verification interval in days",
     type: "number",
     pointer: "/verify_days",
-    hint: "0: never",
+    hint: "The latest backups are verified. 0 disables verification.",
   },
   {
     name: "boot",
-    label: "Check them also by starting a guest, in a closed network",
+    label: "Also run a boot test in an isolated network",
     type: "check",
     when: ({ verify }) => Number(verify) > 0,
   },

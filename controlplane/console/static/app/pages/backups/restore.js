@@ -83,7 +83,7 @@ function waysOf(backup) {
   return [
     { value: "new-vm", label: "as a new VM" },
     ...(backup.vm_exists
-      ? [{ value: "same-vm", label: `over ${backup.vm_name}, which has to be stopped` }]
+      ? [{ value: "same-vm", label: `overwrite ${backup.vm_name} (must be stopped)` }]
       : []),
     { value: "volume", label: "one disk, as a volume" },
   ];
@@ -101,12 +101,12 @@ function Details({ backup, choice, change, problem }) {
       h(
         "p",
         { key: "same", class: "quiet" },
-        "Its present disks stay as a snapshot until the guest was seen running.",
+        "The current disks are kept as a snapshot until the restored VM is running.",
       ),
     into !== "same-vm" &&
       h(TextField, {
         key: "name",
-        label: into === "volume" ? "Name of the volume" : "Name of the new VM",
+        label: into === "volume" ? "Volume name" : "New VM name",
         value: name,
         error: errorAt(problem, "/name"),
         onChange: (name) => change({ name }),
@@ -122,8 +122,8 @@ function Details({ backup, choice, change, problem }) {
       }),
       h(SelectField, {
         key: "attach",
-        label: "Attach it to",
-        hint: "to fetch files out of it",
+        label: "Attach to VM",
+        hint: "to recover individual files",
         value: attach,
         error: errorAt(problem, "/attach_to"),
         options: [
@@ -136,16 +136,17 @@ function Details({ backup, choice, change, problem }) {
     into !== "volume" &&
       h(CheckField, {
         key: "at-once",
-        label: "Start it within seconds",
-        hint: "Its disks are copied while it runs. Until then it needs the vault.",
+        label: "Live restore (start immediately)",
+        hint: "Disks are restored while the VM runs. The vault must stay online until the restore " +
+          "completes.",
         checked: atOnce,
         onChange: (atOnce) => change({ atOnce }),
       }),
     into === "new-vm" &&
       h(CheckField, {
         key: "keeps",
-        label: "Keep the old MAC and IP addresses",
-        hint: `Only if ${backup.vm_name} is gone for good.`,
+        label: "Keep the original MAC and IP addresses",
+        hint: `Use this only if ${backup.vm_name} will never run again.`,
         checked: keeps,
         onChange: (keeps) => change({ keeps }),
       }),
@@ -164,14 +165,14 @@ function Preview({ answer }) {
       h(
         Band,
         { look: "bad" },
-        "It cannot be restored so now:",
+        "Cannot restore with these settings:",
         h(
           "ul",
           null,
           planned.reasons.map((each) => h("li", null, each.message)),
         ),
       ),
-    !planned.reasons.length && where && h(Band, { look: "info" }, `Its disks come to ${where}.`),
+    !planned.reasons.length && where && h(Band, { look: "info" }, `The disks will be restored to ${where}.`),
     planned.placement && h(Candidates, { placement: planned.placement }),
   );
 }

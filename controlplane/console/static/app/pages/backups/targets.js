@@ -23,7 +23,7 @@ export function Targets() {
   useEffect(() => void table("backup-target").refresh(), [unusable]);
   const not =
     forbidden("backup-targets:write") ||
-    (vaults.length ? "" : "a target needs a vault: let one in first");
+    (vaults.length ? "" : "a target needs a vault: add one first");
   return h(
     Card,
     {
@@ -31,15 +31,15 @@ export function Targets() {
       actions: h(
         "span",
         { class: "buttons" },
-        h(Button, { not, onClick: adopt }, "Adopt one with backups"),
+        h(Button, { not, onClick: adopt }, "Adopt existing target"),
         h(Button, { look: "primary", icon: "plus", not, onClick: make }, "Add target"),
       ),
     },
     listing({
       answer: answerOf(table("backup-target")),
       label: "Backup targets",
-      head: ["Target", "Where", "Free", "", ""],
-      empty: h(Empty, null, "A target is a place for backups: a directory of a vault, or a host."),
+      head: ["Target", "Location", "Free", "", ""],
+      empty: h(Empty, null, "A target stores backups, in a directory on a vault or on an SSH host."),
       row: (target) => [
         target.name,
         [h("code", null, target.url), ` on vault ${target.vault_name}`],
@@ -54,10 +54,10 @@ export function Targets() {
             Button,
             {
               not: forbidden("backup-targets:write"),
-              label: `Forget ${target.name}`,
+              label: `Remove ${target.name}`,
               onClick: () => forget(target),
             },
-            "Forget…",
+            "Remove…",
           ),
         ),
       ],
@@ -71,8 +71,8 @@ const PLACE = [
   { name: "vault", label: "Vault", type: "choice", options: () => choices("vault") },
   {
     name: "url",
-    label: "Where",
-    hint: "a directory of the vault, such as /backup, or ssh://USER@HOST/DIRECTORY",
+    label: "Location",
+    hint: "a directory on the vault, such as /backup, or ssh://USER@HOST/DIRECTORY",
     required: true,
   },
 ];
@@ -87,7 +87,7 @@ function make() {
     title: "Add target",
     verb: "Add",
     fields: PLACE,
-    text: "The place has to be empty.",
+    text: "The location must be empty.",
     send: (values, key) => send("POST", "/backup-targets", placeOf(values), { key }),
     after: ({ name, passphrase }) =>
       showSecret(
@@ -97,12 +97,13 @@ function make() {
           ? h(
               "p",
               null,
-              "Losing it loses the backups: without it, nobody can read them once the vault is lost.",
+              "Store this passphrase safely. If the vault is lost, the backups cannot be " +
+                "decrypted without it.",
             )
           : h(
               Band,
               { look: "bad" },
-              `It was in an answer that was lost. Forget ${name}, and add it again.`,
+              `The response with the passphrase was lost. Remove ${name} and add it again.`,
             ),
       ),
   });
@@ -110,9 +111,10 @@ function make() {
 
 function adopt() {
   openForm({
-    title: "Adopt a target with backups",
+    title: "Adopt existing target",
     verb: "Adopt",
-    text: "After the loss of a vault or of the whole cell. With the name of a target that is listed here, the vault takes that over.",
+    text: "Recover existing backups after losing a vault or the whole cluster. If you enter the " +
+      "name of a listed target, the selected vault takes it over.",
     fields: [
       ...PLACE,
       { name: "passphrase", label: "Passphrase", type: "password", required: true },
@@ -128,10 +130,10 @@ function adopt() {
 function forget(target) {
   const key = newKey();
   ask({
-    title: `Forget the target ${target.name}?`,
-    text: "Its backups stay there. Who has the passphrase can adopt it again; the vault forgets it.",
+    title: `Remove the target ${target.name}?`,
+    text: "The backup data is not deleted. You need the passphrase to adopt the target again.",
     typed: target.name,
-    verb: "Forget",
+    verb: "Remove",
     run: () => send("DELETE", `/backup-targets/${segment(target.id)}`, undefined, { key }),
   });
 }

@@ -22,14 +22,14 @@ export function Vaults() {
   return h(
     Card,
     {
-      title: "Vaults",
-      actions: h(Button, { look: "primary", icon: "plus", not, onClick: letIn }, "Let a vault in"),
+      title: "Vaults (backup servers)",
+      actions: h(Button, { look: "primary", icon: "plus", not, onClick: addVault }, "Add vault"),
     },
     listing({
       answer: answerOf(table("vault")),
       label: "Vaults",
-      head: ["Vault", "Address", "Release", "Certificate ends", "", ""],
-      empty: h(Empty, null, "A vault is a machine that keeps backups, best not one of the nodes."),
+      head: ["Vault", "Address", "Version", "Certificate expires", "", ""],
+      empty: h(Empty, null, "A vault is a backup server, ideally separate from the nodes."),
       row: (vault) => [
         vault.name,
         vault.address,
@@ -39,7 +39,7 @@ export function Vaults() {
           ? h(Badge, { look: "bad", icon: "cross", title: vault.problem }, vault.problem)
           : vault.version
             ? h(Badge, { look: "good", icon: "check" }, "Ready")
-            : h(Badge, { look: "idle", icon: "wait" }, "Not reached yet"),
+            : h(Badge, { look: "idle", icon: "wait" }, "Not connected yet"),
         h(
           "span",
           { class: "buttons" },
@@ -54,12 +54,13 @@ export function Vaults() {
   );
 }
 
-function letIn() {
+function addVault() {
   openForm({
-    title: "Let a vault in",
+    title: "Add vault",
     verb: "Create token",
-    text: "The role vault of the playbooks installs a vault and lets it in. To do the second part by hand, create a token: it lets this vault in, once, within 15 minutes.",
-    fields: [{ name: "name", label: "Name of the vault", pointer: "/vault", required: true }],
+    text: "The Ansible role “vault” installs and enrols a vault. To enrol one manually, create a " +
+      "join token, which is valid for one use within 15 minutes.",
+    fields: [{ name: "name", label: "Vault name", pointer: "/vault", required: true }],
     send: ({ name }, key) => send("POST", "/join-tokens", { vault: name }, { key }),
     after: (token) => openDialog((close) => h(Command, { token, close })),
   });
@@ -74,7 +75,7 @@ function Command({ token, close }) {
   return h(
     Dialog,
     {
-      title: `Let ${token.vault} in`,
+      title: `Add vault ${token.vault}`,
       onClose: close,
       wide: true,
       actions: h(Button, { look: "primary", onClick: close }, "Close"),
@@ -89,7 +90,8 @@ function Command({ token, close }) {
     h(
       "p",
       { class: "quiet" },
-      `The token is shown only now. It works once, until ${time(token.expires_at)}.`,
+      "The token will not be shown again. It is valid for one use, until " +
+        `${time(token.expires_at)}.`,
     ),
   );
 }
@@ -99,7 +101,7 @@ function remove(vault) {
   const key = newKey();
   ask({
     title: `Remove the vault ${vault.name}?`,
-    text: "It must have no targets any more: let another vault adopt them, or forget them.",
+    text: "The vault must have no targets. Adopt them on another vault or remove them first.",
     verb: "Remove",
     run: () => send("DELETE", `/vaults/${segment(vault.id)}`, undefined, { key }),
   });

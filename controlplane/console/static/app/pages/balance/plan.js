@@ -18,13 +18,13 @@ export function Headline({ plan, vm }) {
   const kept = plan.broken.filter((each) => each.kept_by);
   return [
     h("p", { "aria-live": "polite" }, h("strong", null, sumOf(plan, vm))),
-    plan.left_out && h("p", null, "More moves would help: plan again after this run."),
+    plan.left_out && h("p", null, "More migrations would help. Recalculate after this run."),
     plan.notes.map((text) => h("p", { class: "quiet" }, h(Words, { text }))),
     kept.length > 0 &&
       h(
         Band,
         { look: "warn" },
-        h("strong", null, `${counted(kept.length, "VM goes", "VMs go")} on breaking a rule.`),
+        h("strong", null, `${counted(kept.length, "VM")} will still violate a rule.`),
         h(
           "ul",
           null,
@@ -46,12 +46,12 @@ export function Headline({ plan, vm }) {
 /** @param {RebalancePlanView} plan @param {string} [vm] */
 function sumOf(plan, vm) {
   const fits = plan.room_on && `${vm} fits on ${plan.room_on_name}`;
-  if (vm && !fits) return `No moves make room for ${vm}.`;
-  if (!plan.moves.length) return fits ? `${fits} already.` : "No VM would move.";
+  if (vm && !fits) return `Migrations cannot free enough capacity for ${vm}.`;
+  if (!plan.moves.length) return fits ? `${fits} already.` : "No migrations are planned.";
   const copied = gib(plan.moves.reduce((sum, move) => sum + (move.copy_gib ?? 0), 0));
   const [before, after] = [plan.unevenness_before.toFixed(3), plan.unevenness_after.toFixed(3)];
-  const result = fits ? `then ${fits}` : `unevenness goes from ${before} to ${after}`;
-  return `${counted(plan.moves.length, "move")}, ${copied} to copy; ${result}.`;
+  const result = fits ? `then ${fits}` : `imbalance changes from ${before} to ${after}`;
+  return `${counted(plan.moves.length, "migration")}, ${copied} to copy; ${result}.`;
 }
 
 /** @param {{plan: RebalancePlanView}} props */
@@ -61,10 +61,10 @@ export function PlanCards({ plan }) {
     plan.moves.length > 0 &&
       h(
         Card,
-        { title: "Moves, in their order" },
+        { title: "Planned migrations" },
         h(Rows, {
-          label: "Planned moves",
-          titles: ["VM", "Way", "To copy", "Brings"],
+          label: "Planned migrations",
+          titles: ["VM", "From → to", "To copy", "Benefit"],
           rows: plan.moves.map((move) => [
             move.name,
             wayOf(move),
@@ -79,7 +79,7 @@ export function PlanCards({ plan }) {
         { title: plan.moves.length ? "Why the other VMs stay" : "Why the VMs stay" },
         h(Rows, {
           label: "VMs that stay",
-          titles: ["VMs", "Why", "Such as"],
+          titles: ["VMs", "Reason", "Examples"],
           rows: plan.staying.map((each) => [
             each.count.toLocaleString("en"),
             h(Words, { text: each.message }),
@@ -101,11 +101,11 @@ function Nodes({ plan }) {
   }
   return h(Rows, {
     label: "Nodes before and after",
-    titles: ["Node", "Memory promised", "CPUs at their busiest"],
+    titles: ["Node", "Memory allocated", "Peak CPU usage"],
     rows: nodes.map((node) => [
       [
         h("a", { href: `/nodes/${segment(node.name)}` }, node.name),
-        !node.takes_part && h("span", { class: "quiet" }, " neither gives nor gets VMs"),
+        !node.takes_part && h("span", { class: "quiet" }, " excluded from load balancing"),
       ],
       change(`Memory of ${node.name}`, node.memory_before, node.memory_after),
       change(`CPUs of ${node.name}`, node.cpu_before, node.cpu_after),
@@ -119,12 +119,12 @@ function Nodes({ plan }) {
  * @param {number | null} after
  */
 function change(label, before, after) {
-  if (before === null || after === null) return h("span", { class: "quiet" }, "no figures");
+  if (before === null || after === null) return h("span", { class: "quiet" }, "no data");
   /** @param {number} value @param {string} when */
   const meter = (value, when) => [
     h(Meter, { value: Math.min(value, 1), max: 1, label: `${label} ${when}` }),
     // A bar ends at 100 %.
-    value > 1.005 && h("span", { class: "warn" }, `wants ${Math.round(value * 100)} %`),
+    value > 1.005 && h("span", { class: "warn" }, `demand ${Math.round(value * 100)} %`),
   ];
   return h(
     "span",
@@ -144,10 +144,10 @@ export function wayOf(move) {
 
 /** @param {MoveView} move */
 function brings(move) {
-  if (move.purpose === "repair") return `Repairs: ${move.reason}`;
-  if (move.purpose === "room") return "Makes room";
+  if (move.purpose === "repair") return `Fixes: ${move.reason}`;
+  if (move.purpose === "room") return "Frees capacity";
   const gain = move.gain ?? 0;
-  return sentence(`unevenness ${gain < 0 ? "+" : "−"}${Math.abs(gain).toFixed(3)}`);
+  return sentence(`imbalance ${gain < 0 ? "+" : "−"}${Math.abs(gain).toFixed(3)}`);
 }
 
 /**

@@ -13,10 +13,10 @@ import { Rows, wayOf } from "./plan.js";
 
 /** By the state of a move. @type {Record<string, [import("../../parts/badge.js").Look, string]>} */
 const STATES = {
-  done: ["good", "moved"],
-  dropped: ["idle", "dropped"],
+  done: ["good", "migrated"],
+  dropped: ["idle", "skipped"],
   failed: ["bad", "failed"],
-  moving: ["moving", "moving"],
+  moving: ["moving", "migrating"],
   waiting: ["idle", "waiting"],
 };
 
@@ -29,7 +29,7 @@ export function OpenRun({ run }) {
   const ended = run.moves.filter(({ state }) => state !== "waiting" && state !== "moving").length;
   return h(
     Card,
-    { title: `Under way: ${purposeOf(run)}` },
+    { title: `In progress: ${purposeOf(run)}` },
     h(
       "div",
       { class: "drain-bar" },
@@ -38,10 +38,10 @@ export function OpenRun({ run }) {
       h(
         "span",
         { class: "quiet" },
-        run.state === "cancelling" ? "being cancelled: moves under way finish" : `by ${run.by}`,
+        run.state === "cancelling" ? "cancelling after active migrations" : `by ${run.by}`,
       ),
       operation &&
-        h(CancelButton, { operation, title: "Moves under way finish, and nothing moves back" }),
+        h(CancelButton, { operation, title: "Active migrations finish. Completed ones are not reverted" }),
     ),
     h(
       "ul",
@@ -60,10 +60,10 @@ export function OpenRun({ run }) {
 export function EarlierRuns({ answer: { data, problem, reload } }) {
   return h(
     Card,
-    { title: "Earlier runs" },
+    { title: "History" },
     h(ProblemBand, { problem, retry: reload }),
     !data && !problem && h(Loading, { rows: 2 }),
-    data?.items.length === 0 && h(Empty, null, "No rebalancing has ended lately."),
+    data?.items.length === 0 && h(Empty, null, "No recent load balancing runs."),
     data?.items.map((run, index) =>
       h(
         "details",
@@ -89,11 +89,11 @@ function Outcomes({ run }) {
   return [
     error && h(Band, { look: "warn" }, h(Words, { text: error.detail || error.title })),
     run.notes.map((text) => h("p", null, h(Words, { text }))),
-    run.left_out && h("p", null, "More moves would help than one run makes."),
+    run.left_out && h("p", null, "This run reached its migration limit. Another run would help."),
     run.moves.length > 0 &&
       h(Rows, {
-        label: `Moves of ${run.id}`,
-        titles: ["VM", "Way", "State", "Why"],
+        label: `Migrations of ${run.id}`,
+        titles: ["VM", "From → to", "State", "Reason"],
         rows: run.moves.map((move) => {
           const [look, word] = STATES[move.state ?? ""] ?? ["idle", `${move.state}`];
           const why = sentence(move.outcome || move.reason || "");
@@ -105,9 +105,9 @@ function Outcomes({ run }) {
 
 /** @param {RebalanceView} run */
 function purposeOf({ order, for_vm_name }) {
-  if (order.for_vm) return `room for ${for_vm_name}`;
-  if (order.relieves) return "relief of a busy node";
-  return order.rules_only ? "repair of broken rules" : "evening out";
+  if (order.for_vm) return `freeing capacity for ${for_vm_name}`;
+  if (order.relieves) return "relieving an overloaded node";
+  return order.rules_only ? "fixing rule violations" : "balancing load";
 }
 
 /** Return the moves counted by state, such as "3 moved, 1 dropped". @param {readonly MoveView[]} moves */
@@ -116,5 +116,5 @@ function summaryOf(moves) {
     const count = moves.filter((move) => move.state === state).length;
     return count ? [`${count} ${word}`] : [];
   });
-  return parts.join(", ") || "no moves";
+  return parts.join(", ") || "no migrations";
 }

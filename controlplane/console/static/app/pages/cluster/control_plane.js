@@ -40,13 +40,14 @@ export function ControlPlane() {
       h(
         Band,
         { key: "leader", look: "bad" },
-        "No replica leads, so nothing can be changed. VMs run on. Look at the replicas' logs and at etcd's members below.",
+        "The cluster has no leader, so changes are not possible. VMs keep running. Check the " +
+          "replicas' logs and the etcd members below.",
       ),
     h(
       Card,
       {
         key: "replicas",
-        title: "Replicas",
+        title: "Replicas (control-plane servers)",
         actions: h(
           Button,
           {
@@ -55,13 +56,13 @@ export function ControlPlane() {
               (replicas.length < 2 ? "there is no other replica" : ""),
             onClick: stepDown,
           },
-          "Let another one lead",
+          "Change leader",
         ),
       },
       listing({
         answer: { data: { items: replicas }, problem: null, reload },
         label: "Replicas",
-        head: ["Name", "", "Address", "For agents", "Release"],
+        head: ["Name", "", "Address", "Agent address", "Version"],
         empty: h(Empty, null, "No replica is registered."),
         row: (replica) => [
           replica.name,
@@ -69,7 +70,7 @@ export function ControlPlane() {
             h(
               "span",
               null,
-              h(Badge, { look: "good", icon: "check" }, "Leads"),
+              h(Badge, { look: "good", icon: "check" }, "Leader"),
               " ",
               leader.since && h(Ago, { at: leader.since }),
             ),
@@ -84,38 +85,38 @@ export function ControlPlane() {
       Card,
       {
         key: "etcd",
-        title: "etcd, which holds the records",
+        title: "etcd (cluster database)",
         actions: h(
           Button,
           {
             not: forbidden("cluster:write"),
             onClick: () =>
-              attempt("Free space in etcd", () =>
+              attempt("Reclaim space in etcd", () =>
                 send("POST", "/cluster/actions/repair-store", {}),
               ),
           },
-          "Free space",
+          "Reclaim space",
         ),
       },
       h("p", { class: store.room === "enough" ? "quiet" : "warn" }, store.detail),
       listing({
         answer: { data: { items: members }, problem: null, reload },
-        label: "Members of etcd",
-        head: ["Member", "", "Size", "Release"],
-        empty: h(Empty, null, "No member answers."),
+        label: "etcd members",
+        head: ["Member", "", "Size", "Version"],
+        empty: h(Empty, null, "No etcd member is reachable."),
         row: (member) => [
           member.endpoint || member.id,
           member.reachable
             ? h(
                 "span",
                 null,
-                h(Badge, { look: "good", icon: "check" }, member.is_leader ? "Leads" : "Answers"),
+                h(Badge, { look: "good", icon: "check" }, member.is_leader ? "Leader" : "Online"),
                 member.alarms.map((alarm) => h("span", { class: "bad" }, ` ${alarm}`)),
               )
             : h(
                 "span",
                 null,
-                h(Badge, { look: "bad", icon: "cross" }, "Silent"),
+                h(Badge, { look: "bad", icon: "cross" }, "Unreachable"),
                 ` ${member.problem}`,
               ),
           member.reachable && `${bytes(member.db_in_use_bytes)} of ${bytes(member.db_size_bytes)}`,
@@ -125,12 +126,12 @@ export function ControlPlane() {
     ),
     h(
       Card,
-      { key: "facts", title: "This cell" },
+      { key: "facts", title: "This cluster" },
       h(Facts, {
         facts: [
           ["Name", cluster.cell],
-          ["Release", cluster.version],
-          ["Nodes", `${cluster.nodes.ready} heard, ${cluster.nodes.silent} silent`],
+          ["Version", cluster.version],
+          ["Nodes", `${cluster.nodes.ready} online, ${cluster.nodes.silent} unreachable`],
         ],
       }),
     ),
@@ -143,15 +144,16 @@ function RestoreBand({ restore }) {
   return h(
     Band,
     { look: "warn" },
-    `The cell was restored from a backup. Until these nodes have reported their VMs, none is started or moved: ${restore.waits_for.join(", ")}. `,
-    "If one never returns, confirm on its page that it is off.",
+    "The cluster was restored from a backup. No VMs are started or migrated until these nodes " +
+      `have reported their VMs: ${restore.waits_for.join(", ")}. `,
+    "If a node is permanently lost, confirm on its page that it is off.",
   );
 }
 
 function stepDown() {
   ask({
-    title: "Let another replica lead?",
-    text: "Changes wait for some seconds. VMs and their consoles are not touched.",
+    title: "Change the leader?",
+    text: "Changes pause for a few seconds. VMs and their consoles are not affected.",
     verb: "Step down",
     run: () => send("POST", "/cluster/actions/step-down", {}),
   });

@@ -27,21 +27,21 @@ export function Joining() {
       Card,
       {
         key: "admissions",
-        title: "Nodes and their certificates",
+        title: "Node certificates",
         actions: h(
           Button,
           { look: "primary", icon: "plus", not, onClick: () => joinNode(tokens.reload) },
-          "Let a node in",
+          "Add node",
         ),
       },
       listing({
         answer: admissions,
         label: "Admissions",
-        head: ["Node", "Address", "", "Certificate ends", ""],
+        head: ["Node", "Address", "", "Certificate expires", ""],
         empty: h(
           Empty,
           null,
-          "No node has joined with a token yet. Nodes that Ansible sets up do the same by themselves.",
+          "No node has joined with a token yet. The Ansible playbooks enrol nodes automatically.",
         ),
         row: (each) => [
           each.name,
@@ -54,12 +54,12 @@ export function Joining() {
     ),
     h(
       Card,
-      { key: "tokens", title: "Join tokens that are still good" },
+      { key: "tokens", title: "Unexpired join tokens" },
       listing({
         answer: tokens,
         label: "Join tokens",
-        head: ["For", "Good until", "By", ""],
-        empty: h(Empty, null, "A token lets one node in, once."),
+        head: ["For", "Expires", "Created by", ""],
+        empty: h(Empty, null, "No join tokens. Each token enrols one node."),
         row: (token) => [
           forWhom(token),
           fullTime(token.expires_at),
@@ -85,10 +85,10 @@ export function Joining() {
 /** @param {AdmissionView} admission */
 function admissionState(admission) {
   if (admission.revoked_at) {
-    return h(Badge, { look: "bad", icon: "lock", title: admission.reason }, "Shut out");
+    return h(Badge, { look: "bad", icon: "lock", title: admission.reason }, "Revoked");
   }
-  if (!admission.approved) return h(Badge, { look: "warn", icon: "wait" }, "Waits for approval");
-  return h(Badge, { look: "good", icon: "check" }, "Let in");
+  if (!admission.approved) return h(Badge, { look: "warn", icon: "wait" }, "Pending approval");
+  return h(Badge, { look: "good", icon: "check" }, "Enrolled");
 }
 
 /** @param {AdmissionView} admission @param {string} not @param {() => void} reload */
@@ -97,9 +97,10 @@ function admissionButtons(admission, not, reload) {
   if (admission.revoked_at) return null;
   const revoke = () =>
     openForm({
-      title: `Shut ${admission.name} out?`,
-      verb: "Shut out",
-      text: "Its certificates are refused at once. Its VMs run on, but nothing can be done with them until it is let in again.",
+      title: `Revoke the certificates of ${admission.name}?`,
+      verb: "Revoke",
+      text: "The node loses access immediately. Its VMs keep running, but cannot be managed until " +
+        "it is enrolled again.",
       fields: [{ name: "reason", label: "Reason" }],
       send: ({ reason = "" }, key) => send("POST", `${path}/revoke`, { reason }, { key }),
       after: () => reload(),
@@ -120,7 +121,7 @@ function admissionButtons(admission, not, reload) {
         },
         "Approve",
       ),
-    h(Button, { key: "revoke", look: "danger", not, onClick: revoke }, "Shut out"),
+    h(Button, { key: "revoke", look: "danger", not, onClick: revoke }, "Revoke"),
   ];
 }
 

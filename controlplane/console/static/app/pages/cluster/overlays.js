@@ -6,18 +6,20 @@ import { Ago, Band, Card, Facts, withPages } from "../../parts/page.js";
 
 /** @import { OvnService, ReplicaView } from "../../api" */
 
-const STEP_DOWN = "Meanwhile, let another replica lead";
+const STEP_DOWN = "Until then, make another replica the leader";
 
 /** Why changes wait, and what helps. @type {Record<string, (ovn: OvnService) => string>} */
 const WAITS = {
   starting: ({ replica }) => `The databases on ${replica} are starting.`,
   not_installed: ({ replica }) =>
-    `The leader ${replica} has no OVN: run the playbook site, which installs it. ${STEP_DOWN}.`,
+    `OVN is not installed on the leader ${replica}. Run the site playbook to install it. ` +
+      `${STEP_DOWN}.`,
   failed: ({ replica, why }) =>
-    `The databases on ${replica} do not start${why && `: ${why}`}. See the log of novacron-controlplane there. ${STEP_DOWN}.`,
+    `The databases on ${replica} failed to start${why && `: ${why}`}. See the log of novacron-controlplane there. ${STEP_DOWN}.`,
   too_new: ({ replica, release }) =>
-    `OVN ${release} on ${replica} would stop all traffic of older nodes: upgrade those that the overview names. ${STEP_DOWN}, if one has the older OVN.`,
-  recovering: () => "Nodes have yet to report after the restore.",
+    `OVN ${release} on ${replica} would stop all traffic on older nodes. Upgrade the nodes ` +
+      `listed on the Overview. ${STEP_DOWN}, if one has the older OVN.`,
+  recovering: () => "Waiting for nodes to report after the restore.",
 };
 
 /** @param {{ovn: OvnService, replicas: ReplicaView[]}} props */
@@ -30,7 +32,7 @@ export function Overlays({ ovn, replicas }) {
   const lacking = isServed && names(false);
   return h(
     Card,
-    { title: "Databases of overlay networks" },
+    { title: "Overlay network databases" },
     !isServed && h(Waits, { ovn }),
     h(Facts, {
       facts: [
@@ -61,7 +63,7 @@ function Waits({ ovn }) {
   return h(
     Band,
     { look: ovn.state === "starting" ? "info" : "warn" },
-    h("strong", null, "Guests go on, but changes wait."),
+    h("strong", null, "Guest traffic continues, but network changes are pending."),
     h("div", null, WAITS[ovn.state]?.(ovn)),
     h(
       "small",

@@ -39,7 +39,8 @@ export function Selftest() {
       h(
         "p",
         null,
-        "Tests every node and pool with a small VM of its own, and compares the guest's checksums after each operation. It touches no other VM, and deletes its own.",
+        "Tests every node and pool with a small temporary VM, and verifies the guest's " +
+          "checksums after each operation. Other VMs are not affected.",
       ),
       h(ProblemBand, { problem, retry: reload }),
       !data && !problem && h(Loading, { rows: 2 }),
@@ -75,7 +76,7 @@ function Report({ report }) {
         Band,
         { look: "bad" },
         h("strong", null, `${sentence(check.kind)} on ${check.place} failed: `),
-        `${check.detail}. Remedy: ${check.remedy}.`,
+        `${check.detail}. Fix: ${check.remedy}.`,
       ),
     ),
     report.error &&

@@ -2,6 +2,7 @@
 
 import { h } from "../../../vendor/ui.js";
 import { send } from "../../core/api.js";
+import { sentence } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { forbidden } from "../../core/session.js";
 import { Button } from "../../parts/button.js";
@@ -21,17 +22,17 @@ export function Settings() {
       Card,
       {
         key: "cpu",
-        title: "CPU of guests",
-        actions: h(Button, { not, onClick: () => changeModel(settings, reload) }, "Change"),
+        title: "Default CPU model",
+        actions: h(Button, { not, onClick: () => changeModel(settings, reload) }, "Edit"),
       },
       h(Facts, {
         facts: [
-          ["Model", settings.cpu_model || "the oldest, until one is chosen"],
-          ["Best for all", settings.cpu_baseline],
-          ["Lowered by", settings.cpu_lowered_by.join(", ")],
-          ["Cannot give it", settings.cpu_lacking.join(", ")],
+          ["Model", settings.cpu_model || "not set: the oldest model is used"],
+          ["Best common model", settings.cpu_baseline],
+          ["Limited by", settings.cpu_lowered_by.join(", ")],
+          ["Unsupported on", settings.cpu_lacking.join(", ")],
           [
-            "After a restart",
+            "Pending restart",
             settings.restart_count
               ? `${settings.restart_count} VMs get a better CPU once they are stopped and started`
               : "",
@@ -44,18 +45,18 @@ export function Settings() {
     settings.webhook_hosts && h(WebhookHosts, { key: "webhooks", settings, not, reload }),
     h(
       Card,
-      { key: "limits", title: "Times and limits" },
+      { key: "limits", title: "Timeouts and limits" },
       listing({
         answer: { data: { items: settings.limits }, problem: null, reload },
         label: "Limits",
-        head: ["Setting", "Value", "Default", "What it is for", ""],
-        empty: h(Empty, null, "There are none."),
+        head: ["Setting", "Value", "Default", "Description", ""],
+        empty: h(Empty, null, "No settings."),
         row: (limit) => [
           h("code", null, limit.name),
           h("span", { class: limit.value === limit.default ? "" : "warn" }, shown(limit.value)),
           shown(limit.default),
           limit.reason,
-          h(Button, { not, onClick: () => changeLimit(limit, reload) }, "Change"),
+          h(Button, { not, onClick: () => changeLimit(limit, reload) }, "Edit"),
         ],
       }),
     ),
@@ -67,12 +68,12 @@ function ProxySettings({ settings, not, reload }) {
   return h(
     Card,
     {
-      title: "Name and proxies",
-      actions: h(Button, { not, onClick: () => changeProxy(settings, reload) }, "Change"),
+      title: "Public URL and proxies",
+      actions: h(Button, { not, onClick: () => changeProxy(settings, reload) }, "Edit"),
     },
     h(Facts, {
       facts: [
-        ["Public URL", settings.public_url || "none: each replica names its own address"],
+        ["Public URL", settings.public_url || "none: each replica uses its own address"],
         ["Trusted proxies", settings.trusted_proxies.join(", ") || "none"],
       ],
     }),
@@ -82,10 +83,11 @@ function ProxySettings({ settings, not, reload }) {
 /** @param {SettingsView} settings @param {() => unknown} reload */
 function changeProxy(settings, reload) {
   openForm({
-    title: "Name and proxies",
-    verb: "Change",
+    title: "Public URL and proxies",
+    verb: "Save",
     values: { url: settings.public_url, proxies: settings.trusted_proxies.join(" ") },
-    text: "Links, consoles, sign-on and alerts use the URL. Enter a new one at the identity providers, too.",
+    text: "Links, consoles, SSO and alerts use this URL. If you change it, also update your " +
+      "identity providers.",
     fields: [
       {
         name: "url",
@@ -96,7 +98,7 @@ function changeProxy(settings, reload) {
       {
         name: "proxies",
         label: "Trusted proxies",
-        hint: "addresses or subnets; X-Forwarded-For counts from these alone",
+        hint: "Addresses or subnets from which X-Forwarded-For is trusted.",
         pointer: "/proxy/trusted_proxies",
       },
     ],
@@ -115,8 +117,8 @@ function WebhookHosts({ settings, not, reload }) {
   return h(
     Card,
     {
-      title: "Webhooks of tenants",
-      actions: h(Button, { not, onClick: () => changeHosts(settings, reload) }, "Change"),
+      title: "Tenant webhooks",
+      actions: h(Button, { not, onClick: () => changeHosts(settings, reload) }, "Edit"),
     },
     h(Facts, { facts: [["Allowed hosts", hosts]] }),
   );
@@ -125,10 +127,11 @@ function WebhookHosts({ settings, not, reload }) {
 /** @param {SettingsView} settings @param {() => unknown} reload */
 function changeHosts(settings, reload) {
   openForm({
-    title: "Webhooks of tenants",
-    verb: "Change",
+    title: "Tenant webhooks",
+    verb: "Save",
     values: { hosts: settings.webhook_hosts.join(" ") },
-    text: "Tenants' webhooks lead only to these hosts. One whose host you remove gets nothing more, until you allow it again.",
+    text: "Tenant webhooks can send only to these hosts. Removing a host stops deliveries to it " +
+      "until you allow it again.",
     fields: [
       {
         name: "hosts",
@@ -148,10 +151,11 @@ function changeHosts(settings, reload) {
 /** @param {SettingsView} settings @param {() => unknown} reload */
 function changeModel(settings, reload) {
   openForm({
-    title: "CPU of guests",
-    verb: "Change",
+    title: "Default CPU model",
+    verb: "Save",
     values: { model: settings.cpu_model },
-    text: "VMs get it at their next start. auto: the best that all nodes have now.",
+    text: "Applies at each VM's next start. Enter “auto” for the best model that all current nodes " +
+      "support.",
     fields: [{ name: "model", label: "Model", pointer: "/cpu_model", required: true }],
     send: ({ model }, key) => send("PATCH", "/cluster/settings", { cpu_model: model }, { key }),
     after: () => reload(),
@@ -163,9 +167,9 @@ function changeLimit(limit, reload) {
   const path = limit.name.split(".");
   openForm({
     title: limit.name,
-    verb: "Change",
+    verb: "Save",
     values: { value: limit.value },
-    text: `${limit.reason} Empty restores the default, ${shown(limit.default)}.`,
+    text: `${sentence(limit.reason)}. Leave empty for the default (${shown(limit.default)}).`,
     fields: [
       {
         name: "value",

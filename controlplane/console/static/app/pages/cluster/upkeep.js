@@ -16,11 +16,12 @@ export function Maintenance() {
     { class: "columns" },
     h(
       Card,
-      { title: "Backup" },
+      { title: "Configuration backup" },
       h(
         "p",
         null,
-        "A backup holds the control plane's records: VMs, networks, users. It holds no disks. Keep it where the cluster's death cannot reach it.",
+        "Contains the cluster configuration, such as VMs, networks and users, but no disks. " +
+          "Store it outside the cluster.",
       ),
       h(
         "p",
@@ -29,11 +30,11 @@ export function Maintenance() {
           ? h(
               "a",
               { class: "button", href: `${BASE}/cluster/backup`, download: "" },
-              "Download a backup now",
+              "Download backup",
             )
-          : h(Button, { not: forbidden("cluster:backup") }, "Download a backup now"),
+          : h(Button, { not: forbidden("cluster:backup") }, "Download backup"),
       ),
-      h("p", { class: "quiet" }, "novacron cluster restore brings a cell back from it."),
+      h("p", { class: "quiet" }, "To restore it, run novacron cluster restore."),
     ),
     h(
       Card,
@@ -43,7 +44,8 @@ export function Maintenance() {
             h(
               Band,
               { key: "band", look: "warn" },
-              "The new release runs, and its new features wait. Until you finalize, the way back to the old release is open.",
+              "The new release is running. Its new features are disabled until you finalize, " +
+                "and you can still roll back.",
             ),
             h(
               "ul",
@@ -56,21 +58,21 @@ export function Maintenance() {
                 key: "go",
                 not:
                   forbidden("cluster:write") ||
-                  (cluster.upgrade_blockers.length ? "some still run the old release" : ""),
+                  (cluster.upgrade_blockers.length ? "some components still run the old release" : ""),
                 onClick: finalize,
               },
-              "Finalize the upgrade",
+              "Finalize upgrade",
             ),
           ]
-        : h("p", null, `All run release ${cluster.version}, with all its features.`),
+        : h("p", null, `The cluster runs release ${cluster.version}. No upgrade is pending.`),
     ),
   );
 }
 
-function finalize() {
+export function finalize() {
   ask({
     title: "Finalize the upgrade?",
-    text: "From then on the cell cannot go back to the old release.",
+    text: "After finalizing, you cannot roll back to the previous release.",
     verb: "Finalize",
     run: () => send("POST", "/cluster/actions/finalize-upgrade", {}),
   });

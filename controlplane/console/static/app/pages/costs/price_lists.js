@@ -23,18 +23,18 @@ const LISTS_SHOWN = 500;
 
 /** The prices that are one number: field, what is charged, and for how long. */
 const SINGLE = /** @type {const} */ ([
-  ["vcpu_hour", "A vCPU", "an hour"],
-  ["memory_gib_hour", "A GiB of memory", "an hour"],
-  ["address_month", "An address", "a month"],
+  ["vcpu_hour", "vCPU", "per hour"],
+  ["memory_gib_hour", "GiB of memory", "per hour"],
+  ["address_month", "IP address", "per month"],
 ]);
 /** The prices by name: field, what is charged, for how long, and an example. */
 const NAMED = /** @type {const} */ ([
-  ["disk_gib_month", "A GiB of disk in pool", "a month", "default=0.05 fast=0.12"],
-  ["snapshot_gib_month", "A GiB of snapshots in pool", "a month", "default=0.02"],
-  ["flavor_hour", "A VM of flavor", "an hour", "m.large=0.06; replaces vCPUs and memory"],
-  ["device_hour", "A device", "an hour", "gpu=0.90"],
-  ["label_hour", "Surcharge for label", "an hour", "os=windows=0.02"],
-  ["label_month", "Surcharge for label", "a month", "support=gold=15"],
+  ["disk_gib_month", "GiB of disk in pool", "per month", "default=0.05 fast=0.12"],
+  ["snapshot_gib_month", "GiB of snapshots in pool", "per month", "default=0.02"],
+  ["flavor_hour", "VM of flavor", "per hour", "m.large=0.06; replaces vCPUs and memory"],
+  ["device_hour", "Device", "per hour", "gpu=0.90"],
+  ["label_hour", "Surcharge for label", "per hour", "os=windows=0.02"],
+  ["label_month", "Surcharge for label", "per month", "support=gold=15"],
 ]);
 
 /** Return a value that changes whenever somebody adds or deletes a price list. */
@@ -50,7 +50,8 @@ export function PriceLists() {
     return h(
       Empty,
       null,
-      "A price list says what VMs and volumes cost from a month on. Without one, reports show what was held, but no costs.",
+      "A price list sets prices for VMs and volumes, starting in a given month. Without one, " +
+        "reports show allocated resources but no costs.",
     );
   }
   const lists = data.items.toSorted((one, other) => (one.first_month < other.first_month ? 1 : -1));
@@ -66,7 +67,7 @@ export function PriceLists() {
 function List({ list, isCurrent, reload }) {
   const not =
     forbidden("price-lists:write") ||
-    (list.first_month < thisMonth() ? "its first month is over, and reports rest on it" : "");
+    (list.first_month < thisMonth() ? "reports for past months depend on this price list" : "");
   const prices = [
     ...SINGLE.map(([name, what, time]) => [what, list[name], time]),
     ...NAMED.flatMap(([name, what, time]) =>
@@ -77,17 +78,17 @@ function List({ list, isCurrent, reload }) {
   return h(
     Card,
     {
-      title: [list.name, " ", isCurrent && h(Badge, { look: "good", icon: "check" }, "Counts now")],
+      title: [list.name, " ", isCurrent && h(Badge, { look: "good", icon: "check" }, "Active")],
       actions: h(
         Button,
         { look: "danger", not, label, onClick: () => remove(list, reload) },
         "Delete",
       ),
     },
-    h("p", { class: "quiet" }, `From ${monthName(list.first_month)}. ${list.description}`),
+    h("p", { class: "quiet" }, `Valid from ${monthName(list.first_month)}. ${list.description}`),
     h(
       Table,
-      { label: `Prices of ${list.name}`, titles: ["What", list.currency, "For"], figures: [1] },
+      { label: `Prices of ${list.name}`, titles: ["Item", list.currency, "Period"], figures: [1] },
       prices.map(([what, price, time]) =>
         h(
           "tr",
@@ -105,7 +106,7 @@ function List({ list, isCurrent, reload }) {
 function remove(list, reload) {
   ask({
     title: `Delete the price list ${list.name}?`,
-    text: `From ${monthName(list.first_month)} on, the list before it counts again, if there is one.`,
+    text: `The previous price list, if any, will apply from ${monthName(list.first_month)}.`,
     verb: "Delete",
     run: () => send("DELETE", `/price-lists/${segment(list.id)}`).then(reload),
   });
@@ -120,20 +121,21 @@ function create() {
   openForm({
     title: "Add price list",
     verb: "Add",
-    text: "A list never changes. Prices by the hour count while a VM runs, those by the month always. Leave out what is free.",
+    text: "Price lists cannot be edited later. Hourly prices apply while a VM is running; monthly " +
+      "prices always apply. Leave free items empty.",
     values: { first_month: thisMonth() },
     fields: [
       { name: "name", label: "Name", required: true, codes: ["name_taken"] },
       {
         name: "first_month",
-        label: "From",
-        hint: "a month, as 2027-01",
+        label: "Valid from",
+        hint: "a month, such as 2027-01",
         required: true,
       },
       {
         name: "backdate",
-        label: "Change the costs of past months",
-        hint: "a list that begins in the same month is replaced",
+        label: "Recalculate past months",
+        hint: "Replaces any price list that starts in the same month.",
         type: "check",
         when: ({ first_month: month }) => `${month}`.trim() < thisMonth(),
       },

@@ -23,9 +23,9 @@ const AMOUNTS = [
 ];
 /** @type {Record<string, string>} */
 const GAPS = {
-  not_begun: "the ledger had not begun",
-  unknown: "nobody could know what VMs held, as after a restore of the control plane",
-  missing: "no replica has the ledger's files",
+  not_begun: "usage was not being recorded yet",
+  unknown: "usage is unknown, for example after a control-plane restore",
+  missing: "the usage history (ledger) is missing on all replicas",
 };
 /** @type {Record<string, string>} */
 const TITLES = { tenant: "Tenant", vm: "VM or volume", flavor: "Flavor", day: "Day" };
@@ -44,9 +44,9 @@ export function Total({ report }) {
     h(
       "p",
       { class: "quiet" },
-      report.is_final ? "Final. " : `So far, until ${utcMinute(report.end)}. `,
-      list ? `By the price list ${list}.` : "No price list counts in this month.",
-      held.lost_hours > 0 && ` ${amount(held.lost_hours)} hours of VMs on lost nodes cost nothing.`,
+      report.is_final ? "Final. " : `Provisional, as of ${utcMinute(report.end)}. `,
+      list ? `Price list: ${list}.` : "No price list applies to this month.",
+      held.lost_hours > 0 && ` ${amount(held.lost_hours)} VM hours on failed nodes are not charged.`,
     ),
   ];
 }
@@ -57,7 +57,7 @@ export function Gaps({ report }) {
   return h(
     Band,
     { look: report.gaps.every((gap) => gap.reason === "not_begun") ? "info" : "warn" },
-    h("strong", null, "The report lacks a part of the month."),
+    h("strong", null, "Data is missing for part of this month."),
     report.gaps.map(({ start, end, reason }) =>
       h("div", null, `From ${utcMinute(start)} to ${utcMinute(end)}, ${GAPS[reason] ?? reason}.`),
     ),
@@ -67,13 +67,13 @@ export function Gaps({ report }) {
 /** @param {{report: CostsView}} props */
 export function Lines({ report }) {
   const { by, lines, rest, total, split, currency } = report;
-  if (!lines.length) return h(Empty, null, "The ledger has no VM and no volume in this month.");
+  if (!lines.length) return h(Empty, null, "No VM or volume usage was recorded in this month.");
   const amounts = AMOUNTS.filter(([name]) => report.held[name] > 0);
   const budgets = budgetsOf(report);
   const titles = [
     TITLES[by] ?? `Label ${by.replace("label:", "")}`,
     ...(total === null ? [] : [`Cost in ${currency}`]),
-    ...(split === null ? [] : ["Part of the bill"]),
+    ...(split === null ? [] : ["Invoice share"]),
     ...(budgets.size ? ["Budget"] : []),
     ...amounts.map(([, title]) => title),
   ];
@@ -106,7 +106,7 @@ export function Lines({ report }) {
 function nameOf(by, line, hasTenants) {
   if (by === "day") return dayName(line.key);
   if (!line.name)
-    return h("span", { class: "quiet" }, by === "flavor" ? "no flavor" : "no such label");
+    return h("span", { class: "quiet" }, by === "flavor" ? "no flavor" : "not labelled");
   const isVolume = by === "vm" && line.key.startsWith("volume-");
   const mayOpen = by === "vm" && !isVolume && !line.is_deleted && may("vms:read");
   // The VM may have another name by now.
@@ -131,7 +131,7 @@ export function Charges({ report }) {
     charges.length > 0 &&
       h(
         Card,
-        { title: "What is charged" },
+        { title: "Charges" },
         h(Items, { label: "Charges", items: charges, cost: report.total, currency }),
       ),
     unused && unused.items.length > 0 && h(Unused, { unused, currency }),
@@ -142,14 +142,14 @@ export function Charges({ report }) {
 function Unused({ unused, currency }) {
   return h(
     Card,
-    { title: "Unused room" },
-    h(Items, { label: "Unused room", items: unused.items, cost: unused.cost, currency }),
+    { title: "Unused capacity" },
+    h(Items, { label: "Unused capacity", items: unused.items, cost: unused.cost, currency }),
     h(
       "p",
       { class: "quiet" },
-      "Nodes and pools offered it, and no VM held it. It is not part of the month's total.",
+      "Capacity that was not allocated to any VM. It is not included in the total.",
       unused.days_unknown > 0 &&
-        ` The room of ${counted(unused.days_unknown, "day")} is not known.`,
+        ` Capacity data is missing for ${counted(unused.days_unknown, "day")}.`,
     ),
   );
 }
@@ -159,7 +159,7 @@ function Unused({ unused, currency }) {
  *   currency: string | null}} props
  */
 function Items({ label, items, cost, currency }) {
-  const titles = ["What", "Amount", ...(currency ? [`Cost in ${currency}`] : [])];
+  const titles = ["Item", "Amount", ...(currency ? [`Cost in ${currency}`] : [])];
   /** @param {string} name @param {string} held @param {string | null} price @param {string} [look] */
   const row = (name, held, price, look) =>
     h(

@@ -32,20 +32,20 @@ export function ForecastCard({ forecast, today }) {
       (!order || forecast.is_full) && h("p", null, h(Words, { text: forecast.outlook })),
       h(Facts, {
         facts: [
-          ["Promised", [text, h(Meter, { value: promised, max: limit, label: title, text })]],
+          ["Allocated", [text, h(Meter, { value: promised, max: limit, label: title, text })]],
           ["Used", used !== null && amount(used)],
-          ["Kept spare", spare > 0 && `${amount(spare)}, for lost nodes`],
+          ["Reserved", spare > 0 && `${amount(spare)} for HA`],
           ["Planned", added > 0 && `${amount(added)} more`],
-          ["Probably full", date(forecast.probably_full_on)],
-          ["Earliest (1 in 10)", date(forecast.earliest_full_on)],
+          ["Expected full", date(forecast.probably_full_on)],
+          ["Earliest (10 % risk)", date(forecast.earliest_full_on)],
           [
-            "Order by",
+            "Order hardware by",
             order &&
               h(
                 "strong",
                 { class: order <= today ? "warn" : "" },
                 dayName(order),
-                order < today && ", which is over",
+                order < today && " (overdue)",
               ),
           ],
         ],
@@ -59,7 +59,7 @@ export function ForecastCard({ forecast, today }) {
 function Curve({ forecast }) {
   const { past, past_from: from, ahead, resource } = forecast;
   if (!from || past.length < 2)
-    return h("p", { class: "quiet" }, "A chart needs two days in the ledger.");
+    return h("p", { class: "quiet" }, "The chart needs two days of history.");
   /** @param {number | null} value */
   const scaled = (value) => (value === null ? null : value * FACTORS[resource]);
   const at = [
@@ -71,16 +71,16 @@ function Curve({ forecast }) {
   /** @type {import("../../parts/chart.js").ChartLine[]} */
   const lines = [
     {
-      label: forecast.fills_by_use ? "used" : "promised",
+      label: forecast.fills_by_use ? "used" : "allocated",
       values: [...past.map(scaled), ...ahead.map(() => null)],
     },
     { label: "low", values: future("low"), colour: 4, look: "bottom" },
-    { label: "middle", values: future("middle"), colour: 4 },
+    { label: "median", values: future("middle"), colour: 4 },
     { label: "high", values: future("high"), colour: 4, look: "top" },
     { label: "limit", values: at.map(() => scaled(forecast.limit)), colour: 2, look: "dashed" },
   ];
   return h(Chart, {
-    title: ahead.length ? "The past, and 8 of 10 futures" : "The past",
+    title: ahead.length ? "History and forecast (80 % range)" : "History",
     at,
     lines,
     unit: resource === "vcpus" ? "count" : "bytes",
@@ -96,21 +96,21 @@ function Accuracy({ forecast }) {
     return h(
       "p",
       { class: "quiet" },
-      "The ledger is too young to say how far off such forecasts are.",
+      "Not enough history to measure forecast accuracy.",
     );
   }
   return h(
     Table,
     {
-      label: `How far off: ${subjectOf(forecast)}`,
-      titles: ["Tried in the last year", "Off by", "“Stays as it is”", "Truth in range"],
+      label: `Forecast accuracy: ${subjectOf(forecast)}`,
+      titles: ["Backtest (last year)", "Error", "No-growth error", "Within range"],
       figures: [1, 2, 3],
     },
     forecast.accuracy.map((each) =>
       h(
         "tr",
         null,
-        h("td", null, `${each.days_ahead} days ahead, ${counted(each.count, "time")}`),
+        h("td", null, `${each.days_ahead} days ahead, ${counted(each.count, "test")}`),
         [
           each.off_percent.toFixed(1),
           each.unchanged_off_percent.toFixed(1),

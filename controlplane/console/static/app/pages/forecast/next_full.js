@@ -25,14 +25,14 @@ export function verdictOf({ forecasts, made_on: today }) {
   if (first?.is_full) return { look: "bad", text: `${subjectOf(first)}: full now.` };
   if (first?.order_by && first.earliest_full_on) {
     const isLate = first.order_by <= today;
-    const order = isLate ? "Order now." : `Order by ${dayName(first.order_by)}.`;
+    const order = isLate ? "Order hardware now." : `Order hardware by ${dayName(first.order_by)}.`;
     const text = `${subjectOf(first)} may be full by ${dayName(first.earliest_full_on)}. ${order}`;
     return { look: isLate ? "warn" : "info", text };
   }
   const horizons = forecasts.map((each) => each.horizon_days).filter(Boolean);
-  if (!horizons.length) return { look: "info", text: "The ledger has too few days to look ahead." };
+  if (!horizons.length) return { look: "info", text: "Not enough history for a forecast yet." };
   const days = counted(Math.min(...horizons), "day");
   return horizons.length === forecasts.length
     ? { look: "good", text: `Nothing is likely to be full within ${days}.` }
-    : { look: "info", text: `No date within ${days}, but some have too few days to look ahead.` };
+    : { look: "info", text: `No shortage expected within ${days}, but some resources have too little history.` };
 }

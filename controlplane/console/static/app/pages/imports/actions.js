@@ -40,13 +40,13 @@ function itemsFor(record) {
   const item = (label, run) => ({ label, not, run: () => run(record) });
   const again = item(record.copy ? "Copy again" : "Copy", copyAgain);
   const start = item("Start…", () => openDialog((close) => h(StartDialog, { record, close })));
-  const back = item("Go back…", () => openDialog((close) => h(BackDialog, { record, close })));
-  const off = item("Confirm that the old guest is off…", confirmOff);
-  const change = item("Change the plan…", changePlan);
-  const trial = item("Try the copy, without a network", tryCopy);
+  const back = item("Roll back…", () => openDialog((close) => h(BackDialog, { record, close })));
+  const off = item("Confirm source VM is off…", confirmOff);
+  const change = item("Edit plan…", changePlan);
+  const trial = item("Boot test (isolated)", tryCopy);
   trial.not ||= record.copy ? "" : "there is no copy yet";
   /** @type {Item} */
-  const end = { ...item("End the import…", endImport), icon: "cross", danger: true };
+  const end = { ...item("End import…", endImport), icon: "cross", danger: true };
   if (record.operation) {
     const isFixed = tables.operation.rows.get(record.operation)?.value.cancellable === false;
     return {
@@ -83,7 +83,7 @@ function changePlan(record) {
 /** @param {ImportView} record */
 function tryCopy({ name, copy, tenant_name: tenant }) {
   const path = `/backups/${segment(copy?.id ?? "")}/actions/verify`;
-  return attempt(`Try the copy of ${name}`, () => send("POST", path, { boot: true }, { tenant }));
+  return attempt(`Test the copy of ${name}`, () => send("POST", path, { boot: true }, { tenant }));
 }
 
 /** The operation of a start belongs to the tenant of its VM. @param {ImportView} record */
@@ -98,12 +98,13 @@ function confirmOff(record) {
   const key = newKey();
   const path = `/imports/${segment(record.id)}/actions/confirm-off`;
   ask({
-    title: `Confirm that the old ${record.old_name} is off`,
+    title: `Confirm that the source VM ${record.old_name} is off`,
     text:
-      `Only if ${record.source_name} cannot be asked, and you have seen to it that the old guest ` +
-      "is off and stays off. Otherwise both guests run, with the same addresses. This is audited.",
+      `Use this only if ${record.source_name} is unreachable and you have made sure that the ` +
+        "source VM is off and stays off. Otherwise both VMs will run with the same addresses. " +
+        "This action is audited.",
     typed: record.name,
-    verb: "It is off",
+    verb: "Confirm power-off",
     run: () => send("POST", path, undefined, { key }),
   });
 }
@@ -115,9 +116,10 @@ function endImport(record) {
     title: `End the import of ${record.name}?`,
     text:
       record.phase === "started"
-        ? "The VM stays here, and the way back ends. The old VM stays at its source, off."
+        ? "The imported VM is kept, and rollback is no longer possible. The source VM stays " +
+          "powered off."
         : "No VM is deleted, here or at the source. A later import copies everything again.",
-    verb: "End",
+    verb: "End import",
     run: () => send("DELETE", `/imports/${segment(record.id)}`, undefined, { key }),
   });
 }

@@ -28,10 +28,10 @@ const HARDWARE = [
   },
   {
     name: "nic_model",
-    label: "Network cards",
+    label: "NIC model",
     values: ["virtio-net", "vmxnet3", "e1000", "e1000e"],
   },
-  { name: "windows", label: "Clock and devices for Windows", values: ["yes", "no"] },
+  { name: "windows", label: "Windows guest", values: ["yes", "no"] },
 ];
 
 /** @param {ImportSourceView} source @param {OldVm} vm @param {ImportView} [record] its import */
@@ -69,14 +69,14 @@ function CopyDialog({ source, vm, record, close }) {
       setValues({ ...values, [name]: value });
     },
   });
-  const unchanged = record ? "as in the last copy" : "as it is there";
+  const unchanged = record ? "as in the last copy" : "same as source";
   // The fields stay while a fault in them leaves the dialog without a plan.
   const isBare = plan?.kind === "disk" || !!values.disks || !!values.nic;
   const tenants = choices("tenant").filter((each) => each.value !== "default");
   const form = h(
     "form",
     { onSubmit: (/** @type {Event} */ event) => event.preventDefault() },
-    h(TextField, { label: "Name here", placeholder: plan?.name, ...bound("name") }),
+    h(TextField, { label: "VM name", placeholder: plan?.name, ...bound("name") }),
     h(SelectField, {
       label: "Tenant",
       // The API takes a request for the default tenant as one that keeps the import's.
@@ -97,33 +97,33 @@ function CopyDialog({ source, vm, record, close }) {
     ),
     isBare &&
       h(TextField, {
-        label: "Further disks",
-        hint: "their names or keys there, with commas between them",
+        label: "Additional disks",
+        hint: "comma-separated names or keys at the source",
         ...bound("disks"),
       }),
     isBare &&
       h(SelectField, {
-        label: "Network for its NIC",
+        label: "NIC network",
         options: networkChoices(record ? unchanged : "no NIC", usable.data?.items ?? []),
         ...bound("nic"),
       }),
     isBare &&
       !!values.nic &&
-      h(TextField, { label: "MAC address", hint: "the one that it had", ...bound("mac") }),
+      h(TextField, { label: "MAC address", hint: "the source VM's MAC address", ...bound("mac") }),
     h(TextField, {
-      label: "Pool for the disks",
+      label: "Storage pool",
       placeholder: plan?.spec?.disks[0]?.pool,
       ...bound("pool"),
     }),
     h(SelectField, {
       label: "Flavor",
-      hint: "its vCPUs and memory",
+      hint: "sets vCPUs and memory",
       options: choices("flavor", unchanged),
       ...bound("flavor"),
     }),
     h(TextField, {
       label: "Addresses",
-      hint: "those that the guest has by itself",
+      hint: "static IP addresses configured in the guest",
       ...bound("addresses"),
     }),
     h(
@@ -144,7 +144,7 @@ function CopyDialog({ source, vm, record, close }) {
       onClose: close,
       wide: true,
       actions: [
-        h("span", { class: "keys-hint quiet" }, "The old guest runs on, and notices nothing."),
+        h("span", { class: "keys-hint quiet" }, "The source VM keeps running."),
         h(Button, { onClick: close }, "Cancel"),
         h(Button, { look: "primary", not: whyNot(answer), onClick: run }, "Copy"),
       ],

@@ -59,17 +59,17 @@ function CopyManyDialog({ source, vms, leftOut, after, close }) {
       onClose: close,
       actions: [
         h(Button, { onClick: close }, outcomes.size ? "Close" : "Cancel"),
-        h(Button, { look: "primary", onClick: copy }, isOver ? "Try the others again" : "Copy"),
+        h(Button, { look: "primary", onClick: copy }, isOver ? "Retry failed" : "Copy"),
       ],
     },
     h(
       "p",
       null,
-      `They have ${bytes(data)} of data, which takes ${about(seconds)}. `,
+      `Copying ${bytes(data)} takes ${about(seconds)}. `,
       free !== null && `${source.target_name} has ${bytes(free)} free. `,
-      "Their guests run on, and notice nothing. ",
+      "The source VMs keep running. ",
       leftOut > 0 &&
-        `Left out, as templates, refused or imported already: ${counted(leftOut, "VM")}.`,
+        `Skipped (templates, blocked or already imported): ${counted(leftOut, "VM")}.`,
     ),
     h(
       "ul",
@@ -104,7 +104,7 @@ function Line({ plan, outcome }) {
       h("strong", null, plan.old_name),
       h("span", { class: "reasons" }, why ? sentence(why) : losses && `loses ${losses}`),
     ),
-    outcome === null && h(Badge, { look: "good", icon: "check" }, "Begun"),
-    outcome && h(Badge, { look: "bad", icon: "cross" }, "Refused"),
+    outcome === null && h(Badge, { look: "good", icon: "check" }, "Started"),
+    outcome && h(Badge, { look: "bad", icon: "cross" }, "Failed"),
   );
 }

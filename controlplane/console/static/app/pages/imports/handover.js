@@ -29,27 +29,29 @@ export function StartDialog({ record, close }) {
       close,
       action: "start",
       options: { at_once: atOnce, confirm_off: isOff },
-      title: `Start ${record.name} here`,
-      verb: isOff || isOfFiles(record) ? "Start here" : "Shut down there, start here",
-      limitHint: "It is never forced: if it takes longer, it runs on there.",
+      title: `Start imported VM ${record.name}`,
+      verb: isOff || isOfFiles(record) ? "Start VM" : "Shut down source and start",
+      limitHint: "If the timeout expires, the source VM keeps running. It is never forced off.",
     },
     h(
       "p",
       null,
       isOfFiles(record)
-        ? "Shut the old guest down yourself. The rest is then copied, and the VM starts here."
-        : "The old guest is shut down and locked, the rest is copied, and the VM starts here. " +
-            "If that fails before the start, the old guest runs again.",
+        ? "Shut down the source VM first. The remaining data is then copied and the imported VM " +
+          "starts."
+        : "The source VM is shut down and locked, the remaining data is copied, and the " +
+          "imported VM starts. If a step fails before the start, the source VM is restarted.",
     ),
     h(CheckField, {
-      label: "Start it at once",
-      hint: "Its disks follow while it runs. Until then it needs the vault.",
+      label: "Live import (start immediately)",
+      hint: "Disks are copied while the VM runs. The vault must stay online until the copy " +
+        "completes.",
       checked: atOnce,
       onChange: setAtOnce,
     }),
     h(CheckField, {
-      label: "I confirm that the old guest is off",
-      hint: "Only for files, and for a machine that is dead and stays off. This is audited.",
+      label: "I confirm that the source VM is off",
+      hint: "Only for file imports, or a failed source host that stays off. This action is audited.",
       checked: isOff,
       onChange: setOff,
     }),
@@ -65,16 +67,16 @@ export function BackDialog({ record, close }) {
       close,
       action: "back",
       options: {},
-      title: `Go back to the old ${record.old_name}`,
-      verb: "Go back",
-      limitHint: "After that, the guest here is stopped by force.",
+      title: `Roll back to the source VM ${record.old_name}`,
+      verb: "Roll back",
+      limitHint: "If the timeout expires, the imported VM is powered off.",
     },
     h(
       "p",
       null,
-      "The guest here is shut down for good. ",
-      isOfFiles(record) ? "Then you start the old one" : "Then the old one starts",
-      ", without anything that was written here.",
+      "The imported VM is shut down permanently. ",
+      isOfFiles(record) ? "You then start the source VM" : "The source VM then starts",
+      ", without the data written since the import.",
     ),
   );
 }
@@ -118,7 +120,7 @@ function HandoverDialog({ record, close, action, options, title, verb, limitHint
         children,
         (isBack || !isOfFiles(record)) &&
           h(TextField, {
-            label: "Seconds to shut down",
+            label: "Shutdown timeout in seconds",
             type: "number",
             min: 1,
             hint: limitHint,

@@ -24,15 +24,15 @@ import { PhaseOfImport } from "./words.js";
 
 /** @type {Record<string, string>} */
 const NEXT = {
-  copied: "Try the copy, then start the VM. The newer its copy is, the shorter it is down.",
-  started: "End the import to keep it here, or go back to the old guest.",
-  back: "The VM here keeps what was written to it, and does not start. To try again, delete it.",
+  copied: "Test the copy, then start the VM. A more recent copy means less downtime.",
+  started: "End the import to keep this VM, or roll back to the source VM.",
+  back: "The imported VM keeps its data but cannot start. Delete it to retry the import.",
 };
 
 /** @type {Record<string, string>} */
 const ALARMS = {
-  stranded: "No guest runs, and the old one may be locked.",
-  held: "The cluster was restored, and does not know which guest may run.",
+  stranded: "Neither VM is running, and the source VM may be locked.",
+  held: "After the cluster restore, it is unknown which of the two VMs may run.",
 };
 
 export function ImportList() {
@@ -41,11 +41,11 @@ export function ImportList() {
   const trialOf = trialsOfCopies();
   return h(
     Card,
-    { title: "VMs on their way in" },
+    { title: "VM imports" },
     h(ProblemBand, { problem, retry: reload }),
     !data && !problem && h(Loading, { rows: 3 }),
     data?.items.length === 0 &&
-      h("p", { class: "quiet" }, "None yet. An import begins with the copy of a VM at a source."),
+      h("p", { class: "quiet" }, "No imports yet. To begin, copy a VM from a source."),
     h(
       "ul",
       { class: "imports", "aria-label": "Imports" },
@@ -100,7 +100,7 @@ function Line({ record, trial }) {
       record.operation && h(Now, { record, id: record.operation }),
       h(NewestCopy, { record, trial }),
       record.failure &&
-        h(Band, { look: "bad" }, h("strong", null, "The last try failed: "), record.failure),
+        h(Band, { look: "bad" }, h("strong", null, "The last attempt failed: "), record.failure),
       h(Advice, { record }),
     ),
   );
@@ -138,17 +138,17 @@ function NewestCopy({ record, trial }) {
     h(
       "span",
       { class: "quiet" },
-      "Newest copy ",
+      "Latest copy ",
       h(Ago, { at: copy.at }),
       `, ${bytes(copy.read_bytes)} sent `,
     ),
     copy.many_moments && h(ManyMoments, {}),
     " ",
-    trial.isOpen ? "It is being tried…" : backup && h(Checked, { backup }),
+    trial.isOpen ? "Testing…" : backup && h(Checked, { backup }),
     !trial.isOpen &&
       check?.screenshot &&
       may("vms:console") &&
-      h(Button, { look: "quiet", onClick: show }, "See its screen"),
+      h(Button, { look: "quiet", onClick: show }, "Show screenshot"),
   );
 }
 
@@ -159,7 +159,7 @@ function Advice({ record }) {
   const { phase, advice, operation, old_runs_since: since } = record;
   if (isBad(record)) {
     const alarm = since
-      ? ["Somebody has started the old guest, seen ", h(Ago, { at: since }), "."]
+      ? ["The source VM was found running ", h(Ago, { at: since }), "."]
       : ALARMS[phase];
     return h(Band, { look: "bad" }, h("strong", null, alarm), h("div", null, sentence(advice)));
   }

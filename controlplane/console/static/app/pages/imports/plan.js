@@ -12,9 +12,9 @@ import { about, powerInWords } from "./words.js";
 
 /** Return why a request cannot be sent by its plan; empty if it can. @param {Answer} answer */
 export function whyNot({ plan, problem, isOld }) {
-  if (isOld) return "the plan is not here yet";
+  if (isOld) return "the plan is still loading";
   if (problem) return "there is no plan";
-  return plan?.faults.length ? "the plan has faults" : "";
+  return plan?.faults.length ? "the plan has errors" : "";
 }
 
 /** @param {{answer: Answer, source: string, retry: () => void}} props */
@@ -28,7 +28,7 @@ export function Plan({ answer, source, retry }) {
       "aria-label": "Plan",
       "aria-busy": isOld ? "true" : undefined,
     },
-    isOld && !plan && h(Band, { look: "info" }, `Asking ${source}. This can take a minute.`),
+    isOld && !plan && h(Band, { look: "info" }, `Querying ${source}. This can take a minute.`),
     !isOld && h(ProblemBand, { problem, retry }),
     plan && [
       h(Faults, { plan }),
@@ -47,7 +47,7 @@ function Faults({ plan }) {
   return h(
     Band,
     { look: "bad" },
-    h("strong", null, "This is refused:"),
+    h("strong", null, "Cannot continue:"),
     h(
       "ul",
       null,
@@ -65,13 +65,13 @@ function factsOf(plan) {
   const isMeasured = down > 0;
   const room = free === null ? "" : `; the target has ${bytes(free)} free`;
   return [
-    ["Old guest", `${plan.old_name}, ${powerInWords(plan.power)}`],
-    ["VM here", `${plan.name}${node ? `, on ${node} as things are now` : ""}`],
-    ["Room", isMeasured && `${bytes(plan.copy_bytes)} of data in ${gib(plan.size_gib)}${room}`],
-    ["The copy takes", isMeasured && plan.action === "import.copy" && about(plan.copy_s)],
+    ["Source VM", `${plan.old_name}, ${powerInWords(plan.power)}`],
+    ["Imported VM", `${plan.name}${node ? `, planned on ${node}` : ""}`],
+    ["Size", isMeasured && `${bytes(plan.copy_bytes)} of data in ${gib(plan.size_gib)}${room}`],
+    ["Copy time", isMeasured && plan.action === "import.copy" && about(plan.copy_s)],
     [
-      "Down at the start",
-      isMeasured && `${about(down)}; ${about(plan.down_at_once_s)} if it starts at once`,
+      "Downtime",
+      isMeasured && `${about(down)}; ${about(plan.down_at_once_s)} with live import`,
     ],
   ];
 }
@@ -80,7 +80,7 @@ function factsOf(plan) {
 function Losses({ plan }) {
   if (!plan.losses.length) return null;
   return [
-    h("h3", { key: "title" }, "What is lost"),
+    h("h3", { key: "title" }, "Not imported"),
     h(
       "ul",
       { key: "list" },
@@ -97,9 +97,9 @@ function AtSource({ plan, source }) {
   const lines = plan.at_source;
   if (!isCopy && !lines.length) return null;
   return [
-    h("h3", { key: "title" }, `What is done at ${source}`),
+    h("h3", { key: "title" }, `Changes on ${source}`),
     isCopy &&
-      h("div", { key: "copy" }, "A copy only reads.", lines.length > 0 && " The start, later:"),
+      h("div", { key: "copy" }, "Copying does not modify the source.", lines.length > 0 && " Starting the imported VM will run:"),
     h(
       "ul",
       { key: "list" },
@@ -113,7 +113,7 @@ function Parts({ plan }) {
   if (!plan.parts.length) return null;
   return h(
     Table,
-    { label: "What changes", titles: ["Part", "Was", "Becomes"] },
+    { label: "Configuration changes", titles: ["Component", "Source", "After import"] },
     plan.parts.map(({ part, was, becomes }) =>
       h(
         "tr",

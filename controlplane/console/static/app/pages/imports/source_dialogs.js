@@ -18,13 +18,13 @@ const PROBE = "/import-sources/actions/probe";
 export function addSource() {
   openForm({
     title: "Add source",
-    verb: "Read its host key",
-    text: "The target's vault goes there by ssh. The machine needs python3 and qemu-nbd.",
+    verb: "Fetch host key",
+    text: "The target's vault connects over SSH. The source host needs python3 and qemu-nbd.",
     fields: [
       { name: "name", label: "Name", required: true },
       {
         name: "url",
-        label: "Where",
+        label: "URL",
         hint: "proxmox://root@HOST, libvirt://root@HOST or files://USER@HOST/DIRECTORY",
         required: true,
       },
@@ -63,11 +63,11 @@ function NewKeyDialog({ wanted, shown, close }) {
       onClose: close,
       actions: [
         h(Button, { onClick: close, autofocus: true }, "Cancel"),
-        h(Button, { look: "primary", onClick: run }, "It is the same: add"),
+        h(Button, { look: "primary", onClick: run }, "Trust and add"),
       ],
     },
     h(ProblemBand, { problem }),
-    h("p", null, h("code", null, wanted.url), " shows this key:"),
+    h("p", null, h("code", null, wanted.url), " presented this key:"),
     h(Fingerprint, { shown }),
   );
 }
@@ -78,7 +78,7 @@ function Fingerprint({ shown }) {
   const command = `ssh-keygen -lf /etc/ssh/ssh_host_${kind ?? "ed25519"}_key.pub`;
   return [
     h("p", { key: "key", class: "secret" }, h("code", null, shown.fingerprint)),
-    h("p", { key: "how" }, "Compare it with what this command prints on that machine:"),
+    h("p", { key: "how" }, "Compare it with the output of this command on the source host:"),
     h(
       "p",
       { key: "command", class: "secret" },
@@ -99,11 +99,11 @@ export function showLine(source) {
     return h(
       Dialog,
       {
-        title: `Let the vault into ${source.name}`,
+        title: `Authorize the vault on ${source.name}`,
         onClose: close,
         actions: [
           h(Button, { onClick: close }, "Later"),
-          h(Button, { look: "primary", onClick: list }, "It is there: show VMs"),
+          h(Button, { look: "primary", onClick: list }, "Continue"),
         ],
       },
       h(
@@ -113,7 +113,7 @@ export function showLine(source) {
         h("code", null, "~/.ssh/authorized_keys"),
         " of the user in ",
         h("code", null, source.url),
-        ". Delete it there once the last import has ended.",
+        ". Remove it after the last import has ended.",
       ),
       h(
         "p",
@@ -149,23 +149,24 @@ function ChangedKeyDialog({ source, close }) {
       onClose: close,
       actions: [
         h(Button, { onClick: close, autofocus: true }, other ? "Cancel" : "Close"),
-        other && h(Button, { look: "danger", onClick: run }, "It is the same: trust it"),
+        other && h(Button, { look: "danger", onClick: run }, "Trust new key"),
       ],
     },
     h(ProblemBand, { problem }),
-    !shown && h(Band, { look: "info" }, "Reading the key that the machine shows now…"),
+    !shown && h(Band, { look: "info" }, "Fetching the current host key…"),
     shown instanceof ApiProblem
       ? h(ProblemBand, { problem: shown, retry: probe })
-      : shown && !other && h(Band, { look: "good" }, "The machine shows the confirmed key."),
+      : shown && !other && h(Band, { look: "good" }, "The host key matches the trusted key."),
     other && [
       h(
         Band,
         { look: "warn" },
-        "The machine shows another key. It was installed again, or another machine answers for it.",
+        "The host key has changed. Either the host was reinstalled, or a different host is " +
+          "responding.",
       ),
       h(Fingerprint, { shown: other }),
     ],
-    h(Facts, { facts: [["Confirmed key", h("code", null, source.fingerprint)]] }),
+    h(Facts, { facts: [["Trusted key", h("code", null, source.fingerprint)]] }),
   );
 }
 
@@ -182,15 +183,15 @@ export function changeDefaults(source, unmapped = [], after) {
     name: `network ${there}`,
     label: `Network for ${there}`,
     type: "choice",
-    options: () => networkChoices("none yet"),
+    options: () => networkChoices("not mapped"),
   }));
   const known = Object.entries(source.networks).map(([there, here]) => [`network ${there}`, here]);
   openForm({
     title: `Networks and pool for ${source.name}`,
-    verb: "Change",
-    text: "New imports get these, unless their plan says otherwise. Others keep their own.",
+    verb: "Save",
+    text: "Defaults for new imports. Existing imports are not changed.",
     values: { ...Object.fromEntries(known), pool: source.pool },
-    fields: [...fields, { name: "pool", label: "Pool for the disks", required: true }],
+    fields: [...fields, { name: "pool", label: "Storage pool", required: true }],
     send: (values, key) => {
       const pairs = networks.map((there) => [there, values[`network ${there}`] || null]);
       const order = { networks: Object.fromEntries(pairs), pool: values.pool.trim() };

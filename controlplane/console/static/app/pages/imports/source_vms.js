@@ -27,16 +27,16 @@ export function SourceVms({ source }) {
   const actions = h(
     "span",
     { class: "buttons" },
-    at && h("span", { class: "quiet" }, "asked ", h(Ago, { at })),
-    h(Button, { busy: isAsking, onClick: ask }, "Ask again"),
+    at && h("span", { class: "quiet" }, "updated ", h(Ago, { at })),
+    h(Button, { busy: isAsking, onClick: ask }, "Refresh"),
     h(Button, { look: "quiet", icon: "cross", label: "Hide these VMs", onClick: close }),
   );
   return h(
     Card,
-    { title: h("span", { ref: top }, `VMs at ${source.name}`), class: "source-vms", actions },
-    isAsking && h(Band, { look: "info" }, `Asking ${source.name}. This can take a minute.`),
+    { title: h("span", { ref: top }, `VMs on ${source.name}`), class: "source-vms", actions },
+    isAsking && h(Band, { look: "info" }, `Querying ${source.name}. This can take a minute.`),
     problem && h(Failure, { source, problem }),
-    plans?.length === 0 && h(Empty, null, "There are no VMs there."),
+    plans?.length === 0 && h(Empty, null, "No VMs found on this source."),
     !!plans?.length && h(VmTable, { source, plans, ask }),
   );
 }
@@ -76,13 +76,13 @@ function useVms(source) {
 function Failure({ source, problem }) {
   const not = forbidden("import-sources:write");
   return [
-    h(ProblemBand, { key: "problem", problem, title: `No list from ${source.name}` }),
+    h(ProblemBand, { key: "problem", problem, title: `Cannot list the VMs on ${source.name}` }),
     may("import-sources:write") &&
       h(
         "p",
         { key: "remedies", class: "buttons" },
-        h(Button, { onClick: () => showLine(source) }, "Line for authorized_keys…"),
-        h(Button, { not, onClick: () => checkHostKey(source) }, "Check the host key…"),
+        h(Button, { onClick: () => showLine(source) }, "Show SSH public key…"),
+        h(Button, { not, onClick: () => checkHostKey(source) }, "Check host key…"),
       ),
   ];
 }
@@ -128,8 +128,8 @@ function VmTable({ source, plans, ask }) {
       {
         key: "table",
         wraps: true,
-        label: `VMs at ${source.name}`,
-        titles: ["VM", "There", "Size", "Verdict", "Why", ""],
+        label: `VMs on ${source.name}`,
+        titles: ["VM", "Type and state", "Size", "Readiness", "Details", ""],
       },
       found.map((vm) => {
         const { key } = vm.plan;
@@ -158,7 +158,7 @@ function Unmapped({ source, found, ask }) {
   const all = [...new Set(fresh.flatMap(({ plan }) => unmappedNetworks(plan)))];
   const left = all.filter((there) => !Object.hasOwn(source.networks, there));
   if (left.length < all.length) {
-    return h(Band, { look: "info" }, "Networks were chosen since: ask again for new verdicts.");
+    return h(Band, { look: "info" }, "The network mapping has changed. Refresh to check again.");
   }
   if (!left.length) return null;
   const not = forbidden("import-sources:write");
@@ -167,9 +167,10 @@ function Unmapped({ source, found, ask }) {
     Band,
     {
       look: "warn",
-      actions: may("import-sources:write") && h(Button, { not, onClick }, "Choose networks…"),
+      actions: may("import-sources:write") && h(Button, { not, onClick }, "Map networks…"),
     },
-    `No network here stands for ${left.join(", ")} yet. The source remembers what a plan chooses.`,
+    `Unmapped source networks: ${left.join(", ")}. Mappings chosen in a plan are saved for ` +
+      "this source.",
   );
 }
 

@@ -34,7 +34,7 @@ export function Sources() {
         {
           wraps: true,
           label: "Import sources",
-          titles: ["Source", "Where", "Copies", "Imports", ""],
+          titles: ["Source", "URL", "Backup target", "Imports", ""],
         },
         data.items.map((source) => h(Row, { key: source.id, source })),
       ),
@@ -47,11 +47,11 @@ function NoSource({ lacksTarget }) {
   return h(
     Empty,
     { action: lacksTarget && toBackups },
-    "Bring VMs over from Proxmox VE, from libvirt, or from files such as OVA and VMDK. You see " +
-      "first what changes, copy them while they run, and have a way back. ",
-    lacksTarget && "The copies go into a backup target, and there is none yet: add one first.",
+    "Import VMs from Proxmox VE, libvirt, or files such as OVA and VMDK. Preview the changes, " +
+      "copy VMs while they run, and roll back if needed. ",
+    lacksTarget && "Imports are staged in a backup target. Add one first.",
     !lacksTarget &&
-      (may(WRITES) ? "Add the machine that has them." : "A cluster-admin adds their machine here."),
+      (may(WRITES) ? "Add a source to begin." : "Ask a cluster-admin to add a source."),
   );
 }
 
@@ -65,7 +65,7 @@ function Row({ source }) {
     null,
     h("th", { scope: "row" }, source.name),
     h("td", null, h("code", null, source.url)),
-    h("td", null, `to ${source.target_name}`),
+    h("td", null, source.target_name),
     h("td", null, counted(imports, "import")),
     h(
       "td",
@@ -99,8 +99,8 @@ function Row({ source }) {
 function itemsFor(source, imports) {
   const not = forbidden(WRITES);
   return [
-    { label: "Line for authorized_keys…", run: () => showLine(source) },
-    { label: "Check the host key…", not, run: () => checkHostKey(source) },
+    { label: "Show SSH public key…", run: () => showLine(source) },
+    { label: "Check host key…", not, run: () => checkHostKey(source) },
     { label: "Networks and pool…", not, run: () => changeDefaults(source) },
     {
       label: "Remove…",
@@ -117,7 +117,8 @@ function remove(source) {
   const key = newKey();
   ask({
     title: `Remove the source ${source.name}?`,
-    text: "Nothing changes there. Afterwards, delete the vault's line from its authorized_keys.",
+    text: "The source host is not changed. Afterwards, remove the vault's key from its " +
+      "authorized_keys.",
     verb: "Remove",
     run: () => send("DELETE", `/import-sources/${segment(source.id)}`, undefined, { key }),
   });

@@ -17,9 +17,9 @@ const PHASES = {
   copying: ["moving", "copy", "Copying"],
   copied: ["good", "check", "Copied"],
   starting: ["moving", "move", "Starting"],
-  started: ["good", "run", "Started here"],
-  "going-back": ["moving", "move", "Going back"],
-  back: ["idle", "left", "Went back"],
+  started: ["good", "run", "Started"],
+  "going-back": ["moving", "move", "Rolling back"],
+  back: ["idle", "left", "Rolled back"],
   stranded: ["bad", "alert", "Stranded"],
   held: ["bad", "lock", "Held"],
 };
@@ -27,15 +27,15 @@ const PHASES = {
 /** @type {Record<ImportVerdict, Sign>} */
 const VERDICTS = {
   ready: ["good", "check", "Ready"],
-  losses: ["warn", "alert", "With losses"],
-  undecided: ["idle", "dot", "Undecided"],
-  refused: ["bad", "cross", "Refused"],
+  losses: ["warn", "alert", "With limitations"],
+  undecided: ["idle", "dot", "Needs input"],
+  refused: ["bad", "cross", "Blocked"],
   imported: ["idle", "check", "Imported"],
 };
 
 /** @param {{record: ImportView}} props */
 export function PhaseOfImport({ record }) {
-  if (record.old_runs_since) return h(Badge, { look: "bad", icon: "alert" }, "Old guest runs");
+  if (record.old_runs_since) return h(Badge, { look: "bad", icon: "alert" }, "Source VM running");
   const [look, icon, word] = PHASES[record.phase] ?? ["idle", "dot", record.phase];
   return h(Badge, { look, icon }, word);
 }
@@ -48,7 +48,7 @@ export function Verdict({ verdict }) {
 
 /** Return the power of an old guest in words. @param {string} power */
 export function powerInWords(power) {
-  return power === "unknown" ? "power not known" : power;
+  return power === "unknown" ? "power state unknown" : power;
 }
 
 /** Return an estimate in words. @param {number} seconds */

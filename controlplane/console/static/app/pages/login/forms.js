@@ -44,7 +44,7 @@ export function PasswordForm({ directory, needsCode, isBusy, enter }) {
     }),
     needsCode &&
       h(TextField, {
-        label: "One-time password of your app",
+        label: "Authenticator code",
         autocomplete: "one-time-code",
         value: code,
         onChange: setCode,
@@ -68,7 +68,7 @@ export function TokenForm({ isBusy, enter }) {
       onChange: setToken,
       autofocus: true,
       required: true,
-      hint: "It begins with nck_. novacron init has written the first one to a file.",
+      hint: "Starts with nck_. novacron init saves the first token to a file.",
     }),
   );
 }

@@ -33,8 +33,8 @@ export async function signOn(provider, next, { wasSent = false } = {}) {
     visitProvider(provider, begun, next);
   } else if (wasSent) {
     throw refusal(
-      `${provider} would send you back to ${origin}, but this page is at ${location.origin}. ` +
-        "An administrator can give the cluster one name: `novacron cluster settings --public-url URL`",
+      `${provider} redirects to ${origin}, but this page is at ${location.origin}. ` +
+        "An administrator can set the public URL: `novacron cluster settings --public-url URL`",
     );
   } else {
     location.assign(`${origin}/login?${new URLSearchParams({ provider, next })}`);
@@ -71,11 +71,11 @@ export function takeAnswer(answer) {
   localStorage.removeItem(PREFIX + state);
   dropExpired();
   // Anybody can make a link with an error's text, so that of an unknown state is not shown.
-  if (!begun) throw refusal("this sign-on is over, or was begun in another browser: begin again");
+  if (!begun) throw refusal("this SSO login has expired or was started in another browser: log in again");
   const error = answer.get("error");
   if (error) {
     const why = answer.get("error_description");
-    throw refusal(`the provider ${begun.provider} has refused (${error})${why ? `: ${why}` : ""}`);
+    throw refusal(`the provider ${begun.provider} rejected the login (${error})${why ? `: ${why}` : ""}`);
   }
   const [code, iss] = [answer.get("code") || null, answer.get("iss") || null];
   return { proof: { sign_on: { handle: begun.handle, state, code, iss } }, next: begun.next };

@@ -28,12 +28,12 @@ export function Adopt({ row, node }) {
   return [
     h(
       Card,
-      { title: "Domains that can be adopted" },
+      { title: "Unmanaged libvirt domains" },
       h(
         "p",
         { class: "quiet" },
-        "VMs that libvirt had on this machine before, or that other tools have made. NovaCron leaves " +
-          "them alone until you adopt them; their guests notice nothing.",
+        "These VMs were created outside NovaCron and are not touched until you adopt them. " +
+          "Adoption does not interrupt the guest.",
       ),
       h(ProblemBand, { problem, retry: reload }),
       !data && !problem && h(Loading, { rows: 2 }),
@@ -47,13 +47,13 @@ export function Adopt({ row, node }) {
 /** @param {{row: NodeRow, domains: ForeignDomainView[], reload: () => void}} props */
 function Domains({ row, domains, reload }) {
   const [chosen, setChosen] = useState(/** @type {Set<string>} */ (new Set()));
-  if (!domains.length) return h("p", null, "There are none.");
+  if (!domains.length) return h("p", null, "No unmanaged domains.");
   const free = domains.filter((each) => !each.refused);
   const picked = free.filter((each) => chosen.has(each.uuid));
   const not =
     forbidden("nodes:write") ||
     forbidden("vms:write") ||
-    (picked.length ? "" : "choose domains first");
+    (picked.length ? "" : "select domains first");
   /** @param {boolean} manage */
   const adopt = async (manage) => {
     for (const domain of picked) {
@@ -75,7 +75,7 @@ function Domains({ row, domains, reload }) {
   const areAll = free.length > 0 && picked.length === free.length;
   const all = h("input", {
     type: "checkbox",
-    "aria-label": "Choose all",
+    "aria-label": "Select all",
     checked: areAll,
     disabled: !free.length,
     onChange: () => setChosen(new Set(areAll ? [] : free.map((each) => each.uuid))),
@@ -83,7 +83,7 @@ function Domains({ row, domains, reload }) {
   return [
     h(
       Table,
-      { titles: [all, "Domain", "State", "Size", "What to know"], label: "Domains" },
+      { titles: [all, "Domain", "State", "Size", "Notes"], label: "Domains" },
       domains.map((each) =>
         h(Domain, { key: each.uuid, domain: each, isChosen: chosen.has(each.uuid), toggle }),
       ),
@@ -92,13 +92,13 @@ function Domains({ row, domains, reload }) {
       "p",
       { class: "buttons" },
       h(Button, { look: "primary", not, onClick: () => adopt(true) }, "Adopt and manage"),
-      h(Button, { not, onClick: () => adopt(false) }, "Only watch"),
+      h(Button, { not, onClick: () => adopt(false) }, "Watch only"),
     ),
     h(
       "p",
       { class: "quiet" },
-      "Managed VMs are started, restarted and moved by NovaCron, no longer by virsh. Watched ones are " +
-        "only listed, and their memory is counted.",
+      "NovaCron starts, restarts and migrates managed VMs, so stop using virsh for that. " +
+        "Watched VMs are read-only, and their memory counts as allocated.",
     ),
   ];
 }
@@ -114,7 +114,7 @@ function Domain({ domain, isChosen, toggle }) {
       null,
       h("input", {
         type: "checkbox",
-        "aria-label": `Choose ${name}`,
+        "aria-label": `Select ${name}`,
         checked: isChosen,
         disabled: Boolean(refused),
         onChange: () => toggle(uuid),
@@ -129,7 +129,7 @@ function Domain({ domain, isChosen, toggle }) {
       refused && [h(Badge, { look: "bad", icon: "cross" }, "Cannot be adopted"), ` ${refused}`],
       !refused &&
         !ties.length &&
-        h(Badge, { look: "good", icon: "check" }, "Can be managed and moved"),
+        h(Badge, { look: "good", icon: "check" }, "Can be managed and migrated"),
       !refused &&
         ties.length > 0 && [
           h(Badge, { look: "warn", icon: "lock" }, "Can be managed, but stays on this node"),
@@ -162,7 +162,7 @@ function Adopted({ vms }) {
             "tr",
             { key: vm.id },
             h("td", null, h("a", { href: vmPath(vm) }, vm.name)),
-            h("td", null, vm.adoption === "watched" ? "only watched" : "managed"),
+            h("td", null, vm.adoption === "watched" ? "watched (read-only)" : "managed"),
             h(
               "td",
               null,
@@ -196,7 +196,8 @@ function release(vms) {
   const key = newKey();
   ask({
     title: vms.length === 1 ? `Release ${vms[0].name}?` : `Release ${counted(vms.length, "VM")}?`,
-    text: "NovaCron forgets them, and does not restart or move them any more. Their domains run on, unchanged.",
+    text: "NovaCron no longer lists, restarts or migrates released VMs. Their libvirt domains keep " +
+      "running unchanged.",
     names: vms.length > 1 ? vms.map((vm) => vm.name) : [],
     verb: "Release",
     run: async () => {

@@ -38,7 +38,7 @@ export function Attention({ row, node }) {
         Band,
         { key: "restore", look: "warn" },
         `The cluster was restored from a backup, and ${row.name} has not reported its VMs since. ` +
-          "It gets no new VMs until then.",
+          "It accepts no new VMs until then.",
       ),
     latest
       ? h(
@@ -56,14 +56,16 @@ function Fault({ fault }) {
   return h(
     Band,
     { look: "warn" },
-    h("strong", null, "Gets no new VMs"),
+    h("strong", null, "Not accepting new VMs"),
     `: ${fault.why}, since ${minute(fault.since)}.`,
     h(
       "small",
       null,
       isSilent
-        ? "Its VMs run on as far as we know. On the node, restart libvirtd: that ends no VM."
-        : "The agent tries a tiny guest every 30 seconds, and lets the node back in once it starts.",
+        ? "Its VMs are presumed to be running. Restart libvirtd on the node; this does not stop " +
+          "VMs."
+        : "The agent starts a test VM every 30 seconds. The node accepts VMs again once that " +
+          "succeeds.",
     ),
   );
 }
@@ -94,9 +96,9 @@ function Cordoned({ row }) {
     h(
       "small",
       null,
-      `No new VMs are placed here; those that it has run on.`,
+      "No new VMs are placed on this node. Existing VMs keep running.",
       row.hands_off &&
-        " It is not switched off either if it falls silent: its VMs then wait for you.",
+        " Automatic fencing is disabled: if the node fails, HA waits for an administrator.",
     ),
   );
 }
@@ -141,7 +143,7 @@ function Silent({ row }) {
       "h2",
       null,
       h(Icon, { name: "alert" }),
-      hasLeft ? `The agent of ${row.name} was stopped at ` : `${row.name} is silent since `,
+      hasLeft ? `The agent of ${row.name} was stopped at ` : `${row.name} has been unreachable since `,
       `${minute(since)} `,
       h("small", null, h(Ago, { at: since })),
     ),
@@ -149,11 +151,11 @@ function Silent({ row }) {
       "p",
       null,
       vms
-        ? h("strong", null, `Its ${vms === 1 ? "VM runs" : `${vms} VMs run`} on as far as we know.`)
+        ? h("strong", null, `Its ${vms === 1 ? "VM" : `${vms} VMs`} may still be running.`)
         : h("strong", null, "It has no VMs."),
       vms > 0 &&
-        ` ${vms === 1 ? "It starts" : "They start"} nowhere else until ${row.name} is proven off: a VM ` +
-          "that runs twice damages its disks.",
+        ` HA restarts no VMs until ${row.name} is confirmed off, because running a VM twice ` +
+          "corrupts its disks.",
     ),
     h(Why, { row, hold, fencing, hasLeft }),
     h(Steps, { row, steps: stepsFor(row, hold, fencing !== undefined) }),
@@ -166,36 +168,37 @@ function Silent({ row }) {
  */
 function Why({ row, hold, fencing, hasLeft }) {
   if (hold?.code === "no_devices") {
-    return h("p", null, "It has no power devices, so the cluster needs your word that it is off.");
+    return h("p", null, "The node has no power devices, so you must confirm that it is off.");
   }
   if (hold && PASSING.has(hold.code)) {
-    return h("p", null, "The cluster waits a little before it switches it off: ", hold.message);
+    return h("p", null, "Fencing is delayed: ", hold.message);
   }
-  if (hold) return h("p", null, "The cluster does not switch it off: ", hold.message);
+  if (hold) return h("p", null, "Automatic fencing is blocked: ", hold.message);
   if (fencing) {
     const isBegun = fencing.details?.type === "fence" && fencing.details.term !== "";
     return h(
       "p",
       null,
       isBegun
-        ? `Its power devices are switching ${row.name} off now. `
-        : `The cluster is about to switch ${row.name} off, if it stays silent. `,
-      "Its VMs then start on other nodes, and it is switched on again. You need do nothing.",
+        ? `${row.name} is being fenced (powered off). `
+        : `${row.name} will be fenced (powered off) if it stays unreachable. `,
+      "HA then restarts its VMs on other nodes, and the node is powered on again. No action " +
+        "is needed.",
     );
   }
   if (hasLeft) {
     return h(
       "p",
       null,
-      "That happens before a reboot. It comes back by itself; you need do nothing.",
+      "This is normal during a reboot. The node reconnects automatically.",
     );
   }
   if (!row.allocated.vms) return null;
   return h(
     "p",
     null,
-    "None of them would start on another node by itself: they are stopped, or their disks are only " +
-      "here. They wait until it is back. Those with a standby can start from a copy once it is off.",
+    "HA cannot restart these VMs: they are stopped or have local disks, so they wait for the " +
+      "node. Replicated VMs can start from a standby copy once the node is confirmed off.",
   );
 }
 
@@ -218,55 +221,58 @@ function stepsFor(row, hold, isFenced) {
  */
 const TEXTS = {
   look: () => ({
-    text: "Look at the machine, or at its management controller (iDRAC, iLO, IPMI). Silence alone does not prove that it is off.",
+    text: "Check the server or its management controller (iDRAC, iLO, IPMI). An unreachable node " +
+      "may still be running.",
   }),
   confirm: (row) => ({
-    text: "If it is off, or you have pulled its plug, say so. Its VMs then start on other nodes.",
+    text: "If the node is powered off or unplugged, confirm it. HA then restarts its VMs on other " +
+      "nodes.",
     label: `Confirm that ${row.name} is off…`,
     run: () => confirmOff(row),
   }),
   agent: (row) => ({
     text: [
-      `If it runs, look at its agent on ${row.name}: `,
+      `If ${row.name} is running, check its agent: `,
       h("code", null, "journalctl -u novacron-agent"),
-      ". Once it is heard again, nothing else is to be done.",
+      ". No further action is needed once the node is online.",
     ],
   }),
   repair: (row) => ({
     text: [
-      `Bring ${row.name} back. If the machine is off, switch it on; if it runs, look at its agent there: `,
+      `If ${row.name} is off, power it on. If it is running, check its agent: `,
       h("code", null, "journalctl -u novacron-agent"),
       ".",
     ],
   }),
   never: (row) => ({
-    text: "If it never returns, confirm that it is off. After that you can remove it, and see what is lost.",
+    text: "If the node is permanently lost, confirm that it is off. You can then review the data " +
+      "loss and remove it.",
     label: `Confirm that ${row.name} is off…`,
     run: () => confirmOff(row),
   }),
   devices: (row) => ({
-    text: "If it runs, see why its power devices do not answer.",
-    label: "See its power devices",
+    text: "If the node is running, check why its power devices do not respond.",
+    label: "Show power devices",
     href: `${nodePath(row)}?tab=power`,
   }),
   uncordon: (row) => ({
-    text: "If nobody works on the machine any more, uncordon it. The cluster then takes care of it.",
+    text: "If maintenance is finished, uncordon the node to re-enable automatic fencing.",
     label: "Uncordon",
     run: () => uncordon(row),
   }),
   network: () => ({
     text: "Check the network first: switches and cables are more likely to fail than many machines at once.",
-    label: "See the silent nodes",
-    href: "/nodes?q=state:silent",
+    label: "Show unreachable nodes",
+    href: "/nodes?q=state:unreachable",
   }),
   fence: (row) => ({
-    text: `If ${row.name} itself is lost, have it switched off in spite of this.`,
-    label: `Switch ${row.name} off…`,
+    text: `If ${row.name} itself has failed, fence it manually.`,
+    label: `Fence ${row.name}…`,
     run: () => fence(row),
   }),
   store: () => ({
-    text: "Repair etcd first: without this machine it would accept no changes.",
-    label: "See its members",
+    text: "Repair etcd first: it would lose quorum without this node.",
+    label: "Show etcd members",
     href: "/cluster",
   }),
 };
@@ -280,7 +286,7 @@ function Steps({ row, steps }) {
     return h(
       "p",
       { class: "buttons" },
-      h(Button, { not, onClick: () => confirmOff(row) }, `It is off: confirm that…`),
+      h(Button, { not, onClick: () => confirmOff(row) }, "Confirm power-off…"),
     );
   }
   return h(
@@ -317,7 +323,7 @@ function Off({ row, node }) {
   const count = row.allocated.vms;
   const proof =
     node &&
-    (node.off?.proof === "device" ? "by its power devices" : `confirmed by ${node.off?.by}`);
+    (node.off?.proof === "device" ? "fenced by its power devices" : `confirmed by ${node.off?.by}`);
   const isFenced = openOperation(row.id, "node.fence") !== undefined;
   return h(
     "section",
@@ -326,7 +332,7 @@ function Off({ row, node }) {
       "h2",
       null,
       h(Icon, { name: "stop" }),
-      `${row.name} is off since ${minute(row.off_at)} `,
+      `${row.name} has been off since ${minute(row.off_at)} `,
       h("small", null, h(Ago, { at: row.off_at }), proof && `, ${proof}`),
     ),
     h(
@@ -336,13 +342,13 @@ function Off({ row, node }) {
         "strong",
         null,
         count
-          ? `${counted(count, "VM")} ${count === 1 ? "is" : "are"} left on it.`
-          : "No VM is left on it.",
+          ? `${counted(count, "VM")} ${count === 1 ? "is" : "are"} left on this node.`
+          : "No VM is left on this node.",
       ),
     ),
     vms.length > 0 && h(Left, { vms, row }),
     isFenced
-      ? h("p", null, "It is switched on again once its VMs have been let go. You need do nothing.")
+      ? h("p", null, "The node is powered on again when fencing completes. No action is needed.")
       : h(OffSteps, { row }),
   );
 }
@@ -358,7 +364,8 @@ function OffSteps({ row }) {
       h(
         "span",
         null,
-        `Repair ${row.name} and switch it on. It comes back by itself, and VMs that wait for it start there.`,
+        `Repair ${row.name} and power it on. It rejoins automatically and starts the VMs that ` +
+          "are waiting for it.",
       ),
     ),
     h(
@@ -367,12 +374,12 @@ function OffSteps({ row }) {
       h(
         "span",
         null,
-        "If it never returns, remove it. You see first which disks are lost with it.",
+        "If the node is permanently lost, remove it. You can review the data loss first.",
       ),
       h(
         Button,
         { look: "danger", not: forbidden("nodes:write"), onClick: () => removeNode(row) },
-        `Remove ${row.name} for good…`,
+        `Permanently remove ${row.name}…`,
       ),
     ),
   );
@@ -418,7 +425,7 @@ function Left({ vms, row }) {
 
 /** @param {VmRow} vm */
 function whyLeft(vm) {
-  if (vm.power === "stopped") return "stopped, and move when you start them";
+  if (vm.power === "stopped") return "stopped; will move to another node when started";
   // Nothing stands against a new node, so it gets one as soon as others have started.
   if (!vm.waits || vm.waits.code === "node_off") return "about to start on other nodes";
   return vm.waits.message;

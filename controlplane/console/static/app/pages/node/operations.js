@@ -26,7 +26,7 @@ export function Operations({ target }) {
   const shown = [...all.values()]
     .sort((one, other) => (one.id < other.id ? 1 : -1))
     .slice(0, SHOWN);
-  if (!shown.length) return h("p", { class: "quiet" }, "None so far.");
+  if (!shown.length) return h("p", { class: "quiet" }, "No operations yet.");
   return h(
     "table",
     { class: "operations" },

@@ -14,20 +14,20 @@ export function Overlays({ node }) {
     return h(
       "p",
       null,
-      vms ? `It has no OVN, which ${vms} of its VMs need. ` : "It has no OVN. ",
+      vms ? `OVN is not installed, but is required by ${vms} of this node's VMs. ` : "OVN is not installed. ",
       "To install it, set ",
       h("code", null, "agent_ovn: true"),
-      " in Ansible's inventory, and run the playbook site.",
+      " in the Ansible inventory and run the site playbook.",
     );
   }
   return h(Facts, {
     facts: [
-      ["Fault", facts.fault && h("span", { class: "bad" }, facts.fault)],
-      ["Behind since", behind && h("span", { class: "bad" }, minute(behind))],
+      ["Error", facts.fault && h("span", { class: "bad" }, facts.fault)],
+      ["Out of sync since", behind && h("span", { class: "bad" }, minute(behind))],
       ["OVN", facts.release],
-      ["Tunnels at", facts.address],
-      ["Largest MTU", facts.mtu || "unknown"],
-      ["VMs in them", vms],
+      ["Tunnel address", facts.address],
+      ["Maximum MTU", facts.mtu || "unknown"],
+      ["Attached VMs", vms],
     ],
   });
 }
@@ -39,12 +39,13 @@ export function OverlayTrouble({ node }) {
   if (!fault && !behind) return null;
   const remedy = fault
     ? "On the node: systemctl status ovsdb-server ovs-vswitchd ovn-controller."
-    : "Its OVN may be older than the leader's, or not reach the leader: see /var/log/ovn/ovn-controller.log there.";
+    : "OVN on this node may be older than the leader's, or unable to reach it. Check " +
+      "/var/log/ovn/ovn-controller.log on the node.";
   return h(
     Band,
     { look: "warn" },
-    h("strong", null, "Gets no new VMs in overlay networks"),
-    `: ${fault || `it has not taken in their changes since ${minute(behind ?? "")}`}.`,
+    h("strong", null, "Not accepting new VMs in overlay networks"),
+    `: ${fault || `network changes have not been applied since ${minute(behind ?? "")}`}.`,
     h("small", null, withPages(`${remedy} See docs/runbooks/node-overlay-fault.md.`)),
   );
 }

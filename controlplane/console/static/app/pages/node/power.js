@@ -26,19 +26,19 @@ export function Power({ row, node }) {
           action: h(
             Button,
             { look: "primary", icon: "plus", not, onClick: () => setPower(row, null) },
-            "Set its power devices",
+            "Add power device",
           ),
         },
-        `If ${row.name} dies, its VMs wait until a person has confirmed that it is off. With a power ` +
-          "device, such as its management controller, the cluster switches it off by itself, and its " +
-          "VMs start on other nodes within a minute.",
+        `If ${row.name} fails, HA waits until an administrator confirms that it is off. With ` +
+          "a power device (fence device) such as a BMC, the cluster fences the node " +
+          "automatically and restarts its VMs on other nodes within a minute.",
       ),
     );
   }
   return [
     h(
       Card,
-      { title: "Can the cluster switch it off?" },
+      { title: "Fencing status" },
       h(Reach, { row, power }),
       h(Proof, { row, power, not }),
     ),
@@ -49,7 +49,7 @@ export function Power({ row, node }) {
         actions: h(
           "div",
           { class: "buttons" },
-          h(Button, { not, onClick: () => setPower(row, power) }, "Change…"),
+          h(Button, { not, onClick: () => setPower(row, power) }, "Edit…"),
           h(Button, { look: "danger", not, onClick: () => removePower(row) }, "Remove…"),
         ),
       },
@@ -58,8 +58,8 @@ export function Power({ row, node }) {
         "p",
         { class: "quiet" },
         power.on_again
-          ? "After its VMs were let go, the node is switched on again."
-          : "After its VMs were let go, the node stays off.",
+          ? "After fencing, the node is powered on again."
+          : "After fencing, the node stays off.",
       ),
     ),
   ];
@@ -75,30 +75,32 @@ function Reach({ row, power }) {
     return h(
       Band,
       { look: "warn" },
-      h("strong", null, `No: ${names.join("; ")} says "off", but ${row.name} runs.`),
-      " The address or the outlet is wrong, or the node does not need it. If the node dies, its VMs wait for you.",
+      h("strong", null, `Not ready: ${names.join("; ")} reports "off", but ${row.name} is running.`),
+      " The address or outlet is wrong, or does not power this node. If the node fails, HA " +
+        "waits for an administrator.",
     );
   }
   if (power.devices.some((each) => each.says_on === null) && !power.faults.length) {
     return h(
       "p",
       null,
-      h(Badge, { look: "idle", icon: "info" }, "Not yet"),
-      ` A power device has yet to say that ${row.name} is on. It is asked as soon as the node is connected.`,
+      h(Badge, { look: "idle", icon: "info" }, "Pending"),
+      ` A power device has not yet reported that ${row.name} is on. It is queried as soon as ` +
+        "the node is online.",
     );
   }
   if (!power.faults.length) {
     return h(
       "p",
       null,
-      h(Badge, { look: "good", icon: "check" }, "Yes"),
-      " Every replica can ask its power devices, and they say that it is on.",
+      h(Badge, { look: "good", icon: "check" }, "Ready"),
+      " All replicas can reach the power devices, which report that the node is on.",
     );
   }
   return h(
     Band,
     { look: "warn" },
-    h("strong", null, "Not if one of these replicas leads when the node dies:"),
+    h("strong", null, "Fencing will fail while one of these replicas is the leader:"),
     h(
       "ul",
       null,
@@ -115,7 +117,9 @@ function Reach({ row, power }) {
     h(
       "small",
       null,
-      `Mostly a changed password, a missing package, or a firewall. They are asked again every ten minutes, and at once after a change. Until then, VMs of ${row.name} could wait for you.`,
+      "Common causes are a changed password, a missing package or a firewall. Devices are " +
+        "checked every ten minutes and after each change. Until this is fixed, HA may not " +
+        `restart the VMs of ${row.name} automatically.`,
     ),
   );
 }
@@ -128,8 +132,9 @@ function Proof({ row, power, not }) {
     power.proven_at ? "Test again…" : "Test…",
   );
   const text = power.proven_at
-    ? `A test has shown at ${fullTime(power.proven_at)} that they switch this node, and no other.`
-    : "No test has shown yet that they switch this node, and no other: cables may be exchanged, or an address wrong.";
+    ? `A test on ${fullTime(power.proven_at)} confirmed that the devices power off only this node.`
+    : "Run a test to check that the devices power off only this node. Cables may be swapped or " +
+      "an address may be wrong.";
   return [
     h(
       "p",
@@ -145,16 +150,16 @@ function Proof({ row, power, not }) {
       "p",
       { class: "buttons" },
       test,
-      whyNoTest(row) && h("span", { class: "quiet" }, `To test them: ${whyNoTest(row)}`),
+      whyNoTest(row) && h("span", { class: "quiet" }, `Cannot test: ${whyNoTest(row)}`),
     ),
   ];
 }
 
 /** @param {NodeRow} row */
 function whyNoTest(row) {
-  if (row.state !== "ready") return "the node has to be heard first";
+  if (row.state !== "ready") return "the node must be online";
   if (!row.cordoned || row.allocated.vms)
-    return "drain the node first, since the test switches it off";
+    return "drain the node first, since the test powers it off";
   return "";
 }
 
@@ -162,13 +167,13 @@ function whyNoTest(row) {
 function Devices({ devices }) {
   const hasGroups = devices.some((each) => each.group !== 1);
   const heads = [
-    "Kind",
+    "Type",
     "Address",
-    "Switches",
+    "Controls",
     "User",
     "Password",
     "Options",
-    hasGroups && "Tried",
+    hasGroups && "Fencing level",
   ];
   return h(
     Table,
@@ -186,11 +191,11 @@ function Devices({ devices }) {
           "td",
           null,
           Object.entries(device.options)
-            .map(([name, value]) => (name === "ca" ? "own CA" : `${name}=${value}`))
+            .map(([name, value]) => (name === "ca" ? "custom CA" : `${name}=${value}`))
             .join(", ") || "–",
         ),
         hasGroups &&
-          h("td", null, device.group === 1 ? "first" : `after group ${device.group - 1}`),
+          h("td", null, device.group),
       ),
     ),
   );

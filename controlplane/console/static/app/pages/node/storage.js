@@ -12,7 +12,7 @@ import { Overlays } from "./overlays.js";
 /** @param {{node: NodeView}} props */
 export function Storage({ node }) {
   const has = node.inventory;
-  if (!has) return h("p", { class: "quiet" }, "Its agent has not reported yet.");
+  if (!has) return h("p", { class: "quiet" }, "The node's agent has not reported yet.");
   return [
     h(Card, { title: "Pools" }, h(Pools, { pools: has.pools })),
     h(
@@ -23,7 +23,7 @@ export function Storage({ node }) {
       h(Card, { title: "Migration" }, h(Migration, { facts: has.migration })),
     ),
     has.subnets.length > 0 &&
-      h(Card, { title: "Subnets that the node uses itself" }, h(Subnets, { subnets: has.subnets })),
+      h(Card, { title: "Host subnets" }, h(Subnets, { subnets: has.subnets })),
   ];
 }
 
@@ -33,12 +33,13 @@ function Pools({ pools }) {
     return h(
       "p",
       null,
-      "None: no VM with a disk can run here. Name libvirt's pools in the agent's configuration.",
+      "No storage pools, so VMs with disks cannot run here. Add libvirt pools to the agent's " +
+        "configuration.",
     );
   }
   return h(
     Table,
-    { titles: ["Name", "In use", "Free", "Size", "Files"], label: "Storage and networks" },
+    { titles: ["Name", "In use", "Free", "Size", "Type"], label: "Storage and networks" },
     pools.map((pool) =>
       h(
         "tr",
@@ -56,7 +57,7 @@ function Pools({ pools }) {
         ),
         h("td", null, gib(pool.free_gib)),
         h("td", null, gib(pool.capacity_gib)),
-        h("td", null, pool.shared ? "shared with other nodes" : "only on this node"),
+        h("td", null, pool.shared ? "shared" : "local"),
       ),
     ),
   );
@@ -84,7 +85,7 @@ function Migration({ facts }) {
     return h(
       "p",
       null,
-      "No VM can move from or to this node: its agent has reported no address for that.",
+      "Migration is unavailable: the agent has not reported a migration address.",
     );
   return h(Facts, {
     facts: [
@@ -95,9 +96,9 @@ function Migration({ facts }) {
           ? h(Badge, { look: "good", icon: "check" }, "Yes")
           : [
               h(Badge, { look: "bad", icon: "cross" }, "No certificates"),
-              " No VM can move from or to this node. Run ",
+              " Migration is unavailable. Run ",
               h("code", null, "novacron-agent doctor"),
-              " on it.",
+              " on the node.",
             ],
       ],
     ],

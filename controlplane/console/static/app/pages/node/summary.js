@@ -15,7 +15,7 @@ import { roomText } from "./words.js";
 export function Summary({ row, node }) {
   const has = node.inventory;
   if (!has) {
-    return h(Band, { look: "info" }, "Its agent has not reported yet what the machine has.");
+    return h(Band, { look: "info" }, "The agent has not reported this node's hardware yet.");
   }
   return [
     row.state === "ready" && h(Emulated, { has }),
@@ -30,21 +30,21 @@ export function Summary({ row, node }) {
       { class: "columns" },
       h(
         Card,
-        { title: "Room for VMs" },
+        { title: "Capacity" },
         h(Room, { row, what: "vcpus", label: "CPU" }),
         h(Room, { row, what: "memory_mib", label: "Memory" }),
         h(Foreign, { loads: has.foreign_loads }),
       ),
-      h(Card, { title: "Machine" }, h(Facts, { facts: machineFacts(has) })),
+      h(Card, { title: "Hardware" }, h(Facts, { facts: machineFacts(has) })),
       h(
         Card,
         { title: "Node" },
         h(Facts, {
           facts: [
-            ["Guests run", has.virtualization === "kvm" ? "under KVM" : "emulated, without KVM"],
+            ["Virtualization", has.virtualization === "kvm" ? "KVM" : "emulated, without KVM"],
             ["NovaCron", has.versions.agent],
             [
-              "Others",
+              "Software",
               `libvirt ${has.versions.libvirt} · QEMU ${has.versions.qemu} · Linux ${has.versions.kernel}`,
             ],
             ["Address", node.address],
@@ -71,7 +71,7 @@ function Emulated({ has }) {
     { look: "warn" },
     h("strong", null, "Guests are emulated here, many times slower than under KVM."),
     has.kvm?.detail && ` ${has.kvm.detail}.`,
-    " To see why, and what helps, run ",
+    " To diagnose this, run ",
     h("code", null, "novacron-agent doctor"),
     " on the node.",
   );
@@ -85,7 +85,7 @@ function Room({ row, what, label }) {
     { class: "room" },
     h("span", null, label),
     h(Meter, { value: row.allocated[what], max: row[what] ?? 0, label, text }),
-    h("small", { class: "quiet" }, `${text} promised`),
+    h("small", { class: "quiet" }, `${text} allocated`),
   );
 }
 
@@ -95,14 +95,14 @@ function Foreign({ loads }) {
   return h(
     "p",
     { class: "quiet" },
-    "Of that, domains of others: ",
+    "Including unmanaged domains: ",
     loads.map((each) => `${each.name} (${each.vcpus} vCPU, ${mib(each.memory_mib)})`).join(", "),
   );
 }
 
 /** @param {string} fault why no guest can have a device */
 function unusable(fault) {
-  return h("div", { class: "quiet" }, `not ${fault}`);
+  return h("div", { class: "quiet" }, `unavailable: ${fault}`);
 }
 
 /** @param {Inventory} has @returns {[string, Children][]} */
@@ -112,11 +112,11 @@ function machineFacts(has) {
     cpu.cores > 1 && `${cpu.sockets} × ${cpu.cores} cores, ${cpu.threads} threads each`;
   return [
     ["CPU", cpu.model],
-    ["CPUs", `${has.cpus} for VMs${has.spare_cpus ? `, ${has.spare_cpus} kept back` : ""}`],
+    ["CPUs", `${has.cpus} for VMs${has.spare_cpus ? `, ${has.spare_cpus} reserved` : ""}`],
     ["Cores", layout],
     [
       "Memory",
-      `${mib(has.memory_mib)} for VMs${has.spare_memory_mib ? `, ${mib(has.spare_memory_mib)} kept back` : ""}`,
+      `${mib(has.memory_mib)} for VMs${has.spare_memory_mib ? `, ${mib(has.spare_memory_mib)} reserved` : ""}`,
     ],
     [
       "Huge pages",

@@ -15,7 +15,7 @@ const COLUMNS = [
   PHASE,
   {
     id: "waits",
-    title: "Waits for",
+    title: "Details",
     width: "minmax(120px, 3fr)",
     cell: (vm) =>
       vm.waits && h("span", { class: "why", title: vm.waits.message }, vm.waits.message),
@@ -37,7 +37,7 @@ export function NodeVms({ row }) {
       {},
       hidden > 0
         ? `Its ${hidden} VMs belong to other tenants. Choose "all tenants" above to see them.`
-        : `No VM is on ${row.name}.`,
+        : `No VMs on ${row.name}.`,
     );
   }
   return [
@@ -45,7 +45,7 @@ export function NodeVms({ row }) {
       h(
         "p",
         { class: "list-counts" },
-        `${hidden} more belong to other tenants, or have just moved.`,
+        `${hidden} more belong to other tenants, or have just migrated.`,
       ),
     h(
       "div",

@@ -10,7 +10,7 @@ import { Meter } from "../../parts/page.js";
 /** The words that the search knows. @param {NodeRow} node */
 export function stateWord(node) {
   if (isOff(node)) return "off";
-  if (node.state !== "ready") return "silent";
+  if (node.state !== "ready") return "unreachable";
   return node.faults.length ? "faulty" : "ready";
 }
 
@@ -24,12 +24,12 @@ export function whyText(node) {
   if (node.state !== "ready") {
     const since = `since ${minute(node.left_at ?? node.state_since)}`;
     if (!vms) return `${since}, without VMs`;
-    return `${since}, ${vms === 1 ? "its VM runs" : "VMs run"} on as far as we know`;
+    return `${since}, ${vms === 1 ? "its VM" : "its VMs"} may still be running`;
   }
   if (node.faults.length) return node.faults[0].why;
   if (node.cordoned) return node.cordon_reason || "no new VMs are placed here";
   if (node.must_tell) return "has not reported its VMs since the restore";
-  return node.vcpus === null ? "has not reported what it has" : "";
+  return node.vcpus === null ? "has not reported its hardware" : "";
 }
 
 /**
@@ -56,49 +56,50 @@ export function roomText(node, what) {
 }
 
 /**
- * Whether the cluster can switch a node off by itself.
+ * Whether the cluster can fence a node. Search also accepts `alias`, which bookmarks may contain.
  * @param {NodeRow} node a node's row
- * @returns {{text: string, look: "good" | "warn" | "", title: string}}
+ * @returns {{text: string, alias: string, look: "good" | "warn" | "", title: string}}
  */
 export function powerWord(node) {
   if (!node.has_power) {
     return {
-      text: "by hand",
+      text: "manual", alias: "by hand",
       look: "",
       title:
-        "It has no power devices: if it dies, its VMs wait until a person confirms that it is off.",
+        "No power devices: if the node fails, HA waits until an administrator confirms that " +
+          "it is off.",
     };
   }
   if (node.hands_off) {
-    return { text: "not now", look: "warn", title: "Its cordon forbids it." };
+    return { text: "disabled", alias: "not now", look: "warn", title: "Automatic fencing was disabled with the cordon." };
   }
   if (node.power_says_on === false) {
     return {
-      text: "no",
+      text: "misconfigured", alias: "no",
       look: "warn",
-      title: "A power device says that it is off, so that device belongs to another machine.",
+      title: "A power device reports this running node as off, so it controls another machine.",
     };
   }
   if (node.power_faults) {
     return {
-      text: "in doubt",
+      text: "degraded", alias: "in doubt",
       look: "warn",
-      title: `${counted(node.power_faults, "replica")} cannot ask its power devices.`,
+      title: `${counted(node.power_faults, "replica")} cannot reach the power devices.`,
     };
   }
   if (node.power_says_on === null) {
     return {
-      text: "not yet",
+      text: "pending", alias: "not yet",
       look: "",
-      title: "Its power devices have yet to say that it is on.",
+      title: "The power devices have not yet reported that the node is on.",
     };
   }
   if (!node.power_proven) {
     return {
-      text: "untested",
+      text: "untested", alias: "untested",
       look: "",
-      title: "No test has shown yet that its power devices switch this node, and no other.",
+      title: "No test has confirmed that the devices power off only this node.",
     };
   }
-  return { text: "yes", look: "good", title: "A test has shown that its power devices switch it." };
+  return { text: "tested", alias: "yes", look: "good", title: "The power devices passed a fencing test." };
 }

@@ -88,10 +88,10 @@ function Actions({ item, onChange }) {
     });
   const dismiss = () =>
     openForm({
-      title: `Dismiss this for ${name}?`,
+      title: `Dismiss the recommendation for ${name}?`,
       verb: "Dismiss",
-      text: "It leaves the list for everybody, and stays under “Dismissed ones”.",
-      fields: [{ name: "reason", label: "Reason", hint: "for the others; may be empty" }],
+      text: "This hides the recommendation for all users. Find it again with “Show dismissed”.",
+      fields: [{ name: "reason", label: "Reason", hint: "optional, visible to other users" }],
       send: ({ reason = "" }, key) => send("POST", `${path}/dismiss`, { reason }, { key }),
       after: () => onChange(null),
     });
@@ -114,8 +114,9 @@ function Actions({ item, onChange }) {
 /** @param {RecommendationView} item */
 function consequence({ new_size: next }) {
   return next
-    ? `It gets ${sizeText(next)} from its next start on. Its guest is not restarted now.`
-    : `Its guest is asked to shut down, and is stopped if it has not done so after ${SHUTDOWN_MINUTES} minutes. Its disks stay.`;
+    ? `The VM is resized to ${sizeText(next)} at its next start. It is not restarted now.`
+    : "The guest is asked to shut down, and is powered off if still running after " +
+      `${SHUTDOWN_MINUTES} minutes. Its disks are kept.`;
 }
 
 /** The chart is drawn only once somebody looks. @param {{figures: UsageFigures, asOf: string}} props */
@@ -126,7 +127,7 @@ function Figures({ figures, asOf }) {
   return h(
     "details",
     { onToggle: (event) => setOpen(event.currentTarget.hasAttribute("open")) },
-    h("summary", null, `Figures of ${Math.round(figures.days)} days`),
+    h("summary", null, `Metrics for ${Math.round(figures.days)} days`),
     isOpen &&
       h(
         "div",
@@ -135,16 +136,16 @@ function Figures({ figures, asOf }) {
           facts: [
             [
               "CPU",
-              `${Math.round(figures.busiest_cpu_percent)} % of one CPU in the busiest quarter hour`,
+              `${Math.round(figures.busiest_cpu_percent)} % of one CPU (15-minute peak)`,
             ],
-            ["At its limit", `in ${figures.hot_percent.toFixed(1)} % of the quarter hours`],
-            ["Memory", memory === null ? "the guest does not report it" : `${mib(memory)} at most`],
+            ["CPU saturated", `in ${figures.hot_percent.toFixed(1)} % of 15-minute intervals`],
+            ["Memory", memory === null ? "the guest does not report it" : `${mib(memory)} peak`],
             ["Network", `${bytes(figures.network_bytes_per_day)} on the busiest day`],
             ["Disks", `${bytes(figures.disk_bytes_per_day)} on the busiest day`],
           ],
         }),
         h(Chart, {
-          title: "Each day's busiest quarter hour",
+          title: "Daily 15-minute peak",
           at: days.map((_, index) => today - (days.length - 1 - index) * DAY_MS),
           lines: [{ label: "CPU", values: [...days] }],
           unit: "percent",

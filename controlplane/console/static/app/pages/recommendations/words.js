@@ -5,10 +5,10 @@ import { money } from "../../core/money.js";
 
 /** @type {Record<string, {label: string, look: import("../../parts/badge.js").Look}>} */
 export const KINDS = {
-  too_large: { label: "Too large", look: "moving" },
-  too_small: { label: "Too small", look: "warn" },
+  too_large: { label: "Oversized", look: "moving" },
+  too_small: { label: "Undersized", look: "warn" },
   idle: { label: "Idle", look: "idle" },
-  off: { label: "Off for long", look: "idle" },
+  off: { label: "Long stopped", look: "idle" },
   unattached: { label: "Unused volume", look: "idle" },
   old_snapshots: { label: "Old snapshots", look: "idle" },
 };

@@ -12,38 +12,38 @@ import { afterLoss } from "./words.js";
 /** @type {FormField} */
 const LABELS = {
   name: "labels",
-  label: "VMs with the labels",
-  hint: "such as tier=gold; later VMs too",
+  label: "VM labels",
+  hint: "For example tier=gold. Also applies to VMs created later.",
   required: true,
   when: ({ vm }) => !vm,
 };
 
 /** @type {FormField[]} */
 const FIELDS = [
-  { name: "every", label: "Seconds between copies", type: "number", pointer: "/every_s" },
+  { name: "every", label: "Interval in seconds", type: "number", pointer: "/every_s" },
   { name: "keep", label: "Copies to keep", type: "number" },
   {
     name: "loss",
-    label: "When a VM's node is proven off",
+    label: "On node failure",
     type: "choice",
     pointer: "/on_node_loss",
     options: ["wait", "restart"].map((value) => ({ value, label: afterLoss(value) })),
-    hint: "a VM that starts from a copy lacks what it has written since",
+    hint: "Applies once the node is confirmed off. Data written after the copy will be missing.",
   },
   {
     name: "node",
-    label: "Node for the copies",
+    label: "Target node",
     type: "choice",
-    options: () => choices("node", "the best one"),
+    options: () => choices("node", "automatic"),
     when: () => may("nodes:read"),
   },
-  { name: "pool", label: "Pool for the copies", hint: "empty: like the VM's disks" },
+  { name: "pool", label: "Target pool", hint: "Default: same as the VM's disks." },
   {
     name: "limit",
-    label: "Limit of each transfer in MiB/s",
+    label: "Rate limit in MiB/s",
     type: "number",
     pointer: "/mib_per_s",
-    hint: "0: none",
+    hint: "Per transfer. 0 means unlimited.",
   },
 ];
 
@@ -52,14 +52,14 @@ export function addStandby(vm) {
   /** @type {FormField} */
   const which = {
     name: "vm",
-    label: "For",
+    label: "Replicate",
     type: "choice",
-    options: () => choices("vm", "all VMs with some labels"),
+    options: () => choices("vm", "VMs selected by label"),
   };
   openForm({
     title: vm ? `Add a standby for ${vm.name}` : "Add standby",
     verb: "Add",
-    text: "The copies count a second time towards the tenant's disk quota.",
+    text: "Replicated disks count twice towards the tenant's disk quota.",
     values: { name: vm?.name, vm: vm?.name, every: 300, keep: 3, loss: "wait", limit: 0 },
     fields: [
       { name: "name", label: "Name", required: true },
@@ -77,8 +77,8 @@ export function addStandby(vm) {
 export function changeStandby(standby) {
   const node = standby.node_name ?? "";
   openForm({
-    title: `Change ${standby.name}`,
-    verb: "Change",
+    title: `Edit ${standby.name}`,
+    verb: "Save",
     values: {
       vm: standby.vm,
       labels: Object.entries(standby.labels)
@@ -92,7 +92,7 @@ export function changeStandby(standby) {
       limit: standby.mib_per_s,
     },
     fields: [
-      { ...LABELS, hint: "VMs that no standby covers any more lose their copies" },
+      { ...LABELS, hint: "Copies are deleted for VMs that no longer match any standby." },
       ...FIELDS,
     ],
     send: (values, key) => {

@@ -12,7 +12,7 @@ const STATES = {
   outdated: ["warn", "wait", "Outdated"],
   failing: ["warn", "cross", "Failing"],
   no_copies: ["idle", "dot", "No copies"],
-  first_copy: ["moving", "wait", "First copy"],
+  first_copy: ["moving", "wait", "Initial sync"],
   current: ["good", "check", "Current"],
 };
 
@@ -24,5 +24,5 @@ export function CopyState({ state }) {
 
 /** @param {string} choice */
 export function afterLoss(choice) {
-  return choice === "restart" ? "Restart from the newest copy" : "Wait for a person";
+  return choice === "restart" ? "Automatic failover" : "Manual failover";
 }

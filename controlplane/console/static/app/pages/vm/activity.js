@@ -28,7 +28,7 @@ function Operations({ id }) {
   const isAllowed = may("operations:read");
   const query = { target: id, limit: SHOWN };
   const { data, problem, reload } = useRead(isAllowed ? "/operations" : null, [], { query });
-  if (!isAllowed) return h("p", { class: "quiet" }, "Your role may not read operations.");
+  if (!isAllowed) return h("p", { class: "quiet" }, "Your role does not allow viewing operations.");
   if (problem && !data) return h(ProblemBand, { problem, retry: reload });
   if (!data) return h(Loading, { rows: 4 });
   const live = tables.operation.all().filter((each) => each.target === id);
@@ -39,7 +39,7 @@ function Operations({ id }) {
   if (!shown.length) return h("p", { class: "quiet" }, "None in the last 30 days.");
   return h(
     Table,
-    { wraps: true, titles: ["What", "State", "When", "By"], label: "Operations" },
+    { wraps: true, titles: ["Operation", "State", "Started", "User"], label: "Operations" },
     shown.map((each) => h(Row, { key: each.id, operation: each })),
   );
 }

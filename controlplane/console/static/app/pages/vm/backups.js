@@ -11,7 +11,7 @@ import { BackUpNow } from "../backups/now.js";
 export function BackupsTab({ vm }) {
   const answer = useBackups(vm.id);
   const watched = vm.adoption && vm.adoption.stage !== "managed";
-  const not = watched ? "NovaCron only watches it: manage it first" : "";
+  const not = watched ? "this VM is only watched: manage it first" : "";
   return h(
     Card,
     { title: "Backups", actions: h(BackUpNow, { vm, look: "primary", not }) },

@@ -35,7 +35,7 @@ const FIELDS = {
   vcpus: ["vCPUs", "/spec/vcpus", "/next_size/vcpus"],
   memory: ["Memory in GiB", "/spec/memory_mib", "/next_size/memory_mib"],
   sockets: ["CPU sockets", "/spec/sockets"],
-  virtio: ["Faster devices (virtio)", "/spec/hardware/virtio"],
+  virtio: ["Use VirtIO devices (faster)", "/spec/hardware/virtio"],
   protected: ["Protected from deletion", "/protected"],
 };
 
@@ -147,7 +147,7 @@ export function ChangeDialog({ id, close }) {
   if (base) return h(Form, { id, base, close });
   return h(
     Dialog,
-    { title: "Change", onClose: close },
+    { title: "Edit VM", onClose: close },
     problem ? h(ProblemBand, { problem }) : h(Loading, {}),
   );
 }
@@ -213,14 +213,14 @@ function Form({ id, base, close }) {
   return h(
     Dialog,
     {
-      title: `Change ${base.data.name}`,
+      title: `Edit ${base.data.name}`,
       onClose: close,
       actions: [
         h(Button, { onClick: close }, "Cancel"),
         h(
           Button,
           { look: "primary", type: "submit", form: "change-vm", busy: isSaving },
-          conflicts.length ? "Save mine" : "Save",
+          conflicts.length ? "Save my changes" : "Save",
         ),
       ],
     },
@@ -237,8 +237,8 @@ function Form({ id, base, close }) {
       "form",
       { id: "change-vm", onSubmit: submit },
       field("name", { autofocus: true }),
-      field("description", { placeholder: "What it is for" }),
-      field("labels", { rows: 3, hint: "One in a line, as key=value." }),
+      field("description", { placeholder: "Optional" }),
+      field("labels", { rows: 3, hint: "One key=value per line." }),
       isStopped || isLater
         ? h(
             "div",
@@ -249,22 +249,22 @@ function Form({ id, base, close }) {
         : h(
             "p",
             { class: "quiet vm-hint" },
-            "Its CPUs and memory can be changed while it is stopped.",
+            "Stop the VM to change its vCPUs or memory.",
           ),
       isLater &&
         h(
           "p",
           { class: "quiet vm-hint" },
-          `A new size holds from its next start on. Until then it has ${sizeText(spec)}.`,
+          `Size changes apply at the next start. Current size: ${sizeText(spec)}.`,
         ),
       isStopped &&
         !adoption &&
-        field("sockets", { type: "number", min: 1, placeholder: "One for each vCPU" }),
+        field("sockets", { type: "number", min: 1, placeholder: "One per vCPU" }),
       isStopped &&
         ownDevices(spec.hardware) &&
         h(CheckField, {
           label: FIELDS.virtio[0],
-          hint: "The guest needs their drivers. If it does not boot, switch back.",
+          hint: "The guest needs VirtIO drivers. If it does not boot, turn this off again.",
           checked: values.virtio,
           onChange: (value) => setValues({ ...values, virtio: value }),
         }),
@@ -289,8 +289,8 @@ function Conflict({ names, mine, theirs, takeTheirs }) {
   const shown = (value) => (typeof value === "boolean" ? (value ? "yes" : "no") : value || "–");
   return h(
     Band,
-    { look: "warn", actions: h(Button, { onClick: takeTheirs }, "Take theirs") },
-    "Somebody has changed the same meanwhile. Nothing was saved yet.",
+    { look: "warn", actions: h(Button, { onClick: takeTheirs }, "Use current values") },
+    "Another user changed the same settings. Your changes have not been saved.",
     h(
       "table",
       { class: "vm-conflict" },
@@ -300,7 +300,7 @@ function Conflict({ names, mine, theirs, takeTheirs }) {
         h(
           "tr",
           null,
-          ["", "Yours", "In the cluster now"].map((text) => h("th", { scope: "col" }, text)),
+          ["", "Your value", "Current value"].map((text) => h("th", { scope: "col" }, text)),
         ),
       ),
       h(

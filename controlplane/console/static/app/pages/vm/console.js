@@ -18,7 +18,7 @@ export function ConsoleTab({ vm, row }) {
     { class: "vm-console" },
     vm.spec.display &&
       h(Tabs, {
-        label: "Kinds of consoles",
+        label: "Console type",
         open: kind,
         tabs: [
           { id: "screen", label: "Screen", href: path },
@@ -26,7 +26,7 @@ export function ConsoleTab({ vm, row }) {
         ],
       }),
     kind === "screen" && !may("vms:console")
-      ? h("p", { class: "quiet" }, `No screen: ${forbidden("vms:console")}.`)
+      ? h("p", { class: "quiet" }, `Console unavailable: ${forbidden("vms:console")}.`)
       : h("iframe", {
           key: `${vm.id} ${kind}`,
           title: `${kind === "screen" ? "Screen" : "Serial console"} of ${vm.name}`,

@@ -17,15 +17,16 @@ export function GrowDialog({ vm, disk, close }) {
   const [size, setSize] = useState(`${disk.size_gib + SIZE_GIB}`);
   const path = `/vms/${vm.id}/disks/${segment(disk.name)}/actions/grow`;
   return h(FormDialog, {
-    title: `Grow ${disk.name}`,
-    verb: "Grow",
+    title: `Resize ${disk.name}`,
+    verb: "Resize",
     fields: ["/size_gib"],
     close,
     run: (key) => send("POST", path, { size_gib: Number(size) }, { key }),
     draw: (problem) =>
       h(TextField, {
         label: "New size in GiB",
-        hint: `Now ${gib(disk.size_gib)}. A disk cannot shrink. The guest then has to grow its file system.`,
+        hint: `Currently ${gib(disk.size_gib)}. Disks cannot shrink. Afterwards, extend the file ` +
+          "system in the guest.",
         type: "number",
         min: disk.size_gib + 1,
         value: size,
@@ -89,7 +90,7 @@ export function AddDiskDialog({ vm, close }) {
         h(TextField, {
           key: "name",
           label: "Name",
-          hint: "A volume: it stays when the VM is deleted.",
+          hint: "The disk is a volume, which is kept when the VM is deleted.",
           value: name,
           error: errorAt(problem, "/name"),
           onChange: setName,
@@ -119,7 +120,7 @@ export function AddDiskDialog({ vm, close }) {
         h(
           "p",
           { key: "made", class: "quiet" },
-          `The volume ${name} exists now; only attaching it has failed.`,
+          `The volume ${name} was created, but could not be attached.`,
         ),
     ],
   });
@@ -149,7 +150,7 @@ export function InsertDialog({ vm, close }) {
     title: `Insert a CD into ${vm.name}`,
     verb: "Insert",
     fields: ["/image"],
-    not: chosen ? "" : "there is no image: import one in Library",
+    not: chosen ? "" : "add an ISO under Images and templates first",
     close,
     run: (key) => send("POST", `/vms/${vm.id}/cdroms/actions/insert`, { image: chosen }, { key }),
     draw: (problem) =>

@@ -20,9 +20,9 @@ const CDROMS_MAX = 4;
 
 /** @param {VmView} vm */
 function notChangeable(vm) {
-  if (vm.adoption) return "it was adopted: change its disks with virsh on its node";
+  if (vm.adoption) return "adopted VM: change its disks with virsh on its node";
   return (
-    forbidden("vms:write") || (vm.status.migration ? "it moves: wait until it has arrived" : "")
+    forbidden("vms:write") || (vm.status.migration ? "wait for the migration to finish" : "")
   );
 }
 
@@ -61,10 +61,10 @@ export function DisksTab({ vm }) {
 /** @param {{vm: VmView, not: string}} props */
 function Disks({ vm, not }) {
   const { disks } = vm.spec;
-  if (!disks.length) return h(Empty, {}, "It has no disk. What it writes is in memory only.");
+  if (!disks.length) return h(Empty, {}, "This VM has no disks.");
   return h(
     Table,
-    { wraps: true, titles: ["Name", "Size", "Made from", "Pool", "Limits", ""], label: "Disks" },
+    { wraps: true, titles: ["Name", "Size", "Source", "Pool", "I/O limits", ""], label: "Disks" },
     disks.map((disk) =>
       h(
         "tr",
@@ -81,10 +81,10 @@ function Disks({ vm, not }) {
             Button,
             {
               not,
-              label: `Grow ${disk.name}`,
+              label: `Resize ${disk.name}`,
               onClick: () => void openDialog((close) => h(GrowDialog, { vm, disk, close })),
             },
-            "Grow",
+            "Resize",
           ),
           h(
             Button,
@@ -107,10 +107,10 @@ function Disks({ vm, not }) {
 function Origin({ disk }) {
   if (disk.volume) {
     const name = table("volume").find(disk.volume)?.name ?? disk.volume;
-    return ["volume ", h("a", { href: `/library?tab=volume&q=${segment(name)}` }, name)];
+    return ["volume ", h("a", { href: `/storage?q=${segment(name)}` }, name)];
   }
   const image = disk.source?.image;
-  if (!image) return h("span", { class: "quiet" }, "nothing: it began empty");
+  if (!image) return h("span", { class: "quiet" }, "blank disk");
   const name = table("image").find(image)?.name ?? image;
   return ["image ", h("a", { href: `/library?tab=image&q=${segment(name)}` }, name)];
 }
@@ -144,7 +144,8 @@ function Remove({ vm, disk, not }) {
     const key = newKey();
     ask({
       title: `Remove ${disk.name} from ${vm.name}?`,
-      text: "All data on the disk is deleted. Take it out of the guest's /etc/fstab first: the disks after it get other device names.",
+      text: "All data on the disk is deleted. Update the guest's /etc/fstab first: the device names " +
+        "of later disks will change.",
       typed: disk.name,
       verb: "Remove",
       run: () => send("DELETE", `/vms/${vm.id}/disks/${segment(disk.name)}`, undefined, { key }),
@@ -172,10 +173,10 @@ function CdDrives({ vm, not }) {
       actions: h(
         Button,
         {
-          not: not || (isFull ? "all its drives are full: eject a CD first" : ""),
+          not: not || (isFull ? "all drives are in use: eject a CD first" : ""),
           onClick: () => void openDialog((close) => h(InsertDialog, { vm, close })),
         },
-        "Insert a CD",
+        "Insert CD",
       ),
     },
     cdroms.length
@@ -192,7 +193,7 @@ function CdDrives({ vm, not }) {
             ),
           ),
         )
-      : h("p", { class: "quiet" }, "None. The first CD makes a drive, which needs a stopped VM."),
+      : h("p", { class: "quiet" }, "No CD drives. To add one, stop the VM and insert a CD."),
   );
 }
 
@@ -203,7 +204,7 @@ function FileSystems({ vm }) {
   if (!data?.filesystems.length) return null;
   return h(
     Card,
-    { title: "File systems, as the guest reports them" },
+    { title: "Guest file systems" },
     h(
       "ul",
       { class: "vm-files" },

@@ -46,7 +46,7 @@ export function Head({ row }) {
   const migrate = action("migrate");
   useKeys(
     [
-      { keys: "c", does: "Open the screen", run: () => run("screen") },
+      { keys: "c", does: "Open the console", run: () => run("screen") },
       { keys: "Shift+C", does: "Open the serial console", run: () => run("serial") },
       {
         keys: "s",
@@ -56,7 +56,7 @@ export function Head({ row }) {
       { keys: "m", does: "Migrate", run: () => run("migrate") },
       {
         keys: "p",
-        does: "See where it can run, and why",
+        does: "Show placement",
         run: () => go(`${location.pathname}?tab=placement`),
       },
     ],
@@ -68,7 +68,7 @@ export function Head({ row }) {
       each,
       {
         ...each,
-        label: `${each.label.replace("Open ", "").replace(/^./, (letter) => letter.toUpperCase())} in its own window`,
+        label: `${each.label.replace("Open ", "").replace(/^./, (letter) => letter.toUpperCase())} in new window`,
         key: undefined,
         run: () => openWindow(row, each.id === "screen" ? "screen" : "serial"),
       },

@@ -37,12 +37,12 @@ export function MoveDiskDialog({ vm, disk, close }) {
   const reasons = planned?.reasons ?? [];
   const move = planned?.disk_move;
   const look = move?.outlives_node_before && !move.outlives_node ? "warn" : "info";
-  const field = { label: "Pool", hint: `Now ${disk.pool}.`, value: pool, onChange: setChosen };
+  const field = { label: "Pool", hint: `Currently ${disk.pool}.`, value: pool, onChange: setChosen };
   return h(FormDialog, {
     title: `Move ${disk.name} to another pool`,
     verb: "Move",
     fields: ["/mib_per_s"],
-    not: (pool ? "" : "name a pool") || (reasons.length ? "it cannot move there: see above" : ""),
+    not: (pool ? "" : "select a pool") || (reasons.length ? "the move is blocked: see above" : ""),
     close,
     run: (key) => send("POST", path, order, { key }),
     draw: (problem) => [
@@ -50,8 +50,8 @@ export function MoveDiskDialog({ vm, disk, close }) {
         ? h(SelectField, { ...field, options: pools.map((name) => ({ value: name, label: name })) })
         : h(TextField, { ...field, autofocus: true }),
       h(TextField, {
-        label: "Limit in MiB/s",
-        hint: "Empty for none. A limit leaves more to other guests.",
+        label: "Rate limit in MiB/s",
+        hint: "Leave empty for no limit. A limit reduces the impact on other VMs.",
         type: "number",
         min: 1,
         value: speed,
@@ -63,7 +63,7 @@ export function MoveDiskDialog({ vm, disk, close }) {
         h(
           Band,
           { look: "bad" },
-          `It cannot move to ${pool}:`,
+          `Cannot move the disk to ${pool}:`,
           h(
             "ul",
             null,
@@ -73,7 +73,7 @@ export function MoveDiskDialog({ vm, disk, close }) {
       planned &&
         !reasons.length &&
         h(Band, { look }, planned.notes.map((each) => `${sentence(each)}.`).join(" ")),
-      h("p", { class: "quiet" }, "Snapshots go along. A guest runs on, and pauses for a moment."),
+      h("p", { class: "quiet" }, "Snapshots move with the disk. A running VM pauses only briefly."),
     ],
   });
 }

@@ -16,8 +16,8 @@ export function NetworkTab({ vm }) {
     h(Nics, { key: "nics", vm, facts: guest.data }),
     h(
       Card,
-      { key: "guest", title: "What the guest reports" },
-      isRunning ? h(Guest, { guest }) : h("p", { class: "quiet" }, "Nothing: it is not running."),
+      { key: "guest", title: "Guest agent" },
+      isRunning ? h(Guest, { guest }) : h("p", { class: "quiet" }, "The VM is not running."),
     ),
   ];
 }
@@ -28,7 +28,7 @@ function Guest({ guest: { data, problem, reload } }) {
     return h(
       "p",
       null,
-      "Nothing: no agent answers in it. Install and start ",
+      "The guest agent is not responding. Install and start ",
       h("code", null, "qemu-guest-agent"),
       " in the guest.",
     );
@@ -40,7 +40,7 @@ function Guest({ guest: { data, problem, reload } }) {
       key: "facts",
       facts: [
         ["Hostname", data.hostname],
-        ["System", data.os],
+        ["Operating system", data.os],
         ["Kernel", data.kernel],
         ["Time zone", data.timezone],
         ["Logged in", data.users.join(", ")],

@@ -9,8 +9,8 @@ import { attempt } from "../../parts/notices.js";
 
 /** @type {Record<string, string>} */
 const POSTPONED = {
-  no_room: "Its node lacked the room at the last start, so the guest started as it was.",
-  start_failed: "The guest did not start with this size, so it has its old one again.",
+  no_room: "The node had too little capacity at the last start, so the VM kept its size.",
+  start_failed: "The VM failed to start with this size and reverted to its previous size.",
 };
 
 /** @param {{vcpus: number, memory_mib: number, flavor?: string | null}} size */
@@ -21,20 +21,20 @@ export function sizeText({ vcpus, memory_mib: memory, flavor }) {
 /** @param {{vm: import("../../api").VmView, size: import("../../api").NextSize}} props */
 export function NextSize({ vm, size }) {
   const takeBack = () =>
-    attempt("Take back the next size", () => send("PATCH", `/vms/${vm.id}`, { next_size: null }));
+    attempt("Cancel resize", () => send("PATCH", `/vms/${vm.id}`, { next_size: null }));
   return [
-    `${sizeText(size)}, from its next start on `,
+    `${sizeText(size)} at the next start `,
     h(
       Button,
       { look: "quiet", icon: "cross", not: forbidden("vms:write"), onClick: takeBack },
-      "Take back",
+      "Cancel resize",
     ),
     size.postponed &&
       h(
         "div",
         { class: "warn" },
-        POSTPONED[size.postponed] ?? "The guest started as it was.",
-        " The next start tries again.",
+        POSTPONED[size.postponed] ?? "The VM started with its previous size.",
+        " The resize is retried at the next start.",
       ),
   ];
 }

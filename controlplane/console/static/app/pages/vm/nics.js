@@ -33,7 +33,7 @@ export function Nics({ vm, facts }) {
   return h(
     Card,
     {
-      title: "Network cards",
+      title: "Network interfaces",
       actions: h(Button, { look: "primary", icon: "plus", not, onClick: add }, "Add NIC"),
     },
     h(ProblemBand, { problem, retry: reload }),
@@ -45,23 +45,23 @@ export function Nics({ vm, facts }) {
 
 /** @param {VmView} vm */
 function notChangeable(vm) {
-  if (vm.adoption) return "it was adopted: release it, and change its NICs with virsh on its node";
+  if (vm.adoption) return "adopted VM: release it and change its NICs with virsh on its node";
   const { migration, phase } = vm.status;
   return (
     forbidden("vms:write") ||
-    (migration ? "it moves: wait until it has arrived" : "") ||
+    (migration ? "wait for the migration to finish" : "") ||
     (phase === "Stopped" ? "" : "NICs can be added and removed only while the VM is stopped")
   );
 }
 
 /** @param {{vm: VmView, nics: NicView[], facts: GuestFacts | undefined, not: string}} props */
 function List({ vm, nics, facts, not }) {
-  if (!nics.length) return h(Empty, {}, "It has no network card.");
+  if (!nics.length) return h(Empty, {}, "This VM has no network interfaces.");
   const inside = new Map((facts?.interfaces ?? []).map((each) => [each.mac.toLowerCase(), each]));
-  const titles = ["Network", "Address", "MAC", "In the guest", ""];
+  const titles = ["Network", "Address", "MAC", "Guest interface", ""];
   return h(
     Table,
-    { wraps: true, titles, label: "Network cards" },
+    { wraps: true, titles, label: "Network interfaces" },
     nics.map((nic) => {
       const id = findNetwork(nic.network, vm.tenant, nic.overlay)?.id ?? "";
       return h(
@@ -78,7 +78,7 @@ function List({ vm, nics, facts, not }) {
           null,
           nic.address
             ? h(Copied, { text: nic.address.replace(/\/\d+$/, ""), name: "the address" })
-            : h("span", { class: "quiet" }, "from its network, by DHCP"),
+            : h("span", { class: "quiet" }, "assigned by DHCP"),
         ),
         h("td", null, h(Copied, { text: nic.mac, name: "the MAC address" })),
         h("td", null, inside.get(nic.mac)?.name ?? h("span", { class: "quiet" }, "–")),
@@ -112,9 +112,9 @@ function addNic(vm, after) {
       {
         name: "address",
         label: "Address",
-        hint: "empty: a free one, if the network gives out addresses",
+        hint: "Leave empty to assign one automatically, if the network manages addresses.",
       },
-      { name: "mac", label: "MAC address", hint: "empty: a new one" },
+      { name: "mac", label: "MAC address", hint: "Leave empty to generate one." },
     ],
     command: ({ network, address, mac }) => {
       const wanted = `${network || "NETWORK"}${address ? `=${address}` : ""}`;
@@ -132,10 +132,10 @@ function addNic(vm, after) {
 /** @param {VmView} vm @param {NicView} nic */
 function removeNic(vm, { network, mac, address }) {
   const key = newKey();
-  const freed = address ? "Its address is free for other VMs then. " : "";
+  const freed = address ? "Its IP address is released. " : "";
   ask({
     title: `Remove the NIC in ${network} from ${vm.name}?`,
-    text: `${freed}Its other NICs keep their names.`,
+    text: `${freed}The other NICs keep their names.`,
     verb: "Remove",
     run: () => send("DELETE", `/vms/${vm.id}/nics/${segment(mac)}`, undefined, { key }),
   });
@@ -147,22 +147,23 @@ function removeNic(vm, { network, mac, address }) {
  */
 function GuestNotes({ nic, before }) {
   const via = nic.gateway ? ` and the gateway ${nic.gateway}` : "";
-  const setting = nic.dhcp ? "turn on DHCP for it" : `give it the address ${nic.address}${via}`;
+  const setting = nic.dhcp ? "enable DHCP on the new NIC" : `configure the address ${nic.address}${via}`;
   const routed = nic.overlay ? undefined : before.find((each) => each.overlay && each.gateway);
   return h(
     Band,
     { look: "info" },
-    h("strong", null, `It has a new NIC in ${nic.network}.`),
+    h("strong", null, `NIC added in ${nic.network}.`),
     h(
       "div",
       null,
-      `cloud-init sets up NICs only at the first boot: if the guest has run, ${setting}.`,
+      `cloud-init configures NICs only at first boot. If the guest has booted before, ${setting}.`,
     ),
     routed &&
       h(
         "div",
         null,
-        `The default route belongs to this NIC now: if the guest has a fixed one via ${routed.gateway} in ${routed.network}, remove it.`,
+        "The default route now uses this NIC. If the guest has a static default route via " +
+          `${routed.gateway} in ${routed.network}, remove it.`,
       ),
   );
 }
@@ -179,7 +180,7 @@ function unconnected({ status }) {
 /** The moment after each start. @param {{vm: VmView}} props */
 function Connecting({ vm }) {
   if (!unconnected(vm)?.isUsual) return null;
-  return h(Band, { look: "info" }, "Its NICs in overlay networks are being connected.");
+  return h(Band, { look: "info" }, "Connecting to overlay networks.");
 }
 
 /** Warns of NICs that stay unconnected, above all tabs. @param {{vm: VmView}} props */
@@ -190,7 +191,7 @@ export function Unconnected({ vm }) {
     Band,
     { look: "warn" },
     h("strong", null, "Not connected to its overlay networks"),
-    h("div", null, `${sentence(noted.message)}. It is connected by itself once that is mended.`),
+    h("div", null, `${sentence(noted.message)}. The VM reconnects automatically once this is fixed.`),
     h("small", null, noted.reason, " · ", h(Ago, { at: noted.since })),
   );
 }

@@ -10,6 +10,6 @@ const GAP_MS = 5000;
 export function AfterLoss({ vm }) {
   const path = /** @type {const} */ (`/vms/${vm.id}/node-loss`);
   const { data, problem } = useRead(path, [vm, slowNow.value], { gapMs: GAP_MS });
-  if (problem) return "unknown at the moment";
-  return data ? `it ${data.detail}` : "…";
+  if (problem) return "currently unknown";
+  return data ? `The VM ${data.detail}` : "…";
 }

@@ -21,20 +21,20 @@ const NEWS_MS = 3_600_000;
 
 /** @type {Record<string, string>} */
 const WORK = {
-  "vm.create": "It is being created",
-  "vm.start": "It is to start",
-  "vm.shutdown": "It is to shut down",
-  "vm.stop": "It is being stopped",
-  "vm.reboot": "The guest is to restart",
-  "vm.reset": "It is being reset",
-  "vm.pause": "It is being paused",
-  "vm.resume": "It is to go on",
-  "vm.delete": "It is being deleted",
-  "vm.migrate": "It moves to another node",
-  "vm.clone": "It is being made as a clone",
-  "vm.snapshot": "A snapshot is being taken",
-  "vm.standby_start": "It starts from a copy",
-  "vm.import": "It is being brought over from its source",
+  "vm.create": "Creating the VM",
+  "vm.start": "Starting the VM",
+  "vm.shutdown": "Shutting down",
+  "vm.stop": "Powering off",
+  "vm.reboot": "Rebooting",
+  "vm.reset": "Resetting",
+  "vm.pause": "Pausing",
+  "vm.resume": "Resuming",
+  "vm.delete": "Deleting the VM",
+  "vm.migrate": "Migrating to another node",
+  "vm.clone": "Cloning",
+  "vm.snapshot": "Taking a snapshot",
+  "vm.standby_start": "Starting from a standby copy",
+  "vm.import": "Importing",
 };
 
 /** @param {{row: VmRow, vm: VmView | undefined}} props `vm` is undefined until it is read */
@@ -88,8 +88,8 @@ function Waits({ row, waits, fault }) {
 /** @param {{row: VmRow, vm: VmView | undefined}} props */
 function Crashed({ row, vm }) {
   const next = vm?.spec.ha.restart
-    ? "NovaCron starts it again by itself, each time after a longer pause."
-    : "It stays so until somebody starts it.";
+    ? "The VM is restarted automatically, with a longer delay after each crash."
+    : "Automatic restart is disabled. Start the VM manually.";
   return h(
     Band,
     {
@@ -97,7 +97,7 @@ function Crashed({ row, vm }) {
       actions: h(
         "a",
         { class: "button plain", href: `${vmPath(row)}?tab=console&kind=serial` },
-        "Read its last output",
+        "Show console log",
       ),
     },
     h("strong", null, "The guest has crashed."),
@@ -128,7 +128,7 @@ function Work({ operation }) {
     h(
       "span",
       { class: "quiet" },
-      " · asked by ",
+      " · requested by ",
       operation.by,
       " ",
       h(Ago, { at: operation.created_at }),

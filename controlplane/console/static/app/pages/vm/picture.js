@@ -41,7 +41,7 @@ export function Picture({ vm, row }) {
       type: "button",
       class: "vm-picture",
       // A text that stands there is the button's name.
-      "aria-label": text ? undefined : "Open the screen",
+      "aria-label": text ? undefined : "Open the console",
       onClick: () => go(consoleTab(row, kind)),
     },
     text || !picture ? h("span", null, text) : h("img", { src: picture, alt: "" }),
@@ -50,9 +50,9 @@ export function Picture({ vm, row }) {
 
 /** @param {VmView} vm @param {VmRow} row */
 function whyNone(vm, row) {
-  if (!vm.spec.display) return "It has no screen. Open the serial console.";
-  if (!may("vms:console")) return "Your role may not see its screen.";
-  return row.phase === "Running" ? "" : `No picture: it is ${row.phase.toLowerCase()}.`;
+  if (!vm.spec.display) return "This VM has no display. Open the serial console.";
+  if (!may("vms:console")) return "Your role does not allow console access.";
+  return row.phase === "Running" ? "" : `No preview: the VM is ${row.phase.toLowerCase()}.`;
 }
 
 /** @param {string} id @param {AbortSignal} signal */

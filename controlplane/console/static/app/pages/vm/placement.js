@@ -26,10 +26,10 @@ const HERE = "runs_here";
 
 /** What the scores mean. @type {Record<string, (share: string) => string>} */
 const SCORES = {
-  spread: (share) => `${share} of its scarcer resource stays free`,
-  evenness: (share) => `CPU and memory filled ${share} alike`,
-  taints: (share) => `taints to avoid ${share}`,
-  groups: (share) => `soft rules followed ${share}`,
+  spread: (share) => `CPU and memory headroom ${share}`,
+  evenness: (share) => `CPU/memory balance ${share}`,
+  taints: (share) => `taint score ${share}`,
+  groups: (share) => `soft rules met ${share}`,
   pool_room: (share) => `${share} of the pool stays free`,
 };
 
@@ -86,7 +86,7 @@ function PlacementResult({ plan, title, reasons = [], vm }) {
       plan.fits_after && h(FitsAfter, { room: plan.fits_after, vm }),
       plan.node === null &&
         helps.length > 0 && [
-          h("h3", { key: "title" }, "What would help"),
+          h("h3", { key: "title" }, "Possible fixes"),
           h(
             "ul",
             { key: "list", class: "vm-helps" },
@@ -97,7 +97,7 @@ function PlacementResult({ plan, title, reasons = [], vm }) {
     plan.candidates.length > 0 &&
       h(
         "ol",
-        { key: "nodes", class: "vm-nodes", "aria-label": "Nodes, the best first" },
+        { key: "nodes", class: "vm-nodes", "aria-label": "Nodes by rank" },
         ordered(plan.candidates).map((each) =>
           h(Candidate, { key: each.node, candidate: each, plan, vm }),
         ),
@@ -107,11 +107,11 @@ function PlacementResult({ plan, title, reasons = [], vm }) {
 
 /** The moves of other VMs that make room. @param {{room: RoomMovesView, vm: VmView}} props */
 function FitsAfter({ room, vm }) {
-  if (room.under_way) return h("p", null, `A rebalancing makes room for it on ${room.node_name}.`);
-  const moves = `${counted(room.moves, "move")} (${gib(room.copy_gib)})`;
+  if (room.under_way) return h("p", null, `Load balancing is freeing capacity on ${room.node_name}.`);
+  const moves = `${counted(room.moves, "migration")} (${gib(room.copy_gib)})`;
   const disks = room.copy_disks ? " --copy-disks" : "";
   const command = `novacron cluster rebalance --for ${quoted(vm.name)}${disks}`;
-  return h("p", null, `It fits after ${moves}, on ${room.node_name}: `, h("code", null, command));
+  return h("p", null, `The VM fits on ${room.node_name} after ${moves}: `, h("code", null, command));
 }
 
 /**
@@ -142,21 +142,21 @@ function ordered(candidates) {
 function startTitle(plan, row) {
   const total = plan.candidates.length;
   if (plan.node === null) {
-    return `${total ? `None of ${counted(total, "node")}` : "No node"} can take it now.`;
+    return `${total ? `None of ${counted(total, "node")}` : "No node"} can run this VM now.`;
   }
   const name = plan.node_name ?? "a node";
-  return row.node === plan.node ? `It starts on ${name}.` : `It would start on ${name}.`;
+  return row.node === plan.node ? `The VM starts on ${name}.` : `The VM would start on ${name}.`;
 }
 
 /** @param {PlacementView} plan @param {VmRow} row */
 function moveTitle(plan, row) {
-  const here = `It runs on ${row.node_name ?? "a node"}.`;
-  if (plan.node === null) return `${here} No other node can take it now.`;
+  const here = `Running on ${row.node_name ?? "a node"}.`;
+  if (plan.node === null) return `${here} No other node can run this VM now.`;
   const fitting = plan.candidates.filter((each) => each.fits).length;
   const best = plan.node_name ?? "another node";
   return fitting > 1
-    ? `${here} It could move to ${fitting} others, best to ${best}.`
-    : `${here} It could move to ${best}.`;
+    ? `${here} Can migrate to ${fitting} other nodes; ${best} is recommended.`
+    : `${here} Can migrate to ${best}.`;
 }
 
 /** @param {{candidate: CandidateView, plan: PlacementView, vm: VmView}} props */
@@ -173,10 +173,10 @@ function Candidate({ candidate, plan, vm }) {
       "div",
       { class: "vm-node-name" },
       fits
-        ? h(Badge, { look: "good", icon: "check" }, isBest ? "Best" : "Fits")
+        ? h(Badge, { look: "good", icon: "check" }, isBest ? "Best" : "Eligible")
         : isHere
-          ? h(Badge, { look: "idle", icon: "dot" }, "It is here")
-          : h(Badge, { look: "bad", icon: "cross" }, "Cannot"),
+          ? h(Badge, { look: "idle", icon: "dot" }, "Current")
+          : h(Badge, { look: "bad", icon: "cross" }, "Ineligible"),
       h("a", { href: `/nodes/${segment(name)}` }, name),
     ),
     h(
@@ -224,12 +224,12 @@ function Candidate({ candidate, plan, vm }) {
  */
 function Room({ label, used, all, needs, format }) {
   const free = Math.max(0, all - used);
-  const text = `${format(free)} free of ${format(all)}; it needs ${format(needs)}`;
+  const text = `${format(free)} free of ${format(all)}; the VM needs ${format(needs)}`;
   return h(
     "div",
     { title: text },
     h("span", { class: "quiet" }, label),
-    h(Meter, { value: used, max: all, label: `${label} of the node in use`, text }),
+    h(Meter, { value: used, max: all, label: `${label} allocated on the node`, text }),
     h("span", null, `${format(free)} free`),
   );
 }
@@ -258,7 +258,7 @@ function Requirements({ vm }) {
   for (const disk of disks) pools.set(disk.pool, (pools.get(disk.pool) ?? 0) + disk.size_gib);
   return h(
     Card,
-    { title: "What it asks of a node" },
+    { title: "Placement requirements" },
     h(Facts, {
       facts: [
         ["Size", `${vcpus} vCPU · ${mib(memory)}`],
@@ -268,19 +268,19 @@ function Requirements({ vm }) {
         ],
         ["Networks", [...new Set(nics.map((nic) => nic.network))].join(", ")],
         [
-          "Labels",
+          "Node labels",
           [
             ...Object.entries(placement.node_labels).map(([key, value]) => `${key}=${value}`),
             ...placement.node_rules.map(selectorOf),
           ].join(", "),
         ],
-        ["Tolerates", placement.tolerations.map(tolerationOf).join(", ")],
-        ["Beside", groups(placement.affinity)],
-        ["Apart from", groups(placement.anti_affinity)],
+        ["Tolerations", placement.tolerations.map(tolerationOf).join(", ")],
+        ["Affinity", groups(placement.affinity)],
+        ["Anti-affinity", groups(placement.anti_affinity)],
         ["Placement policy", placement.policy],
-        ["Rebalancing", vm.spec.migration.rebalance === false ? "leaves it alone" : ""],
+        ["Load balancing", vm.spec.migration.rebalance === false ? "excluded" : ""],
         ["CPU model", cpu],
-        ["If its node fails", h(AfterLoss, { vm })],
+        ["On node failure", h(AfterLoss, { vm })],
       ],
     }),
   );

@@ -25,12 +25,12 @@ import { Section } from "../../parts/section.js";
  */
 /** What the form holds, by the JSON pointers of the settings. @typedef {Record<string, string | boolean>} Settings */
 
-const GROUPS = "one in a line, as group[@label][:soft]";
+const GROUPS = "one per line, as group[@label][:soft]";
 /** @type {Record<string, Record<string, Setting>>} */
 const SECTIONS = {
-  "CPU and devices, from the next start on": {
-    "/spec/cpu": { label: "CPU model", none: "the cluster's" },
-    "/spec/hot_plug_ports": { label: "Disks that can be attached while it runs", type: "number" },
+  "CPU and devices (applied at next start)": {
+    "/spec/cpu": { label: "CPU model", none: "cluster default" },
+    "/spec/hot_plug_ports": { label: "Disk hot-plug slots", type: "number" },
     "/spec/hardware/disk_bus": {
       label: "Disk controller",
       type: ["virtio-blk", "virtio-scsi", "pvscsi", "lsi-sas", "sata"],
@@ -39,62 +39,62 @@ const SECTIONS = {
       label: "NIC model",
       type: ["virtio-net", "vmxnet3", "e1000", "e1000e"],
     },
-    "/spec/hardware/windows": { label: "The guest is Windows", type: "check" },
+    "/spec/hardware/windows": { label: "Windows guest", type: "check" },
     "/spec/hardware/boot_all_disks": { label: "All disks in the boot order", type: "check" },
   },
-  "Restarts and migration": {
+  "High availability (HA) and migration": {
     "/spec/ha/on_node_loss": {
-      label: "If its node is lost",
+      label: "On node failure",
       type: ["restart", "wait"],
-      hint: "a restart on another node needs shared disks, or a standby",
+      hint: "An HA restart requires shared storage or replication.",
     },
     "/spec/ha/priority": {
-      label: "Priority of its restart",
+      label: "HA restart priority",
       type: "number",
       hint: "highest first",
     },
-    "/spec/ha/restart": { label: "Restart it after a crash", type: "check" },
+    "/spec/ha/restart": { label: "Restart after a crash", type: "check" },
     "/spec/migration/max_downtime_ms": {
-      label: "Longest pause of a migration in ms",
+      label: "Maximum migration downtime in ms",
       type: "number",
     },
     "/spec/migration/strict": {
       label: "Strict migration",
       type: "check",
-      hint: "the guest resumes only once it is proven stopped on its old node",
+      hint: "The VM resumes only after it is confirmed stopped on the source node.",
     },
-    "/spec/migration/rebalance": { label: "Rebalancing may move it", type: "check" },
+    "/spec/migration/rebalance": { label: "Include in load balancing", type: "check" },
   },
-  "Placement, from the next start or move on": {
+  "Placement (applied at next start or migration)": {
     "/spec/placement/node_labels": {
-      label: "Only on nodes with the labels",
+      label: "Required node labels",
       type: "labels",
-      hint: "one in a line, as key=value",
+      hint: "one per line, as key=value",
     },
     "/spec/placement/node_rules": {
-      label: "Only on nodes that fit the rules",
+      label: "Node selector rules",
       lines: [selectorOf, parseSelector],
-      hint: "one in a line, such as zone in (a,b), gen>3, ssd or !old",
+      hint: "one per line, such as zone in (a,b), gen>3, ssd or !old",
     },
     "/spec/placement/tolerations": {
-      label: "Also on nodes with the taints",
+      label: "Tolerated taints",
       lines: [tolerationOf, parseToleration],
-      hint: "one in a line, as key[=value]",
+      hint: "one per line, as key[=value]",
     },
     "/spec/placement/affinity": {
-      label: "On the same node as the groups",
+      label: "Affinity groups",
       lines: [groupRuleOf, parseGroupRule],
       hint: GROUPS,
     },
     "/spec/placement/anti_affinity": {
-      label: "On another node than the groups",
+      label: "Anti-affinity groups",
       lines: [groupRuleOf, parseGroupRule],
       hint: GROUPS,
     },
     "/spec/placement/policy": {
       label: "Placement policy",
       type: ["", "spread", "pack", "fit", "keep-empty", "load"],
-      none: "the tenant's or cluster's",
+      none: "tenant or cluster default",
     },
   },
 };
@@ -165,7 +165,7 @@ export function SettingSections({ values, problem, hasDevices, onChange }) {
         }),
       ),
       shown.length < pointers.length &&
-        h("p", { class: "quiet vm-hint" }, "Its devices can be changed while it is stopped."),
+        h("p", { class: "quiet vm-hint" }, "Stop the VM to change its devices."),
     );
   });
 }

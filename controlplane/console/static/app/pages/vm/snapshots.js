@@ -17,24 +17,24 @@ import { FormDialog } from "./form_dialog.js";
 export function SnapshotsTab({ vm }) {
   const { data, problem, reload } = useRead(`/vms/${vm.id}/snapshots`, [vm]);
   const not = vm.adoption
-    ? "it was adopted: take snapshots with virsh on its node"
+    ? "adopted VM: take snapshots with virsh on its node"
     : forbidden("vms:write");
   const take = h(
     Button,
     {
       look: "primary",
       icon: "plus",
-      not: not || (vm.spec.disks.length ? "" : "it has no disks"),
+      not: not || (vm.spec.disks.length ? "" : "the VM has no disks"),
       onClick: () => void openDialog((close) => h(TakeDialog, { vm, close })),
     },
-    "Take a snapshot",
+    "Take snapshot",
   );
   if (!data) return problem ? h(ProblemBand, { problem, retry: reload }) : h(Loading, {});
   if (!data.items.length) {
     return h(
       Empty,
       { action: take },
-      "A snapshot keeps all disks as they are now, so that you can go back to them.",
+      "No snapshots. A snapshot saves the state of all disks, so that you can revert to it later.",
     );
   }
   return h(
@@ -42,7 +42,7 @@ export function SnapshotsTab({ vm }) {
     { title: "Snapshots", actions: take },
     h(
       Table,
-      { wraps: true, titles: ["Name", "Taken", "Disks", "File systems", ""], label: "Snapshots" },
+      { wraps: true, titles: ["Name", "Taken", "Disks", "Consistency", ""], label: "Snapshots" },
       data.items
         .toReversed()
         .map((each) =>
@@ -52,7 +52,7 @@ export function SnapshotsTab({ vm }) {
             h("th", { scope: "row" }, each.name),
             h("td", null, h(Ago, { at: each.created_at })),
             h("td", null, each.disks.join(", ")),
-            h("td", null, each.quiesced ? "were at rest" : "as after a power failure"),
+            h("td", null, each.quiesced ? "quiesced" : "crash-consistent"),
             h("td", { class: "row-actions" }, h(Actions, { vm, snapshot: each, not })),
           ),
         ),
@@ -67,9 +67,10 @@ function Actions({ vm, snapshot, not }) {
   const revert = () => {
     const key = newKey();
     ask({
-      title: `Go back to ${snapshot.name}?`,
-      text: `What ${vm.name} has written since then is lost, unless a later snapshot has it.`,
-      verb: "Go back",
+      title: `Revert to ${snapshot.name}?`,
+      text: `Data that ${vm.name} wrote after this snapshot is lost, unless a later snapshot ` +
+        "contains it.",
+      verb: "Revert",
       run: () => send("POST", `${path}/actions/revert`, {}, { key }),
     });
   };
@@ -77,7 +78,7 @@ function Actions({ vm, snapshot, not }) {
     const key = newKey();
     ask({
       title: `Delete the snapshot ${snapshot.name}?`,
-      text: "The disks stay as they are. You can no longer go back to it.",
+      text: "The current disk contents are not affected. You can no longer revert to this snapshot.",
       verb: "Delete",
       run: () => send("DELETE", path, undefined, { key }),
     });
@@ -88,10 +89,10 @@ function Actions({ vm, snapshot, not }) {
       {
         key: "revert",
         not: not || (isStopped ? "" : "shut the VM down first"),
-        label: `Go back to ${snapshot.name}`,
+        label: `Revert to ${snapshot.name}`,
         onClick: revert,
       },
-      "Go back",
+      "Revert",
     ),
     h(
       Button,
@@ -113,7 +114,7 @@ function TakeDialog({ vm, close }) {
   const order = { name, quiesced: isQuiesced };
   return h(FormDialog, {
     title: `Take a snapshot of ${vm.name}`,
-    verb: "Take it",
+    verb: "Create",
     fields: ["/name"],
     close,
     run: (key) => send("POST", `/vms/${vm.id}/snapshots`, order, { key }),
@@ -128,8 +129,8 @@ function TakeDialog({ vm, close }) {
       }),
       h(CheckField, {
         key: "quiesced",
-        label: "Only if the guest's file systems can be at rest",
-        hint: "Needs qemu-guest-agent in the guest. If it answers, they are put to rest in any case.",
+        label: "Require a file-system freeze",
+        hint: "Needs qemu-guest-agent. File systems are always frozen if the agent responds.",
         checked: isQuiesced,
         onChange: setQuiesced,
       }),

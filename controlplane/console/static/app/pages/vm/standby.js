@@ -38,11 +38,11 @@ export function StandbyTab({ vm }) {
     data.copies.length > 0 &&
       h(
         Card,
-        { key: "copies", title: "Copies, the newest first" },
+        { key: "copies", title: "Standby copies" },
         listing({
           answer: { ...answer, data: { items: data.copies.toReversed() } },
           label: "Copies",
-          head: ["As of", "On", "Lacks", "Sent", ""],
+          head: ["As of", "Node", "Lag", "Transferred", ""],
           empty: null,
           row: (copy) => rowOf(vm, copy),
         }),
@@ -50,7 +50,7 @@ export function StandbyTab({ vm }) {
     start &&
       h(
         Card,
-        { key: "start", title: "Its last start from a copy" },
+        { key: "start", title: "Last failover" },
         h("p", null, `${time(start.at)}: ${missingOf(start)}.`),
         data.salvaged.length > 0 && h(Salvaged, { volumes: data.salvaged }),
       ),
@@ -67,7 +67,7 @@ function None({ vm }) {
   return h(
     Empty,
     { action: add },
-    "No standby covers it: no other node keeps copies of its disks.",
+    "This VM is not replicated. Add a standby to copy its disks to another node.",
   );
 }
 
@@ -75,17 +75,17 @@ function None({ vm }) {
 function Standby({ vm, seen }) {
   const standby = table("standby").find(seen.standby);
   const not = forbidden("standbys:write");
-  const change = standby && h(Button, { not, onClick: () => changeStandby(standby) }, "Change…");
+  const change = standby && h(Button, { not, onClick: () => changeStandby(standby) }, "Edit…");
   return h(
     Card,
     { title: `Standby ${seen.standby_name}`, actions: change },
     h(Facts, {
       facts: [
         ["State", h(CopyState, { state: seen.state })],
-        ["Why", sentence(seen.detail)],
-        ["A copy every", duration(seen.every_s)],
-        ["Copies go to", seen.node_name],
-        ["On node loss", h(AfterLoss, { vm })],
+        ["Details", sentence(seen.detail)],
+        ["Interval", duration(seen.every_s)],
+        ["Target node", seen.node_name],
+        ["On node failure", h(AfterLoss, { vm })],
       ],
     }),
   );
@@ -94,27 +94,27 @@ function Standby({ vm, seen }) {
 /** @param {VmView} vm @param {StandbyCopyView} copy */
 function rowOf(vm, copy) {
   const not = forbidden("vms:write") || whyNoStart(vm, copy);
-  const label = `Start from the copy of ${time(copy.at)}`;
+  const label = `Start from copy of ${time(copy.at)}`;
   const sent = `${bytes(copy.sent_bytes)} in ${duration(copy.took_s)}`;
   return [
     [time(copy.at), h("span", { class: "quiet" }, " · ", h(Ago, { at: copy.at }))],
     copy.node_name,
-    copy.missing_s ? duration(copy.missing_s) : "nothing",
-    copy.why_whole ? `${sent}; whole: ${copy.why_whole}` : sent,
+    copy.missing_s ? duration(copy.missing_s) : "none",
+    copy.why_whole ? `${sent}; full copy: ${copy.why_whole}` : sent,
     h(
       "span",
       { class: "buttons" },
-      h(Button, { not, label, onClick: () => startFrom(vm, copy) }, "Start from it…"),
+      h(Button, { not, label, onClick: () => startFrom(vm, copy) }, "Start from copy…"),
     ),
   ];
 }
 
 /** @param {VmView} vm @param {StandbyCopyView} copy */
 function whyNoStart({ spec, status }, copy) {
-  if (copy.node_name === status.node_name) return "this copy is on its own node";
+  if (copy.node_name === status.node_name) return "this copy is on the VM's current node";
   if (status.node_off_since) return "";
-  if (status.node_silent_since) return "its node is not proven off";
-  return spec.power === "stopped" ? "" : "it is not stopped, and its node is not proven off";
+  if (status.node_silent_since) return "the VM's node is not confirmed off";
+  return spec.power === "stopped" ? "" : "the VM must be stopped, or its node confirmed off";
 }
 
 /** What a start does to the disks, and why it would fail. @param {{vm: VmView, copy: string}} props */
@@ -133,21 +133,21 @@ function StartPlan({ vm, copy }) {
 function startFrom(vm, copy) {
   const key = newKey();
   const loss = copy.missing_s
-    ? `What it wrote in the ${duration(copy.missing_s)} after ${time(copy.at)} will be missing.`
-    : "Nothing will be missing: it has not run since the copy was made.";
+    ? `Data written in the ${duration(copy.missing_s)} after ${time(copy.at)} will be missing.`
+    : "No data will be missing: the VM has not run since this copy.";
   ask({
-    title: `Start ${vm.name} on ${copy.node_name}, from a copy?`,
+    title: `Start ${vm.name} on ${copy.node_name} from a standby copy?`,
     text: [
       h("p", null, h("strong", null, loss)),
       h(
         "p",
         null,
-        `Its snapshots stay behind. Its old disks on ${vm.status.node_name} become protected ` +
-          "volumes.",
+        `Snapshots are not transferred. The old disks on ${vm.status.node_name} are kept as ` +
+          "protected volumes.",
       ),
       h(StartPlan, { vm, copy: copy.id }),
     ],
-    verb: "Start from the copy",
+    verb: "Start from copy",
     run: () => send("POST", `/vms/${vm.id}/actions/start-from-standby`, { copy: copy.id }, { key }),
   });
 }
@@ -158,7 +158,8 @@ function Salvaged({ volumes }) {
     h(
       "p",
       null,
-      "Its old disks are kept as volumes. It does not move back to their node until they are deleted.",
+      "The old disks are kept as volumes. The VM cannot migrate back to their node until you " +
+        "delete them.",
     ),
     h(
       "ul",
@@ -167,9 +168,9 @@ function Salvaged({ volumes }) {
         h(
           "li",
           { key: each.id },
-          h("a", { href: `/library?tab=volume&q=${segment(each.name)}` }, each.name),
+          h("a", { href: `/storage?q=${segment(each.name)}` }, each.name),
           `: disk ${each.disk}, on ${each.node_name ?? "a node"}`,
-          each.waits && ", which has not returned yet",
+          each.waits && ", which is still offline",
         ),
       ),
     ),
@@ -179,8 +180,8 @@ function Salvaged({ volumes }) {
 /** @param {StandbyStart} start */
 function missingOf({ missing_from: from, missing_until: until }) {
   const seconds = (Date.parse(until) - Date.parse(from)) / 1000;
-  if (seconds <= 0) return "nothing is missing";
-  return `what it wrote from ${time(from)} to ${time(until)} (${duration(seconds)}) is missing`;
+  if (seconds <= 0) return "no data is missing";
+  return `data written from ${time(from)} to ${time(until)} (${duration(seconds)}) is missing`;
 }
 
 /**
@@ -193,7 +194,7 @@ export function StandbyNotes({ row, vm }) {
   const { data } = useRead(isAsked ? `/vms/${vm.id}/standby` : null, [row]);
   const newest = data?.copies.findLast((copy) => copy.node_name !== vm.status.node_name);
   const isRefused = data?.standby?.state === "cannot_start";
-  const when = row.node_off_since === null ? "Once it is stopped, it" : "It";
+  const when = row.node_off_since === null ? "Once stopped, the VM" : "The VM";
   const start = vm.status.standby_start;
   const isNews =
     start && (vm.status.salvaged.length > 0 || slowNow.value - Date.parse(start.at) < NEWS_MS);
@@ -204,16 +205,16 @@ export function StandbyNotes({ row, vm }) {
     newest &&
       h(
         Band,
-        { key: "copy", look: "info", actions: link("See its copies") },
+        { key: "copy", look: "info", actions: link("Show standby copies") },
         isRefused
-          ? `It has a copy of ${time(newest.at)}, but ${data.standby?.detail}.`
+          ? `The VM has a standby copy from ${time(newest.at)}, but ${data.standby?.detail}.`
           : `${when} can start on ${newest.node_name} from its copy of ${time(newest.at)}.`,
       ),
     isNews &&
       h(
         Band,
-        { key: "start", look: "warn", actions: link("See its old disks") },
-        `It has started from its standby: ${missingOf(start)}.`,
+        { key: "start", look: "warn", actions: link("Show old disks") },
+        `The VM was started from a standby copy: ${missingOf(start)}.`,
       ),
   ];
 }

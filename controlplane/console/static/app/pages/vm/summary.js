@@ -47,14 +47,14 @@ export function SummaryTab({ vm, row }) {
       h(
         Card,
         {
-          title: "About",
+          title: "Configuration",
           actions: h(
             Button,
             {
               not: forbidden("vms:write"),
               onClick: () => void openDialog((close) => h(ChangeDialog, { id: vm.id, close })),
             },
-            "Change",
+            "Edit",
           ),
         },
         h(Facts, {
@@ -65,16 +65,16 @@ export function SummaryTab({ vm, row }) {
               "Size",
               [`${spec.vcpus} vCPU · ${mib(spec.memory_mib)}`, vm.flavor && ` · ${vm.flavor}`],
             ],
-            ["Next size", vm.next_size && h(NextSize, { vm, size: vm.next_size })],
-            ["CPU sockets", spec.vcpus > 1 && `${spec.sockets ?? "One for each vCPU"}`],
+            ["Pending size", vm.next_size && h(NextSize, { vm, size: vm.next_size })],
+            ["CPU sockets", spec.vcpus > 1 && `${spec.sockets ?? "One per vCPU"}`],
             ["Disks", h(Disks, { vm, path })],
             ["Hardware", hardwareWords(spec.hardware)],
             ["Description", vm.description],
             ["Labels", Object.keys(vm.labels).length > 0 && h(Labels, { labels: vm.labels })],
-            ["Protected", vm.protected && "It cannot be deleted."],
-            ["Managed", row.adoption === "watched" && "No: NovaCron only watches it."],
+            ["Protected", vm.protected && "Yes (cannot be deleted)"],
+            ["Managed", row.adoption === "watched" && "No (watched, read-only)"],
             ["Created", h(Ago, { at: vm.created_at })],
-            ["Id", h("span", { class: "mono" }, vm.id)],
+            ["ID", h("span", { class: "mono" }, vm.id)],
           ],
         }),
       ),
@@ -89,7 +89,7 @@ export function SummaryTab({ vm, row }) {
       Card,
       {
         key: "activity",
-        title: "Latest",
+        title: "Recent events",
         actions: h("a", { href: `${path}?tab=activity` }, "All activity"),
       },
       h(LatestEvents, { object: vm.id, last: 6 }),
@@ -114,7 +114,7 @@ function Addresses({ vm }) {
   // With one NIC, the guest's address can only be from its network.
   const other = nics.length === 1 ? nics[0].network : "";
   if (!addresses.length) {
-    return h("span", { class: "quiet" }, nics.length ? "none known yet" : "it has no network");
+    return h("span", { class: "quiet" }, nics.length ? "none known yet" : "no network");
   }
   return h(
     "ul",
