@@ -181,7 +181,7 @@ function Hardware({ form, source, fault, change }) {
     h(TextField, {
       label: "CPU model",
       placeholder: source.spec.cpu ?? "cluster default",
-      hint: "such as x86-64-v3 or host-passthrough",
+      hint: "Example: x86-64-v3 or host-passthrough",
       value: form.cpu,
       error: errors.cpu,
       onChange: (cpu) => change({ cpu }),
@@ -191,7 +191,7 @@ function Hardware({ form, source, fault, change }) {
       type: "number",
       min: 1,
       placeholder: `${source.spec.sockets ?? 1}`,
-      hint: "the vCPUs are divided among them as cores",
+      hint: "The vCPUs are divided among the sockets as cores.",
       value: form.sockets,
       error: errors.sockets,
       onChange: (sockets) => change({ sockets }),

@@ -48,7 +48,7 @@ function snmp(name, device) {
     group: "PDUs",
     port: 161,
     plug: "Outlet",
-    plugHint: "such as 3",
+    plugHint: "Example: 3",
     community: true,
     options: {
       snmp_version: "1, 2c or 3",
@@ -69,7 +69,7 @@ export const AGENTS = [
     group: "Management controllers",
     port: 443,
     plug: "System URI",
-    plugHint: "such as /redfish/v1/Systems/1",
+    plugHint: "Example: /redfish/v1/Systems/1",
     options: {
       ca: "the certificate of the controller's CA, in PEM format",
       ssl_insecure: "1 skips certificate verification",
@@ -88,7 +88,7 @@ export const AGENTS = [
     group: "PDUs",
     port: 23,
     plug: "Outlet",
-    plugHint: "such as 3",
+    plugHint: "Example: 3",
     options: { ssh: "1 for SSH, else telnet", switch: "the PDU's number in a chain", ...TIMES },
     begins: { ssh: "1" },
   },

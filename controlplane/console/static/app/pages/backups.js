@@ -34,7 +34,7 @@ function AllBackups() {
     h(TextField, {
       label: "Filter by VM",
       type: "search",
-      hint: "the name of an existing or deleted VM",
+      hint: "The name of an existing or deleted VM.",
       value: vm,
       onChange: setVm,
     }),

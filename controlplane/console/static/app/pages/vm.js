@@ -72,7 +72,7 @@ export default function VmPage({ vm: reference }) {
 /** @param {{reference: string, all: Children}} props `all` leads to the list of VMs */
 function Missing({ reference, all }) {
   const others = useVmsOfOtherTenants(reference);
-  if (!others.length) return h(Empty, { action: all }, `There is no VM ${reference} here.`);
+  if (!others.length) return h(Empty, { action: all }, `The VM ${reference} was not found.`);
   const action = others.map((vm) =>
     h(Button, { onClick: () => openInItsTenant(vm) }, `Open in tenant ${tenantOf(vm)}`),
   );

@@ -77,7 +77,7 @@ function create(reload) {
     verb: "Add",
     values: { days: 90 },
     fields: [
-      { name: "name", label: "Name", hint: "what the key is used for", required: true },
+      { name: "name", label: "Name", hint: "What the key is used for.", required: true },
       {
         name: "account",
         label: "Account",

@@ -22,7 +22,7 @@ export const KINDS = {
 };
 
 /** @type {FormField} */
-const ISSUER = { name: "issuer", label: "Issuer", hint: "the issuer URL", required: true };
+const ISSUER = { name: "issuer", label: "Issuer", hint: "The issuer URL.", required: true };
 /** @type {FormField} */
 const SECRET = { name: "client_secret", label: "Client secret", type: "password" };
 /** @type {FormField} */
@@ -40,8 +40,8 @@ const FIELDS = {
     { name: "client_id", label: "Client ID", required: true },
     SECRET,
     { name: "subject_claim", label: "Subject claim", hint: "Default: sub. Cannot be changed later." },
-    { name: "groups_claim", label: "Groups claim", hint: "usually groups" },
-    { name: "scopes", label: "Scopes", hint: "usually openid profile email" },
+    { name: "groups_claim", label: "Groups claim", hint: "Usually “groups”." },
+    { name: "scopes", label: "Scopes", hint: "Usually “openid profile email”." },
     CA,
   ],
   programs: [
@@ -51,21 +51,21 @@ const FIELDS = {
       name: "keys",
       label: "Keys",
       type: "lines",
-      hint: "a JSON Web Key Set, if the replicas cannot reach the issuer",
+      hint: "A JSON Web Key Set, if the replicas cannot reach the issuer.",
     },
   ],
   directory: [
     {
       name: "ldap",
       label: "Servers",
-      hint: "such as ldaps://dc1.example.com ldaps://dc2.example.com",
+      hint: "Example: ldaps://dc1.example.com ldaps://dc2.example.com",
       required: true,
     },
-    { name: "base", label: "Base DN", hint: "such as DC=example,DC=com", required: true },
+    { name: "base", label: "Base DN", hint: "Example: DC=example,DC=com", required: true },
     {
       name: "person",
       label: "User DN template",
-      hint: "such as uid={},ou=people,dc=example,dc=com; empty for Active Directory",
+      hint: "Leave empty for Active Directory. Example: uid={},ou=people,dc=example,dc=com",
     },
     CA,
   ],
@@ -90,7 +90,7 @@ export function create(kind) {
     title: `Add provider: ${KINDS[kind]}`,
     verb: "Add",
     fields: [
-      { name: "name", label: "Name", hint: "such as company", required: true },
+      { name: "name", label: "Name", hint: "Example: company", required: true },
       { name: "description", label: "Description" },
       ...(FIELDS[kind] ?? []),
     ],

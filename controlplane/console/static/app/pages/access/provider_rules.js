@@ -47,8 +47,8 @@ function grant(provider) {
     text: "Members get the role at their next login. It replaces the group's current role in this " +
       "scope.",
     fields: [
-      { name: "group", label: "Group", hint: "as the provider sends it", required: true },
-      { name: "label", label: "Label", hint: "a display name, if the provider sends only an ID" },
+      { name: "group", label: "Group", hint: "As the provider sends it.", required: true },
+      { name: "label", label: "Label", hint: "A display name, if the provider sends only an ID." },
       ...ROLE_FIELDS,
     ],
     send: ({ group, label, role, tenant }, key) =>

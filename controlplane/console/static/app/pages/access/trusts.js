@@ -95,7 +95,7 @@ function add() {
         name: "claims",
         label: "Claims",
         type: "lines",
-        hint: "one per line, such as repository_id=4711",
+        hint: "One per line, such as repository_id=4711",
         required: true,
       },
       { name: "tenant", label: "Tenant", type: "choice", options: tenants },

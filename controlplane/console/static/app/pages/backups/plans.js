@@ -142,7 +142,7 @@ const FIELDS = [
     label: "VM labels",
     hint: "For example tier=gold. Leave empty for all VMs.",
   },
-  { name: "at", label: "Start times", pointer: "/schedule/at", hint: "such as 02:00 14:00" },
+  { name: "at", label: "Start times", pointer: "/schedule/at", hint: "Example: 02:00 14:00" },
   {
     name: "days",
     label: "Days of week",

@@ -123,7 +123,7 @@ function Details({ backup, choice, change, problem }) {
       h(SelectField, {
         key: "attach",
         label: "Attach to VM",
-        hint: "to recover individual files",
+        hint: "To recover individual files.",
         value: attach,
         error: errorAt(problem, "/attach_to"),
         options: [

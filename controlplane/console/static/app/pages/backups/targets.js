@@ -72,7 +72,7 @@ const PLACE = [
   {
     name: "url",
     label: "Location",
-    hint: "a directory on the vault, such as /backup, or ssh://USER@HOST/DIRECTORY",
+    hint: "A directory on the vault, such as /backup, or ssh://USER@HOST/DIRECTORY",
     required: true,
   },
 ];

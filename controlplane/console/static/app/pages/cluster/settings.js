@@ -92,7 +92,7 @@ function changeProxy(settings, reload) {
       {
         name: "url",
         label: "Public URL",
-        hint: "such as https://cloud.example.com",
+        hint: "Example: https://cloud.example.com",
         pointer: "/proxy/public_url",
       },
       {
@@ -136,7 +136,7 @@ function changeHosts(settings, reload) {
       {
         name: "hosts",
         label: "Allowed hosts",
-        hint: "such as hooks.example.com *.example.org 10.0.0.5:8443",
+        hint: "Example: hooks.example.com *.example.org 10.0.0.5:8443",
         pointer: "/webhooks/hosts",
       },
     ],

@@ -129,7 +129,7 @@ function create() {
       {
         name: "first_month",
         label: "Valid from",
-        hint: "a month, such as 2027-01",
+        hint: "A month, such as 2027-01",
         required: true,
       },
       {
@@ -139,12 +139,12 @@ function create() {
         type: "check",
         when: ({ first_month: month }) => `${month}`.trim() < thisMonth(),
       },
-      { name: "currency", label: "Currency", hint: "such as EUR", required: true },
+      { name: "currency", label: "Currency", hint: "Example: EUR", required: true },
       ...SINGLE.map(([name, what, time]) => ({ name, label: `${what}, ${time}` })),
       ...NAMED.map(([name, what, time, example]) => ({
         name,
         label: `${what}, ${time}`,
-        hint: `such as ${example}`,
+        hint: `Example: ${example}`,
       })),
       { name: "description", label: "Description" },
     ],

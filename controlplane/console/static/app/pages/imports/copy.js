@@ -98,7 +98,7 @@ function CopyDialog({ source, vm, record, close }) {
     isBare &&
       h(TextField, {
         label: "Additional disks",
-        hint: "comma-separated names or keys at the source",
+        hint: "Comma-separated names or keys at the source.",
         ...bound("disks"),
       }),
     isBare &&
@@ -109,7 +109,7 @@ function CopyDialog({ source, vm, record, close }) {
       }),
     isBare &&
       !!values.nic &&
-      h(TextField, { label: "MAC address", hint: "the source VM's MAC address", ...bound("mac") }),
+      h(TextField, { label: "MAC address", hint: "The source VM's MAC address.", ...bound("mac") }),
     h(TextField, {
       label: "Storage pool",
       placeholder: plan?.spec?.disks[0]?.pool,
@@ -117,13 +117,13 @@ function CopyDialog({ source, vm, record, close }) {
     }),
     h(SelectField, {
       label: "Flavor",
-      hint: "sets vCPUs and memory",
+      hint: "Sets vCPUs and memory.",
       options: choices("flavor", unchanged),
       ...bound("flavor"),
     }),
     h(TextField, {
       label: "Addresses",
-      hint: "static IP addresses configured in the guest",
+      hint: "Static IP addresses configured in the guest.",
       ...bound("addresses"),
     }),
     h(

@@ -50,7 +50,7 @@ export function PasswordForm({ directory, needsCode, isBusy, enter }) {
         onChange: setCode,
         autofocus: true,
         required: true,
-        hint: "or one of your recovery codes",
+        hint: "You can also enter a recovery code.",
       }),
   );
 }

@@ -91,7 +91,7 @@ function Actions({ item, onChange }) {
       title: `Dismiss the recommendation for ${name}?`,
       verb: "Dismiss",
       text: "This hides the recommendation for all users. Find it again with “Show dismissed”.",
-      fields: [{ name: "reason", label: "Reason", hint: "optional, visible to other users" }],
+      fields: [{ name: "reason", label: "Reason", hint: "Optional, visible to other users." }],
       send: ({ reason = "" }, key) => send("POST", `${path}/dismiss`, { reason }, { key }),
       after: () => onChange(null),
     });

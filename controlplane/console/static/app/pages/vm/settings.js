@@ -25,7 +25,7 @@ import { Section } from "../../parts/section.js";
  */
 /** What the form holds, by the JSON pointers of the settings. @typedef {Record<string, string | boolean>} Settings */
 
-const GROUPS = "one per line, as group[@label][:soft]";
+const GROUPS = "One per line, as group[@label][:soft]";
 /** @type {Record<string, Record<string, Setting>>} */
 const SECTIONS = {
   "CPU and devices (applied at next start)": {
@@ -51,7 +51,7 @@ const SECTIONS = {
     "/spec/ha/priority": {
       label: "HA restart priority",
       type: "number",
-      hint: "highest first",
+      hint: "Highest first.",
     },
     "/spec/ha/restart": { label: "Restart after a crash", type: "check" },
     "/spec/migration/max_downtime_ms": {
@@ -69,17 +69,17 @@ const SECTIONS = {
     "/spec/placement/node_labels": {
       label: "Required node labels",
       type: "labels",
-      hint: "one per line, as key=value",
+      hint: "One per line, as key=value",
     },
     "/spec/placement/node_rules": {
       label: "Node selector rules",
       lines: [selectorOf, parseSelector],
-      hint: "one per line, such as zone in (a,b), gen>3, ssd or !old",
+      hint: "One per line, such as zone in (a,b), gen>3, ssd or !old",
     },
     "/spec/placement/tolerations": {
       label: "Tolerated taints",
       lines: [tolerationOf, parseToleration],
-      hint: "one per line, as key[=value]",
+      hint: "One per line, as key[=value]",
     },
     "/spec/placement/affinity": {
       label: "Affinity groups",
