@@ -1,4 +1,4 @@
-"""Runs a replica of the control plane as a process: ports, servers, an orderly stop."""
+"""Runs a NovaCron control-plane server (a replica)."""
 
 from __future__ import annotations
 
@@ -259,7 +259,7 @@ async def _feed_watchdog(systemd: Systemd, replica: ControlPlane, api: ApiServer
     await api.started()
     while not readiness(replica.context()).ready:  # noqa: ASYNC110 - who leads has no event
         await asyncio.sleep(READY_POLL_S)
-    systemd.serving(f"answers at {url}")
+    systemd.serving(f"listening at {url}")
     await systemd.stay_alive()
 
 

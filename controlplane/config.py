@@ -41,7 +41,7 @@ class TlsConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
 
 class EtcdConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """Without ``tls`` the connection to etcd is not encrypted: for loopback only.
+    """Without ``tls`` the connection to etcd is not encrypted, which is safe only on loopback.
 
     ``quota_bytes``: the ``--quota-backend-bytes`` of its members, which etcd does not report.
     """
@@ -55,7 +55,7 @@ class EnrolmentConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The CAs that sign nodes' certificates. A file may hold several: the first one signs, and all
     are trusted.
 
-    ``certificate_lifetime_s``: agents renew their certificates after half of it.
+    ``certificate_lifetime_s``: agents renew their certificates halfway through their lifetime.
     """
 
     agents_ca: Path
@@ -66,21 +66,25 @@ class EnrolmentConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 class EncryptionConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``keys``: has the keys that encrypt secrets in etcd; every replica has the same file."""
+    """``keys``: file with the keys that encrypt secrets in etcd; must be identical on every
+    replica.
+    """
 
     keys: Path
 
 
 class BootstrapConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The files of ``novacron init``; read at every start, used while the cluster is new."""
+    """The files created by ``novacron init``; read at every start, but used only while the cluster
+    is new.
+    """
 
     cluster_file: Path
     admin_key_file: Path
 
 
 class BackupsConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``keys_file``: has an encrypted copy of the CAs' keys, which goes into backup targets beside
-    the control plane's own backups.
+    """``keys_file``: an encrypted copy of the CAs' keys, which is stored in backup targets
+    alongside the control plane's own backups.
     """
 
     keys_file: Path | None = None

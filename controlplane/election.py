@@ -48,9 +48,7 @@ RESIGN_TIMEOUT_S = 1.0
 
 
 class ElectionSettings(Struct, frozen=True, kw_only=True):
-    """``lease_ttl_s`` must be more than 1.6 times ``suspend_after_s``: a clock may run that much
-    too fast.
-    """
+    """``lease_ttl_s`` must be more than 1.6 times ``suspend_after_s``, to allow for clock drift."""
 
     lease_ttl_s: int = 5
     renew_period_s: float = 1.0
@@ -151,7 +149,7 @@ class Election:
                 log.warning("leadership lost: %s", lost)
             except (ReleaseTooOld, ReleaseTooNew) as unfit_for_it:
                 log.error(
-                    "this release cannot lead the cluster, so the term is resigned: %s",
+                    "this release cannot lead the cluster, so this replica resigns: %s",
                     unfit_for_it,
                 )
             except NovacronError as error:
@@ -228,7 +226,7 @@ class Election:
         last, self._failure = self._failure, problem
         log.log(
             logging.DEBUG if last == problem else logging.WARNING,
-            "the campaign failed: %s",
+            "the leader election failed: %s",
             problem,
         )
 
@@ -263,7 +261,7 @@ class Election:
                     log.info("resigned the term %d", leader_revision)
 
     async def _lead(self, elected: ElectedTerm, lead: Lead) -> None:
-        log.info("this replica leads: term revision %d", elected.leader_revision)
+        log.info("this replica is the leader: term revision %d", elected.leader_revision)
         leading = asyncio.ensure_future(lead(elected))
         keeping = asyncio.ensure_future(self._keep(elected))
         try:

@@ -86,7 +86,7 @@ async def connect(
     if not _connection_class.cache_info().currsize:
         # Importing httpx would block the event loop.
         await asyncio.to_thread(_connection_class)
-    failure = OSError("its name has no address")
+    failure = OSError("its name does not resolve")
     context = tls if url.scheme == "https" else None
     host = url.host if context else None
     for address in addresses:

@@ -186,7 +186,7 @@ class _LimitedStream(httpcore.AsyncNetworkStream):
         except TimeoutError:
             raise Disconnected(f"the server sent no data for {READ_TIMEOUT_S:g} s") from None
         except OSError as error:
-            raise Disconnected(f"the connection broke: {error}") from error
+            raise Disconnected(f"the connection was lost: {error}") from error
         if not data:
             raise Disconnected("the connection ended before the response was complete")
         return data

@@ -84,7 +84,9 @@ def access_of_cell(directory: Path) -> Access:
     """
     certificates = sorted((directory / "replicas").glob("*/controlplane.crt"))
     if not certificates:
-        raise _unfit(directory, "has no replica's certificate: name the one of novacron init")
+        raise _unfit(
+            directory, "has no replica certificate: specify the directory created by novacron init"
+        )
     first = certificates[0]
     tls = load_material(directory / "ca.crt", first, first.with_suffix(".key"))
     addresses = {
@@ -131,7 +133,9 @@ async def _commit(access: Access, command: AddAdminToken) -> None:
                     return
                 faults.append(f"{address}: {fault}")
             if loop.time() > until_s:
-                raise Unavailable(f"no replica leads: {'; '.join(faults) or 'none is registered'}")
+                raise Unavailable(
+                    f"there is no leader: {'; '.join(faults) or 'none is registered'}"
+                )
             await asyncio.sleep(TRY_AGAIN_S)
     finally:
         await dialler.close()
@@ -152,7 +156,7 @@ async def _refusal(
     if isinstance(answer, CommandResult):
         return None
     if not isinstance(answer, PeerRefused):
-        return OutcomeUnknown("sent an unexpected answer")
+        return OutcomeUnknown("sent an unexpected response")
     refusal = error_of(answer.problem)
     if not (refusal.retryable or isinstance(refusal, Unavailable | OutcomeUnknown)):
         raise refusal

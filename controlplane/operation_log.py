@@ -19,7 +19,7 @@ def log_progress(before: Operation | None, after: Operation) -> None:
         return
     if before is None:
         title, extra = _title(after), fields_of(after)
-        log.info("%s: %s begins, requested by %s", after.id, title, after.by, extra=extra)
+        log.info("%s: %s started, requested by %s", after.id, title, after.by, extra=extra)
         return
     known = {step.name: step.state for step in before.steps}
     changed = [

@@ -69,7 +69,7 @@ def load_key(pem: bytes, source: Path) -> ec.EllipticCurvePrivateKey:
             source, "not_a_key", f"does not contain a readable private key: {error}"
         ) from error
     if not isinstance(key, ec.EllipticCurvePrivateKey):
-        raise _invalid(source, "not_a_key", "contains a key of another type than EC")
+        raise _invalid(source, "not_a_key", "contains a key that is not an EC key")
     return key
 
 

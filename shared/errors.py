@@ -84,7 +84,7 @@ from msgspec import Struct
 
 
 class FieldError(Struct, frozen=True, gc=False):
-    """One fault of a request or a configuration; ``pointer`` is a JSON pointer (RFC 6901)."""
+    """One error in a request or a configuration; ``pointer`` is a JSON pointer (RFC 6901)."""
 
     pointer: str
     code: str

@@ -85,7 +85,7 @@ DEFAULT_TENANT = "default"
 
 
 class Power(OpenEnum):
-    """The power state that a user wants for a VM."""
+    """The desired power state of a VM."""
 
     RUNNING = "running"
     PAUSED = "paused"
@@ -238,9 +238,9 @@ class VmSpec(Struct, frozen=True, kw_only=True, gc=False):
 
     ``hot_plug_ports``: how many disks can be attached while the guest runs. ``cpu``: its CPU model
     from the next start on; by default the cluster's. ``cdroms``: the guest boots from the first one
-    while its first disk is empty. ``devices``: those of its node that the guest has for itself.
-    ``hugepages_mib``: the size of the huge pages that its memory consists of. ``sockets``: the
-    vCPUs are the cores of so many CPU sockets; null makes each vCPU a socket. New VMs get 1.
+    while its first disk is empty. ``devices``: passthrough devices. ``hugepages_mib``: the size of
+    the huge pages that its memory consists of. ``sockets``: the vCPUs are the cores of this many
+    CPU sockets; null makes each vCPU a socket. New VMs get 1.
     """
 
     vcpus: Vcpus

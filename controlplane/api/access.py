@@ -127,7 +127,7 @@ class AccessLayer:
         except Exception as error:
             if exchange.status:
                 log.error(
-                    "request %s failed while its answer was sent",
+                    "request %s failed while its response was being sent",
                     exchange.request_id,
                     exc_info=error,
                 )

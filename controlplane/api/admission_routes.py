@@ -10,7 +10,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/join-tokens",
         admission.make_join_token,
-        "Create a token with which one node can join",
+        "Create a single-use join token for a node",
         status=201,
     ),
     get("/join-tokens", admission.list_join_tokens, "List join tokens"),
@@ -18,18 +18,18 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/admissions",
         admission.list_admissions,
-        "List the nodes that were admitted, wait for approval or are revoked",
+        "List nodes that are admitted, pending approval or revoked",
     ),
     post(
         "/admissions/{name}/actions/approve",
         admission.approve,
-        "Approve a node that waits to join",
+        "Approve a node's pending join request",
     ),
     post("/admissions/{name}/actions/revoke", admission.revoke, "Revoke a node's certificates"),
     get(
         "/ca",
         admission.read_ca,
-        "Read the cell's CA, for a node that knows its fingerprint",
+        "Get the cluster's CA certificate, which a joining node verifies by its fingerprint",
         text="application/x-pem-file",
     ),
     post("/enrolments", admission.enrol, "Join as a node, with a join token"),

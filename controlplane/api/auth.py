@@ -39,12 +39,14 @@ def shown_by(
     wanted = "" if tenant is None else tenant.decode("latin-1").strip()
     writes = method not in READS
     if wanted == EVERY_TENANT and writes:
-        fault = FieldError(f"/{TENANT_HEADER}", "not_allowed", "a change needs one tenant, not all")
+        fault = FieldError(
+            f"/{TENANT_HEADER}", "not_allowed", "a write request must specify a single tenant"
+        )
         raise ValidationFailed((fault,))
     if authorization is not None:
         scheme, _, text = authorization.decode("latin-1").partition(" ")
         if scheme.lower() != _SCHEME:
-            raise Unauthenticated("the Authorization header must use the scheme Bearer")
+            raise Unauthenticated("the Authorization header must use the Bearer scheme")
         return Shown(text.strip(), wanted, writes)
     token = _cookie(cookie, cell)
     if token is None and not cell and COOKIE.encode() in (cookie or b""):
@@ -56,8 +58,8 @@ def shown_by(
         )
     if writes and not is_own_page(origin, host, console):
         raise Forbidden(
-            f"a change with a cookie needs the header {CONSOLE_HEADER}, and must come from a page "
-            "of this address"
+            f"a write request with a session cookie needs the header {CONSOLE_HEADER}, and must "
+            "come from the same origin"
         )
     return Shown(token, wanted, writes)
 

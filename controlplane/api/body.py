@@ -161,7 +161,7 @@ async def body_pieces(receive: Receive) -> AsyncGenerator[bytes]:
             async with asyncio.timeout(BODY_TIMEOUT_S):
                 message = await receive()
         except TimeoutError:
-            raise Disconnected(f"no data of the body arrived for {BODY_TIMEOUT_S:g} s") from None
+            raise Disconnected(f"no body data was received for {BODY_TIMEOUT_S:g} s") from None
         if message["type"] == "http.disconnect":
             raise Disconnected("the client disconnected before it had sent the whole request")
         yield message.get("body", b"")

@@ -10,11 +10,11 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/capacity",
         capacity.get_capacity,
-        "Get the room for VMs, the nodes that cannot be lost, and what waits for room",
+        "Get free capacity, failover capacity, and the VMs waiting for capacity",
     ),
     post(
         "/capacity/fit",
         fit.fit_vms,
-        "Count how many more VMs of one kind fit, now and after the loss of nodes",
+        "Count how many more VMs of one kind fit, now and after node failures",
     ),
 )

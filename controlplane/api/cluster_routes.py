@@ -26,15 +26,17 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/summary",
         summary.get_summary,
-        "Get the numbers of VMs, nodes and operations, and the room for more",
+        "Get counts of VMs, nodes and operations, and free capacity",
     ),
     get(
-        "/findings", findings.list_findings, "Find present and coming problems, with their remedies"
+        "/findings",
+        findings.list_findings,
+        "Find current and upcoming problems, with their remedies",
     ),
     get(
         "/prometheus/targets",
         scrape.list_targets,
-        "List the agents' metrics, for Prometheus' HTTP service discovery",
+        "List the agents' metrics endpoints, for Prometheus' HTTP service discovery",
     ),
     get(
         "/cluster", cluster.get_cluster, "Get the cluster: leader, replicas, store members, counts"
@@ -49,7 +51,7 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/cluster/settings",
         settings.change_settings,
-        "Change the cluster's settings; running guests keep theirs",
+        "Change the cluster's settings; running guests are not affected",
         rate_class=RateClass.APART,
     ),
     get(
@@ -79,14 +81,14 @@ ROUTES: tuple[Route, ...] = (
         path="/healthz",
         handler=_healthz,
         permission=None,
-        summary="Check that the process answers",
+        summary="Check that the process is alive",
         text="application/json",
         rate_class=RateClass.FREE,
     ),
     get(
         "/readyz",
         cluster.readiness,
-        "Check whether this replica can serve, with each condition",
+        "Check whether this replica is ready, with the result of each check",
         base="",
         handler=_readyz,
         rate_class=RateClass.FREE,

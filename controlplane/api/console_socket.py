@@ -96,8 +96,8 @@ class ConsoleSocket:
         if origin is not None and not self._may_open(origin, headers.get(b"host")):
             raise Ending(
                 ConsoleClose.WRONG_ORIGIN,
-                "the page is of another origin than its WebSocket (a proxy must keep the header "
-                "Host)",
+                "the page and its WebSocket have different origins (a proxy must preserve the "
+                "Host header)",
             )
         tickets = [name for name in scope["subprotocols"] if name.startswith(TICKET_PREFIX)]
         ticket = tickets[0].removeprefix(TICKET_PREFIX) if tickets else ""
@@ -129,7 +129,7 @@ class ConsoleSocket:
         if self._open[allowed.vm_id] >= limits.of_one_vm:
             raise Ending(
                 ConsoleClose.TOO_MANY,
-                f"this replica already has {limits.of_one_vm} open consoles of the VM: close one",
+                f"this replica already has {limits.of_one_vm} open consoles for the VM: close one",
             )
         if self._open.total() >= limits.of_this_replica:
             raise Ending(
@@ -212,7 +212,7 @@ class _Client:
                 message = await self._receive()
         except TimeoutError:
             raise Ending(
-                ConsoleClose.IDLE, "nothing has happened for too long: open it again"
+                ConsoleClose.IDLE, "the console was idle for too long: open it again"
             ) from None
         finally:
             self._idle = None

@@ -12,7 +12,7 @@ _SNAPSHOTS = f"{_VM}/snapshots"
 
 ROUTES: tuple[Route, ...] = (
     *resource_routes(volumes.VOLUMES),
-    patch(_VOLUME, volumes.change_volume, "Protect a volume from deletion, or end the protection"),
+    patch(_VOLUME, volumes.change_volume, "Enable or disable a volume's deletion protection"),
     post(
         f"{_VOLUME}/actions/attach",
         volumes.attach_volume,
@@ -37,7 +37,7 @@ ROUTES: tuple[Route, ...] = (
     delete(
         f"{_VM}/disks/{{disk}}",
         disks.remove_disk,
-        "Delete a disk of a stopped VM with its data; not the first disk, and no volume",
+        "Delete a stopped VM's disk and its data (except the first disk and volumes)",
     ),
     post(
         f"{_VM}/cdroms/actions/insert",

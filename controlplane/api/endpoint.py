@@ -242,7 +242,7 @@ class Endpoint:
         """Send a streamed answer; few at a time, since each reads all records."""
         if self._streaming >= STREAMS_MAX:
             raise Overloaded(
-                f"this replica already sends {STREAMS_MAX} such answers: try again later"
+                f"this replica is already streaming {STREAMS_MAX} responses: try again later"
             )
         self._streaming += 1
         scope = request.scope
@@ -284,7 +284,7 @@ class Endpoint:
         """Raise Unauthenticated if the login has ended while the request waited."""
         permission = request.route.permission
         if permission and not still_holds(self._context, request.principal, permission):
-            raise Unauthenticated("the login has ended while the request waited: log in again")
+            raise Unauthenticated("the session ended while the request was waiting: log in again")
 
     async def _write(self, request: _Request, raw: bytes, body: object) -> Response:
         context, principal = self._context, request.principal

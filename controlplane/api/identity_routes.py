@@ -15,13 +15,13 @@ def _role_routes(path: str, word: str, change: UseCase) -> tuple[Route, Route]:
         post(
             f"{path}/actions/grant",
             change,
-            f"Give a {word} a role in a tenant or in the cluster",
+            f"Grant a {word} a role in a tenant or in the cluster",
             body=accounts.RoleOrder,
         ),
         post(
             f"{path}/actions/revoke",
             change,
-            f"End a {word}'s role in a tenant or in the cluster",
+            f"Revoke a {word}'s role in a tenant or in the cluster",
             body=accounts.RoleEnd,
         ),
     )

@@ -14,7 +14,7 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/images/{image}",
         images.change_image,
-        "Protect an image from deletion, or end the protection (merge patch)",
+        "Enable or disable an image's deletion protection (merge patch)",
         immutable=IMAGE_IMMUTABLE,
     ),
     put("/images/{image}/content", images.fill_image, "Upload an image's content"),

@@ -70,6 +70,6 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/placement-rules/actions/check",
         check_expression,
-        "Try an expression on a VM and all nodes, without adding a rule",
+        "Test an expression against a VM and all nodes, without adding a rule",
     ),
 )

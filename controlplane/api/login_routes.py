@@ -44,7 +44,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/sessions",
         login_methods.open_session,
-        "Log in with a name and a password, at an identity provider, or as a program",
+        "Log in with a password, with single sign-on (SSO), or as a service account",
         handler=_log_in,
         view=SessionTokens,
         body=NewSession,
@@ -53,7 +53,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/sessions/actions/renew",
         logins.renew_session,
-        "Get new tokens for a refresh token, which works once",
+        "Exchange a single-use refresh token for new tokens",
         # Its sender counts as a stranger, and other strangers at the address must not end a login.
         rate_class=RateClass.APART,
     ),
@@ -61,33 +61,33 @@ ROUTES: tuple[Route, ...] = (
     delete(
         "/sessions/{session}",
         logins.end_session,
-        "Log out: end a session, or the current one",
+        "Log out of the current session or another one",
         handler=_log_out,
     ),
     post(
         "/login-links",
         logins.create_login_link,
-        "Get a link that logs a browser in as the caller, once",
+        "Get a single-use link that logs a browser in as the caller",
         status=201,
     ),
     post(
         "/terminal-codes",
         logins.create_terminal_code,
-        "Get a command that logs a terminal in as the caller, once",
+        "Get a single-use command that logs a terminal in as the caller",
         status=201,
     ),
-    get("/me", own_account.show_me, "Show who the caller is, and what they may do"),
+    get("/me", own_account.show_me, "Get the caller's identity and permissions"),
     get(
         "/me/preferences",
         preferences.get_preferences,
-        "Get what the web console keeps for the caller",
+        "Get the caller's web console preferences",
         text="application/json",
         document=True,
     ),
     put(
         "/me/preferences",
         preferences.set_preferences,
-        "Replace what the web console keeps for the caller: a JSON object up to 16 KiB",
+        "Replace the caller's web console preferences: a JSON object up to 16 KiB",
         text="application/json",
     ),
     put(
@@ -99,31 +99,31 @@ ROUTES: tuple[Route, ...] = (
     post(
         "/me/actions/begin-second-factor",
         own_account.begin_second_factor,
-        "Get a secret for an app that makes one-time passwords",
+        "Set up two-factor authentication: get a secret for an authenticator app",
         answers_once=True,
     ),
     post(
         "/me/actions/confirm-second-factor",
         own_account.confirm_second_factor,
-        "Confirm the second factor with a first code, and get recovery codes",
+        "Confirm two-factor authentication with a first code, and get recovery codes",
         answers_once=True,
     ),
     post(
         "/me/actions/end-second-factor",
         login_methods.end_own_second_factor,
-        "Log in with the password alone again",
+        "Disable the caller's two-factor authentication",
         secrets=PASSWORD,
     ),
     post(
         "/users/{user}/actions/set-password",
         own_account.set_password,
-        "Give a user a new password, and end their sessions",
+        "Reset a user's password, and end their sessions",
         secrets=PASSWORD,
     ),
     post(
         "/users/{user}/actions/end-second-factor",
         own_account.end_second_factor,
-        "Let a user who has lost their app log in with the password alone",
+        "Reset a user's two-factor authentication",
     ),
     get(
         "/api-keys",
@@ -140,7 +140,12 @@ ROUTES: tuple[Route, ...] = (
     delete(
         "/api-keys/{api_key}",
         api_keys.delete_api_key,
-        "Delete an API key, which stops working at once",
+        "Delete an API key, which stops working immediately",
     ),
-    get("/jwks.json", signing.show_public_keys, "Get the public keys of access tokens", base=""),
+    get(
+        "/jwks.json",
+        signing.show_public_keys,
+        "Get the public keys that verify access tokens",
+        base="",
+    ),
 )

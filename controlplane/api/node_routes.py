@@ -48,7 +48,7 @@ ROUTES: tuple[Route, ...] = (
     post(
         f"{_ACTIONS}/taint",
         nodes.taint_node,
-        "Taint a node: keep VMs away that do not tolerate it",
+        "Taint a node: exclude VMs that do not tolerate it",
     ),
     post(f"{_ACTIONS}/untaint", nodes.untaint_node, "Remove a node's taint"),
     delete(
@@ -62,20 +62,20 @@ ROUTES: tuple[Route, ...] = (
     post(
         f"{_ACTIONS}/fence",
         fencing.fence_node,
-        "Switch a silent node off and on again, so that its VMs start on other nodes",
+        "Fence an unreachable node (power it off and on), so that its VMs restart on other nodes",
         plan=off_plans.plan_fence,
     ),
     post(
         f"{_ACTIONS}/confirm-off",
         nodes.confirm_off,
-        "Confirm that a silent node is off, so that its VMs start on other nodes",
+        "Confirm that an unreachable node is off, so that its VMs start on other nodes",
         plan=off_plans.plan_confirm_off,
         plans=True,
     ),
     post(
         f"{_ACTIONS}/declare-gone",
         nodes.confirm_off,
-        "Confirm that a silent node is off (the older name of confirm-off)",
+        "Confirm that an unreachable node is off (the older name of confirm-off)",
     ),
     get(
         f"{_NODE}/foreign-domains",
@@ -85,12 +85,12 @@ ROUTES: tuple[Route, ...] = (
     post(
         f"{_ACTIONS}/adopt",
         adoption.adopt_domain,
-        "Adopt an existing libvirt domain as a VM; it changes only if it is managed",
+        "Adopt an existing libvirt domain as a VM; it is modified only once it is managed",
     ),
     post(
         f"{_ACTIONS}/drain",
         drains.drain_node,
-        "Cordon a node and move its VMs away",
+        "Drain a node: cordon it and migrate its VMs to other nodes",
         plan=drains.plan_drain,
     ),
 )

@@ -46,7 +46,7 @@ _WRITE_HEADERS: list[Schema] = [
         "in": "header",
         "required": False,
         "description": (
-            "makes repeats safe: the same request with the same key within 24 hours takes effect "
+            "makes retries safe: the same request with the same key within 24 hours takes effect "
             "once, and returns the first result (Idempotency-Replayed: true)"
         ),
         "schema": {"type": "string", "maxLength": KEY_LENGTH_MAX, "pattern": KEY_PATTERN},
@@ -56,7 +56,7 @@ _WRITE_HEADERS: list[Schema] = [
         "in": "header",
         "required": False,
         "description": (
-            "wait=N: answer once the operation has ended, or after N seconds (at most "
+            "wait=N: respond once the operation has finished, or after N seconds (at most "
             f"{WAIT_MAX_S})"
         ),
         "schema": {"type": "string"},
@@ -82,8 +82,8 @@ _SUMMARIES = {
     "412": "The object has changed since the ETag in If-Match",
     "415": "The body has an unsupported media type",
     "413": "The body is too large",
-    "422": "The request is not valid; errors lists every fault",
-    "429": "The sender is over a limit; see code and Retry-After",
+    "422": "The request is not valid; errors lists every problem",
+    "429": "The client has exceeded a limit; see code and Retry-After",
     "500": "An internal error; the replica's log has the details",
     "503": "The request cannot be served now; see retryable and Retry-After",
 }
@@ -231,7 +231,7 @@ def _done_at_once(route: Route) -> Schema:
     if issubclass(route.query, DryRunQuery):
         views.append(_VIEWS.format(name=_name(route.plan_view)))
     schema = {"oneOf": [{"$ref": ref} for ref in views]}
-    description = "The ended operation (Prefer: wait), or the plan (dry_run)"
+    description = "The finished operation (Prefer: wait), or the plan (dry_run)"
     return {"200": {**_success(route), "description": description, "content": _json(schema)}}
 
 

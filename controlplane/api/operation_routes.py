@@ -16,7 +16,7 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/operations/{operation}",
         operations.get_operation,
-        "Get an operation, optionally after waiting for its end",
+        "Get an operation, optionally waiting for it to finish",
     ),
     post(
         "/operations/{operation}/actions/cancel",
@@ -37,12 +37,12 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/audit-records/verification",
         audit.verify_audit_records,
-        "Check that no audit record is missing or was changed",
+        "Verify that no audit record is missing or modified",
     ),
     get(
         "/audit-records/export",
         audit.export_audit_records,
-        "Download audit records, one JSON object a line, oldest first",
+        "Download audit records, one JSON object per line, oldest first",
         text=JSON_LINES,
     ),
 )

@@ -11,13 +11,13 @@ ROUTES: tuple[Route, ...] = (
     get(
         _POWER,
         power.get_power,
-        "Get a node's power devices, and the replicas that cannot ask them",
+        "Get a node's power devices, and the replicas that cannot query them",
     ),
-    put(_POWER, power.set_power, "Set the power devices that can switch a node off"),
+    put(_POWER, power.set_power, "Set the power devices (fence devices) of a node"),
     delete(_POWER, power.remove_power, "Remove a node's power devices"),
     post(
         "/nodes/{node}/actions/test-power",
         power.test_power,
-        "Switch an empty, cordoned node off and on, to prove its power devices",
+        "Test a node's power devices by power-cycling the empty, cordoned node",
     ),
 )

@@ -137,9 +137,13 @@ def _name(exchange: Exchange, address: str, rate_class: RateClass) -> str:
 
 
 def _refusal(exchange: Exchange, allowance: _Allowance, limits: RequestLimits) -> TooManyRequests:
-    sender = f"of {exchange.principal}" if exchange.principal else "without a login from here"
+    sender = (
+        f"from {exchange.principal}"
+        if exchange.principal
+        else ("from this address without a login")
+    )
     return TooManyRequests(
-        f"too many requests {sender}: a replica answers {limits.per_second} a second (the "
-        "cluster's setting requests.per_second)",
+        f"too many requests {sender}: each replica allows {limits.per_second} per second (cluster "
+        "setting requests.per_second)",
         (allowance.waiting + 1 - allowance.grow(limits)) / limits.per_second,
     )

@@ -77,8 +77,7 @@ GAP = (
 
 
 LOGIN_ENDED = (
-    "the login has ended, or no longer has the same permissions: log in again, then follow from "
-    "this id"
+    "the session has ended or its permissions have changed: log in again, then follow from this id"
 )
 
 
@@ -131,7 +130,8 @@ class EventStreams:
         begin = await start(self._context, principal, query)
         if self._followers >= FOLLOWERS_MAX or self._closing.is_set():
             raise Overloaded(
-                f"{self._followers} clients already follow events on this replica: try again later"
+                f"{self._followers} clients are already following events on this replica: try "
+                "again later"
             )
         self._followers += 1
         ends: set[asyncio.Future[Any]] = {
@@ -148,7 +148,7 @@ class EventStreams:
             await follower.run(begin, ends)
         except TimeoutError:
             log.info(
-                "closed a stream of events whose client read nothing for %g s after %s",
+                "closed an event stream whose client read nothing for %g s after %s",
                 SEND_TIMEOUT_S,
                 follower.place(),
             )
@@ -216,10 +216,10 @@ class _Follower:
         try:
             await self._follow(ends)
         except Unavailable as error:
-            log.warning("a stream of events ended after %s: %s", self.place(), error)
+            log.warning("an event stream ended after %s: %s", self.place(), error)
             detail = f"{error}; then follow again from this id"
         except Unauthenticated as error:
-            log.info("closed the stream of events of %s: %s", self._principal.name, error)
+            log.info("closed the event stream of %s: %s", self._principal.name, error)
             detail = str(error)
         # Tells a connected client where to resume; for a disconnected one it does no harm.
         self._out += self._place(b"resume", detail)

@@ -116,26 +116,28 @@ def refusals(
     if header is not None:
         yield from _misfits(header, own, now)
     if present.leader is not None and not present.cut_off:
-        message = f"replica {present.leader} leads: stop every replica first"
+        message = f"replica {present.leader} is the leader: stop every replica first"
         yield FieldError("/etcd/leader", "leads", message)
     for name in present.replicas:
         message = "is running, or stopped less than 15 s ago: stop every replica first"
         yield FieldError(f"/etcd/replicas/{name}", "runs", message)
     if not present.is_empty and not present.cut_off and not replace:
-        what = "no cluster's" if present.cluster is None else f"cell {present.cluster.cell}'s"
-        message = f"has {present.keys} keys already, {what}: --replace deletes them"
+        what = "of no cluster" if present.cluster is None else f"of cluster {present.cluster.cell}"
+        message = f"already has {present.keys} keys {what}: --replace deletes them"
         yield FieldError("/etcd", "not_empty", message)
 
 
 def _misfits(header: Header, own: Cluster, now: datetime) -> Iterator[FieldError]:
     """Yield why a backup does not match this cluster, release or time."""
     if (header.cell, header.cluster) != (own.cell, own.id):
-        message = f"is a backup of cell {header.cell}, but this replica belongs to cell {own.cell}"
+        message = (
+            f"is a backup of cluster {header.cell}, but this replica belongs to cluster {own.cell}"
+        )
         yield FieldError("/file", "other_cell", message)
     if header.schema_level > SCHEMA_LEVEL:
         message = (
-            f"was made by {header.release} at schema level {header.schema_level}; this release "
-            f"knows levels up to {SCHEMA_LEVEL}"
+            f"was created by {header.release} at schema level {header.schema_level}; this release "
+            f"supports levels up to {SCHEMA_LEVEL}"
         )
         yield FieldError("/file", "too_new", message)
     if now < header.made_at:
@@ -201,7 +203,7 @@ class _Writing:
         leader = campaign.leader
         holder = _holder(leader)
         if holder is None or holder.replica != RESTORING:
-            raise LeadershipLost("a replica leads: stop every replica first")
+            raise LeadershipLost("a replica is the leader: stop every replica first")
         self._leader_revision = leader.create_revision
         mark = await self._store.get(keys.COMMIT_MARKER)
         self._marker_revision = 0 if mark is None else mark.mod_revision
@@ -231,7 +233,7 @@ class _Writing:
             else:
                 self._marker_revision = self._check_ours(outcome, marker)
             return
-        raise StoreUnavailable("etcd does not answer: run the restore again")
+        raise StoreUnavailable("etcd does not respond: run the restore again")
 
     async def _with_space(self, write: Callable[[], Awaitable[Written]]) -> Written:
         """Write, and free space when etcd is full. Raises StoreFull when that does not help."""

@@ -249,16 +249,18 @@ class _RestorationBuilder:
 
     def _operation(self, operation: Operation) -> Operation:
         if operation.kind == REBALANCE:
-            operation = all_closed(operation, "the cluster was restored: see where the VM runs")
+            operation = all_closed(
+                operation, "the cluster was restored: check where the VM is running"
+            )
         state = advance(OPERATION_TRANSITIONS, operation.state, OperationEvent.FAILED)
         return replace(operation, state=state, error=self._restored(), updated_at=self._now)
 
     def _restored(self) -> Problem:
         return problem(
             "restored",
-            f"it was running when the backup of {self._header.made_at:%Y-%m-%d %H:%M:%S} was "
-            "made, from which the cluster was restored: check its object, and repeat the request "
-            "if needed",
+            "the operation was in progress when the restored cluster backup "
+            f"({self._header.made_at:%Y-%m-%d %H:%M:%S}) was taken: check its target, and repeat "
+            "the request if needed",
         )
 
     def finished(self, also_awaited: Sequence[str]) -> Restoration:

@@ -91,7 +91,7 @@ class ChainCheck:
     def take(self, record: AuditRecord) -> None:
         if not record.number:
             if self.last is not None:
-                self.fault(record.seq, "it has no link, so it was added or changed")
+                self.fault(record.seq, "it has no chain hash, so it was inserted or modified")
             return
         self.first_seq = self.first_seq or record.seq
         self.checked += 1
@@ -106,15 +106,15 @@ class ChainCheck:
         last = self.last
         if end is None:
             if last is not None:
-                self.fault(last.seq, "etcd holds no link of the chain that ends here")
+                self.fault(last.seq, "etcd has no hash for the chain that ends here")
         elif last is None or last.seq < end.seq:
             after = "all records" if last is None else f"the records after {last.seq}"
-            self.fault(end.seq, f"the end was cut off: {after} up to this one are missing")
+            self.fault(end.seq, f"the log was truncated: {after} up to this one are missing")
         elif (last.seq, last.link) != (end.seq, end.link):
             self.fault(
                 last.seq,
-                "it is not the record whose link etcd holds: it was changed, or records before it "
-                "were, with their links",
+                "its hash does not match the one in etcd: it or earlier records were modified, "
+                "along with their hashes",
             )
 
     def fault(self, seq: int, message: str) -> None:
@@ -128,7 +128,7 @@ class ChainCheck:
         elif last is not None:
             self.fault(record.seq, f"it begins a new chain, although record {last.seq} precedes it")
         if link_of(record, record.earlier) != record.link:
-            self.fault(record.seq, "it was changed")
+            self.fault(record.seq, "it was modified")
 
     def _continue(self, record: AuditRecord) -> None:
         last = self.last
@@ -139,7 +139,10 @@ class ChainCheck:
             if missing > 1:
                 message += f", and so are the {missing - 1} records before it"
             if last is None:
-                message += ": the copy of this replica begins later"
+                message += ": this replica's copy starts later"
             self.fault(record.previous, message)
         elif link_of(record, last.link) != record.link:
-            self.fault(record.seq, "it was changed, or the record before it was, with its link")
+            self.fault(
+                record.seq,
+                "it was modified, or the previous record was modified along with its hash",
+            )

@@ -400,7 +400,7 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
     if operation.kind in (ADOPT, MANAGE) and stage is AdoptionStage.WATCHED:
         return vm.status.fault or problem(
             "not_marked",
-            "its node cannot write NovaCron's mark into its domain: see the agent's log there",
+            "its node cannot write NovaCron's metadata to its domain: see the agent's log there",
         )
     if operation.kind == RELEASE and vm.adoption is None:
         return vm.status.fault or problem(
@@ -408,7 +408,7 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
         )
     if operation.kind in STARTS and vm.status.crashes >= _start_failures_max(vm):
         return vm.status.fault or problem(
-            "start_failed", "the VM stops right after its start: see its console (novacron vm logs)"
+            "start_failed", "the VM stops right after starting: see its console (novacron vm logs)"
         )
     if operation.kind in STARTS and waits_for_people(vm):
         return vm.status.fault
@@ -423,7 +423,7 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
     if operation.kind in REQUESTS and _is_stopped(vm, operation) and not _comes_back(vm, operation):
         if _is_answered(vm, operation):
             return vm.status.fault or _superseded(f"should now be {vm.spec.power.value}")
-        return problem("guest_not_running", "the guest ended before it received the request")
+        return problem("guest_not_running", "the guest stopped before it received the request")
     asked = 0 if vm.request is None else vm.request.number
     if operation.kind in REQUESTS and asked != operation.request_number:
         return _superseded("received another reboot or reset request")
@@ -467,7 +467,7 @@ class ExpireOperation(Struct, frozen=True, kw_only=True):
             raise StateConflict(f"{operation.id} does not expire before {operation.deadline_at}")
         fault = problem(
             "deadline_exceeded",
-            f"the operation did not end before its deadline, {operation.deadline_at}; its last "
+            f"the operation did not finish before its deadline, {operation.deadline_at}; its last "
             f"phase was {operation.phase}",
         )
         end_operation(transaction, operation, OperationEvent.FAILED, fault)

@@ -157,7 +157,7 @@ class CancelOperation(Struct, frozen=True, kw_only=True, tag="cancel_operation")
     def decide(self, transaction: Transaction) -> str:
         operation = transaction.find(Operation, self.operation_id)
         if operation is None:
-            raise StateConflict(f"{self.operation_id} has already ended")
+            raise StateConflict(f"{self.operation_id} has already finished")
         if operation.saga is None:
             raise StateConflict(
                 f"an operation of kind {operation.kind} cannot be cancelled: request the opposite "
@@ -167,8 +167,8 @@ class CancelOperation(Struct, frozen=True, kw_only=True, tag="cancel_operation")
             return operation.id
         if is_past_return(operation):
             raise StateConflict(
-                f"{operation.id} can no longer be cancelled in phase {operation.phase}: wait "
-                "until it has ended"
+                f"{operation.id} can no longer be cancelled in phase {operation.phase}: wait for "
+                "it to finish"
             )
         transaction.audit("operation.cancel", operation.id, self.by, operation.tenant)
         state = advance(OPERATION_TRANSITIONS, operation.state, OperationEvent.CANCEL_ASKED)
@@ -195,7 +195,7 @@ class GiveUpSaga(Struct, frozen=True, kw_only=True):
             return
         fault = problem(
             "deadline_exceeded",
-            f"the operation did not end before its deadline, {operation.deadline_at}; its last "
+            f"the operation did not finish before its deadline, {operation.deadline_at}; its last "
             f"phase was {operation.phase}",
         )
         _put(transaction, replace(operation, undoing=True, error=fault))
@@ -253,7 +253,7 @@ def unchanged(transaction: Transaction, operation: Operation) -> Operation:
 def _saga(transaction: Transaction, operation_id: str) -> Operation:
     operation = transaction.find(Operation, operation_id)
     if operation is None or operation.saga is None or operation.state in OPERATION_ENDS:
-        raise StateConflict(f"{operation_id} has already ended")
+        raise StateConflict(f"{operation_id} has already finished")
     return operation
 
 

@@ -45,8 +45,8 @@ def with_copy_hint(transaction: Transaction, vm: Vm) -> Vm:
         return vm
     detail = (
         f"{fault.detail}. If the disk is lost, do not delete the VM: {node.name} has a standby "
-        f"copy of {stamp(copies[-1].copy.at)} (novacron vm stop {vm.name}, then novacron standby "
-        f"start {vm.name})"
+        f"copy from {stamp(copies[-1].copy.at)} (novacron vm stop {vm.name}, then novacron "
+        f"standby start {vm.name})"
     )
     return replace(vm, status=replace(vm.status, fault=replace(fault, detail=detail)))
 

@@ -149,9 +149,9 @@ def check_agent(transaction: Transaction, version: str) -> None:
     cluster = transaction.cluster()
     if cluster is not None and release_of(version) < FIRST_RELEASES[cluster.schema_level]:
         raise Forbidden(
-            f"its agent has version {version or 'unknown'}, which does not know the cluster's "
+            f"its agent has version {version or 'unknown'}, which does not support the cluster's "
             f"schema level {cluster.schema_level}: upgrade the agent to {VERSION}, and it "
-            "joins by itself"
+            "reconnects automatically"
         )
 
 
@@ -183,7 +183,7 @@ def check_spec(records: KnowsCluster, spec: VmSpec) -> None:
     if not spec.display:
         require_level(records, IMAGES_LEVEL, "a VM without a display")
     if any(nic.mac is not None and is_assigned_mac(nic.mac) for nic in spec.nics):
-        require_level(records, HARDWARE_LEVEL, "a manufacturer's MAC address")
+        require_level(records, HARDWARE_LEVEL, "a vendor MAC address")
     if spec.cdroms:
         require_level(records, HARDWARE_LEVEL, "a CD drive")
     if spec.hot_plug_ports != HOT_PLUG_PORTS:

@@ -137,7 +137,7 @@ def _hands_off(facts: RecordFacts) -> str:
     if not facts.hands_off:
         return ""
     return (
-        "its cordon forbids it (--hands-off). To allow it, uncordon the node (novacron node "
+        "it is cordoned with --hands-off. To allow fencing, uncordon the node (novacron node "
         f"uncordon {facts.node})"
     )
 
@@ -149,9 +149,8 @@ def _left(facts: RecordFacts) -> str:
     if facts.now >= until:
         return ""
     return (
-        f"its agent was stopped in order at {_time(facts.left_at)}, as before a reboot, so it is "
-        f"left alone until {_time(until)}. To switch it off before: novacron node fence "
-        f"{facts.node}"
+        f"its agent was stopped cleanly at {_time(facts.left_at)}, as for a reboot, so fencing is "
+        f"delayed until {_time(until)}. To fence it now: novacron node fence {facts.node}"
     )
 
 
@@ -159,7 +158,7 @@ def _early(facts: RecordFacts) -> str:
     limit_s = facts.settings.off_after_s
     if facts.silent_s >= limit_s:
         return ""
-    return f"it has been silent for less than {limit_s} s, and may still return"
+    return f"it has been unreachable for less than {limit_s} s, and may still reconnect"
 
 
 def _elected(facts: RecordFacts) -> str:
@@ -190,9 +189,9 @@ def _mass_outage(facts: RecordFacts) -> str:
     if not _are_many_unreachable(facts):
         return ""
     return (
-        f"{facts.silent} of {facts.nodes} nodes are silent at once, which looks like a fault of "
-        "the network. Check the network; then switch off each node that is really lost: novacron "
-        f"node fence {facts.node}"
+        f"{facts.silent} of {facts.nodes} nodes are unreachable at the same time, which suggests "
+        "a network failure. Check the network, then fence each node that has really failed: "
+        f"novacron node fence {facts.node}"
     )
 
 
@@ -212,7 +211,7 @@ def _slow(facts: MachineFacts) -> str:
     if facts.store_s < SLOW_STORE_S:
         return ""
     return (
-        "etcd answers slowly, so the fault may be on the side of the control plane. Check its "
+        "etcd is responding slowly, so the problem may be in the control plane. Check its "
         "members: novacron cluster members"
     )
 
@@ -234,14 +233,14 @@ def _replica_there(facts: MachineFacts) -> str:
 def _member_there(facts: MachineFacts) -> str:
     for member in facts.members:
         if member.answers and same_machine(member.address, facts.address):
-            return f"a member of etcd answers on its machine{_so_it_lives(facts.node)}"
+            return f"an etcd member is responding on its machine{_so_it_lives(facts.node)}"
     return ""
 
 
 def _so_it_lives(node: str) -> str:
     return (
-        f", so the machine is alive. Look at the agent there (journalctl -u novacron-agent on "
-        f"{node}); if the machine is off by now, say so: novacron node confirm-off {node}"
+        ", so the machine is alive. Check the agent there (journalctl -u novacron-agent on "
+        f"{node}); if the machine is off by now, confirm it: novacron node confirm-off {node}"
     )
 
 
@@ -254,8 +253,8 @@ def _quorum(facts: MachineFacts) -> str:
     if answering > len(facts.members) // 2:
         return ""
     return (
-        f"a member of etcd is on its machine, and only {answering} of {len(facts.members)} members "
-        "answer elsewhere: without it etcd would accept no changes. Repair etcd first: novacron "
+        f"its machine hosts an etcd member, and only {answering} of {len(facts.members)} members "
+        "respond elsewhere: without it, etcd would lose quorum. Repair etcd first: novacron "
         "cluster members"
     )
 
@@ -276,9 +275,10 @@ def _alive(facts: ProbeFacts) -> str:
         if reached is Reached.NOTHING:
             continue
         return (
-            f"its machine is alive, and only its agent is silent: it {reached.value} connections "
-            f"from {name}. Look at the agent (journalctl -u novacron-agent on {facts.node}); to "
-            f"switch the machine off with its VMs: novacron node fence {facts.node}"
+            f"its machine is alive, and only its agent is unreachable: it {reached.value} "
+            f"connections from {name}. Check the agent (journalctl -u novacron-agent on "
+            f"{facts.node}); to power off the machine and its VMs: novacron node fence "
+            f"{facts.node}"
         )
     return ""
 
@@ -289,8 +289,8 @@ def _unseen(facts: ProbeFacts) -> str:
         return ""
     others = "one other node has" if needed == 1 else f"{needed} other nodes have"
     return (
-        f"{others} to find it unreachable first, and {len(facts.results) or 'none'} could try. "
-        f"Look at the machine; to switch it off: novacron node fence {facts.node}"
+        f"{others} to confirm that it is unreachable, and {len(facts.results) or 'none'} could "
+        f"check. Check the machine; to fence it: novacron node fence {facts.node}"
     )
 
 

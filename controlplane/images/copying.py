@@ -81,7 +81,9 @@ class Copying:
             if hashlib.sha256(digests).hexdigest() == self._image.segments_sha256:
                 return digests
             log.error(
-                "replica %s has other digests of %s than the image's record", holder, self._image.id
+                "replica %s has digests of %s that differ from the image's record",
+                holder,
+                self._image.id,
             )
         raise Unavailable(f"no replica has sent the right digests of {self._image.id}")
 

@@ -79,11 +79,11 @@ class Download:
             self._version = ""
             raise Disconnected("the image at the URL has changed during the download")
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status == HTTPStatus.TOO_MANY_REQUESTS:
-            raise Disconnected(f"the server answered with status {status}")
+            raise Disconnected(f"the server responded with status {status}")
         if status != (HTTPStatus.PARTIAL_CONTENT if start else HTTPStatus.OK):
-            raise SourceFailed(f"the server answered with status {status}")
+            raise SourceFailed(f"the server responded with status {status}")
         if start and not response.headers.get("content-range", "").startswith(f"bytes {start}-"):
-            raise SourceFailed("the server sent another part of the image than requested")
+            raise SourceFailed("the server sent a different part of the image than requested")
         if response.headers.get("content-encoding", "identity") != "identity":
             raise SourceFailed("the server compressed the image, which was not requested")
         length = response.headers.get("content-length", "")
@@ -117,7 +117,7 @@ class Download:
                 f"the certificate of {url.host} is not trusted: {error.verify_message}"
             ) from error
         except OSError as error:
-            why = str(error) or "it does not answer"
+            why = str(error) or "it does not respond"
             raise Disconnected(f"{url.origin} cannot be reached: {why}") from error
 
     async def _addresses(self, url: SourceUrl) -> list[str]:
@@ -125,7 +125,7 @@ class Download:
         try:
             addresses = await resolve(url)
         except (OSError, UnicodeError) as error:
-            raise Disconnected(f"{url.host} has no address: {error}") from error
+            raise Disconnected(f"{url.host} does not resolve: {error}") from error
         if self._settings.allow_private_sources:
             return addresses
         public = [address for address in addresses if is_public(address)]

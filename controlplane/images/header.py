@@ -91,7 +91,7 @@ def inspect(read: Read, size_bytes: int, virtual_bytes_max: int) -> Disk:
         disk = Disk(form, _raw_bytes(read, size_bytes))
     if disk.virtual_bytes > virtual_bytes_max:
         raise ImageUnfit(
-            f"its disk has {disk.virtual_bytes / GIB:.1f} GiB, but images may have at most "
+            f"its disk is {disk.virtual_bytes / GIB:.1f} GiB, but images may be at most "
             f"{virtual_bytes_max / GIB:g} GiB"
         )
     return disk
@@ -234,7 +234,7 @@ class _Qcow2:
         offset = entry & self._packed_mask
         if offset >= self._size_bytes:
             raise _damaged(
-                "a compressed cluster is beyond the end of the file, which may be cut off"
+                "a compressed cluster is beyond the end of the file, which may be truncated"
             )
         sectors = ((entry & (_COMPRESSED - 1)) >> self._packed_mask.bit_length()) + 1
         return (offset // SECTOR_BYTES + sectors) * SECTOR_BYTES
@@ -252,7 +252,7 @@ class _Qcow2:
         self._check_inside(offset)
         data = self._read(offset, length)
         if offset == 0 or len(data) < length:
-            raise _damaged("a table is beyond the end of the file, which may be cut off")
+            raise _damaged("a table is beyond the end of the file, which may be truncated")
         table = array("Q", data)
         if sys.byteorder == "little":
             table.byteswap()
@@ -260,7 +260,7 @@ class _Qcow2:
 
     def _check_inside(self, offset: int) -> None:
         if offset >= self._size_bytes:
-            raise _damaged("a cluster is beyond the end of the file, which may be cut off")
+            raise _damaged("a cluster is beyond the end of the file, which may be truncated")
         if offset % self._cluster_bytes:
             raise _damaged("a cluster is not aligned")
 

@@ -51,7 +51,8 @@ def check_end(needed_bytes: int, size_bytes: int) -> None:
     """Raise ImageUnfit for a file that is smaller than it must be."""
     if needed_bytes > size_bytes:
         raise ImageUnfit(
-            f"the file is cut off, {_size(needed_bytes - size_bytes)} are missing: upload it again"
+            f"the file is truncated, {_size(needed_bytes - size_bytes)} are missing: upload it "
+            "again"
         )
 
 

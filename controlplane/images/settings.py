@@ -11,11 +11,11 @@ from msgspec import Meta, Struct
 class ImageSettings(Struct, frozen=True, kw_only=True):
     """Images are imported from https URLs at public addresses, unless these keys allow others.
 
-    ``size_gib_max``: of a file; each replica keeps a copy. ``disk_gib_max``: of its disk.
-    ``keep_free_gib``: stays free beside images in the file system of ``data_dir``, for the history.
-    ``allow_private_sources``: every user who may create images can then make a replica send
-    requests to any address that it can reach. ``sources_ca``: has further CAs for https.
-    ``import_limit_s``: an import that takes longer fails.
+    ``size_gib_max``: maximum size of an image file; each replica keeps a copy. ``disk_gib_max``:
+    maximum virtual disk size. ``keep_free_gib``: space to keep free in the file system of
+    ``data_dir``, for the history. ``allow_private_sources``: every user who may create images can
+    then make a replica send requests to any address that it can reach. ``sources_ca``: additional
+    CA certificates for https. ``import_limit_s``: an import that takes longer fails.
     """
 
     size_gib_max: Annotated[float, Meta(gt=0)] = 100.0

@@ -39,7 +39,7 @@ class SourceUrl(HttpUrl, frozen=True):
         try:
             target = urljoin(here, location)
         except ValueError:
-            raise SourceRefused("the URL is redirected to an invalid one") from None
+            raise SourceRefused("the URL redirects to an invalid URL") from None
         there = parse_source(target, settings)
         if (there.scheme, there.host, there.port) != (self.scheme, self.host, self.port):
             return there

@@ -38,13 +38,13 @@ _OUTLET = Form(r"[A-Za-z0-9_][A-Za-z0-9_.:-]*", "one outlet: letters, digits and
 _SYSTEM = Form(r"/redfish/[A-Za-z0-9_./~-]+", "a path such as /redfish/v1/Systems/1")
 _DOMAIN = Form(r"[A-Za-z0-9_][A-Za-z0-9_.-]*", "a domain's name: letters, digits and ._-")
 # An agent reads one option a line.
-_PASSWORD = Form(r"[^\x00-\x1f\x7f\ud800-\udfff]*", "text in one line")
+_PASSWORD = Form(r"[^\x00-\x1f\x7f\ud800-\udfff]*", "a single line of text")
 
 _FLAG = Form("[01]", "0 or 1")
 # Fence agents check only whether these options are present.
-_SWITCH = Form("1", "1, or left out")
+_SWITCH = Form("1", "1, or omitted")
 _SECONDS = Form("[1-9][0-9]?", "a number from 1 to 99")
-_CIPHER = Form("[0-9]|1[0-7]", "a number from 0 to 17: mostly 17, on older controllers 3")
+_CIPHER = Form("[0-9]|1[0-7]", "a number from 0 to 17: usually 17, on older controllers 3")
 _PEM = Form(
     r"\s*-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s-]+-----END CERTIFICATE-----\s*",
     "a certificate in PEM format",
@@ -133,11 +133,11 @@ def _snmp(device: str, values: str) -> FenceAgent:
 
 AGENTS: dict[str, FenceAgent] = {
     "fence_ipmilan": _ipmi("any controller with IPMI 2.0"),
-    "fence_idrac": _ipmi("Dell iDRAC, by IPMI"),
-    "fence_ilo3": _ipmi("HPE iLO 3, by IPMI"),
-    "fence_ilo4": _ipmi("HPE iLO 4, by IPMI"),
-    "fence_ilo5": _ipmi("HPE iLO 5 and later, by IPMI"),
-    "fence_imm": _ipmi("Lenovo and IBM IMM, by IPMI"),
+    "fence_idrac": _ipmi("Dell iDRAC, via IPMI"),
+    "fence_ilo3": _ipmi("HPE iLO 3, via IPMI"),
+    "fence_ilo4": _ipmi("HPE iLO 4, via IPMI"),
+    "fence_ilo5": _ipmi("HPE iLO 5 and later, via IPMI"),
+    "fence_imm": _ipmi("Lenovo and IBM IMM, via IPMI"),
     "fence_redfish": FenceAgent(
         device="any controller with Redfish",
         port=443,
@@ -148,7 +148,7 @@ AGENTS: dict[str, FenceAgent] = {
         ipv6="[{}]",
     ),
     "fence_apc": FenceAgent(
-        device="APC power strips, by SSH or telnet",
+        device="APC power strips, via SSH or telnet",
         port=23,
         plug=_OUTLET,
         takes={"ssh": _SWITCH, "switch": Form("[1-9]", "a number from 1 to 9"), **_TIMES},
@@ -160,13 +160,13 @@ AGENTS: dict[str, FenceAgent] = {
         },
         programs={"telnet": "telnet"},
     ),
-    "fence_apc_snmp": _snmp("APC power strips, by SNMP", "12"),
-    "fence_eaton_snmp": _snmp("Eaton power strips, by SNMP", "012"),
-    "fence_emerson": _snmp("Emerson and Vertiv power strips, by SNMP", "12"),
-    "fence_ipdu": _snmp("IBM power strips, by SNMP", "01"),
-    "fence_tripplite_snmp": _snmp("Tripp Lite power strips, by SNMP", "12"),
+    "fence_apc_snmp": _snmp("APC power strips, via SNMP", "12"),
+    "fence_eaton_snmp": _snmp("Eaton power strips, via SNMP", "012"),
+    "fence_emerson": _snmp("Emerson and Vertiv power strips, via SNMP", "12"),
+    "fence_ipdu": _snmp("IBM power strips, via SNMP", "01"),
+    "fence_tripplite_snmp": _snmp("Tripp Lite power strips, via SNMP", "12"),
     "fence_virsh": FenceAgent(
-        device="libvirt domains on another machine, by SSH",
+        device="libvirt domains on another machine, via SSH",
         port=22,
         plug=_DOMAIN,
         takes=_TIMES,
@@ -253,8 +253,8 @@ def programs_for(device: PowerDevice) -> Mapping[str, str]:
 def _unknown_agent(name: str) -> str:
     close = _close_to(name, list(AGENTS)) or _close_to(f"fence_{name}", list(AGENTS))
     if close:
-        return f"there is no agent {name!r} here; did you mean {close}?"
-    return f"there is no agent {name!r} here; there are {', '.join(AGENTS)}"
+        return f"unknown fence agent {name!r}; did you mean {close}?"
+    return f"unknown fence agent {name!r}; supported agents: {', '.join(AGENTS)}"
 
 
 def _close_to(name: str, known: Sequence[str]) -> str:
@@ -264,14 +264,14 @@ def _close_to(name: str, known: Sequence[str]) -> str:
 def _address_faults(address: str, pointer: str) -> Iterator[FieldError]:
     ip = _ipv6(address)
     if ip is not None and ip.is_link_local:
-        why = "is valid on one link only, which agents cannot name: give another address"
+        why = "is a link-local address, which fence agents cannot use: specify another address"
         yield FieldError(pointer, "not_allowed", why)
     elif ip is not None or _ADDRESS.fits(address):
         return
     elif _ipv6(address.partition("]")[0].removeprefix("[")) is not None:
-        yield FieldError(pointer, "bad_format", "must have no brackets; a port is given as port")
+        yield FieldError(pointer, "bad_format", "must not have brackets; set the port separately")
     elif address.count(":") == 1 and _ADDRESS.fits(address.partition(":")[0]):
-        yield FieldError(pointer, "bad_format", "must have no port: give that as port")
+        yield FieldError(pointer, "bad_format", "must not include a port: set the port separately")
     else:
         yield FieldError(pointer, "bad_format", f"must be {_ADDRESS.text}")
 
@@ -288,7 +288,7 @@ def _ipv6(address: str) -> IPv6Address | None:
 def _plug_faults(agent: FenceAgent, device: PowerDevice, pointer: str) -> Iterator[FieldError]:
     if agent.plug is None:
         if device.plug:
-            why = f"{device.agent} switches the whole machine and takes no plug: leave it out"
+            why = f"{device.agent} controls the whole machine and takes no plug: omit it"
             yield FieldError(pointer, "not_allowed", why)
     elif not device.plug:
         yield FieldError(pointer, "missing", f"{device.agent} needs {agent.plug.text}")
@@ -310,10 +310,10 @@ def _option_faults(agent: FenceAgent, device: PowerDevice, pointer: str) -> Iter
     for name, value in device.options.items():
         form = agent.takes.get(name)
         if form is None:
-            why = f"{device.agent} takes {', '.join(sorted(agent.takes))}"
+            why = f"{device.agent} accepts {', '.join(sorted(agent.takes))}"
             if name == agent.plug_option or name == agent.plug_option.replace("_", "-"):
-                why = "give it as plug"
-            yield FieldError(f"{pointer}/{name}", "unknown_field", f"is no option here; {why}")
+                why = "set it as the plug"
+            yield FieldError(f"{pointer}/{name}", "unknown_field", f"is not a valid option; {why}")
         elif not form.fits(value):
             yield FieldError(f"{pointer}/{name}", "bad_format", f"must be {form.text}")
     for name in agent.needs:
@@ -321,5 +321,7 @@ def _option_faults(agent: FenceAgent, device: PowerDevice, pointer: str) -> Iter
             why = f"{device.agent} needs {agent.takes[name].text}"
             yield FieldError(f"{pointer}/{name}", "missing", why)
     if device.options.get("snmp_version") == "3" and "snmp_sec_level" not in device.options:
-        why = f"without it no password protects the orders: {agent.takes['snmp_sec_level'].text}"
+        why = (
+            f"is required, or commands are not authenticated: {agent.takes['snmp_sec_level'].text}"
+        )
         yield FieldError(f"{pointer}/snmp_sec_level", "missing", why)

@@ -24,12 +24,12 @@ from shared.parts.node_power import PowerDevice
 log = logging.getLogger(__name__)
 
 _WRONG = (
-    "said that the machine is off while the node was connected, so its address or plug is wrong, "
-    "or the node does not need it"
+    "reported the machine as off while the node was connected, so its address or plug is wrong, "
+    "or the node does not depend on it"
 )
 _UNPROVEN = (
-    'says that the machine is off, which proves nothing: it has not said "on" before, or the node '
-    "has answered since, so it may belong to another machine"
+    'reports the machine as off, but may belong to another machine: it has not reported "on" '
+    "before, or the node has responded since"
 )
 
 
@@ -65,7 +65,7 @@ class DeviceGroups(abc.ABC):
         for devices in _groups(node):
             found = await self._why_off_is_unproven(node, devices, known)
             if found:
-                log.info("%s: not asked for off: %s", node.name, "; ".join(found))
+                log.info("%s: power-off not requested: %s", node.name, "; ".join(found))
             else:
                 await note([identity(device) for device in devices])
                 found = _reasons(await self._ask_all(node, devices, Action.OFF))
@@ -74,14 +74,14 @@ class DeviceGroups(abc.ABC):
             failures += found
         why = "; ".join(failures)
         if node.state is not NodeState.READY:
-            why += f". If the machine is off, say so: novacron node confirm-off {node.name}"
+            why += f". If the machine is off, confirm it: novacron node confirm-off {node.name}"
         raise PowerFailed(why)
 
     async def on(self, node: Node, only: Collection[str] | None = None) -> None:
         """Switch devices on; a controller gets its power from the strip of a later group."""
         groups = [[d for d in group if _may_switch_on(node, d, only)] for group in _groups(node)]
         if not any(groups):
-            raise PowerFailed("no device is known to switch it: switch it on by hand")
+            raise PowerFailed("no device is known to control it: power it on manually")
         failures: list[str] = []
         for devices in reversed(groups):
             failures += _reasons(await self._ask_all(node, devices, Action.ON))
@@ -118,7 +118,7 @@ class DeviceGroups(abc.ABC):
         found = list(zip(devices, answers, strict=True))
         for device, answer in found:
             if action is not Action.STATUS:  # which is asked again and again, and recorded
-                result = f"not done: {answer.why}" if answer.why else "done"
+                result = f"failed: {answer.why}" if answer.why else "done"
                 log.info("%s: %s, %s: %s", node.name, name_of(device), action.value, result)
         return found
 

@@ -70,12 +70,12 @@ class _Hint(Struct, frozen=True):
 _HINTS = (
     _Hint(
         "(?i)certificate.verify.failed|CERTIFICATE_VERIFY",
-        "its certificate is signed by an unknown CA: give that CA's certificate (option ca)",
+        "its certificate is signed by an unknown CA: specify that CA's certificate (option ca)",
     ),
     _Hint(
         "(?i)timed out waiting to power off",
-        "the account may lack the right to switch the power: check that first. Otherwise the "
-        "machine is still on although the device took the order: look at it, then repeat",
+        "the account may lack permission to control power: check that first. Otherwise the device "
+        "accepted the command, but the machine is still on: check the machine, then retry",
     ),
     _Hint(
         f"{NO_OUTLET}|noSuchName|Failed object|not known whether",
@@ -83,7 +83,7 @@ _HINTS = (
     ),
     _Hint(
         "(?i)timed out|timeout|no route|refused|unreachable|max retries|resolve|unknown host",
-        "the device does not answer: check its address and port, and the network to it",
+        "the device does not respond: check its address and port, and the network to it",
     ),
     _Hint(
         "(?i)login|password|privilege|plug status|PowerState|power information|Authentication",
@@ -133,8 +133,10 @@ class FenceAgents(DeviceGroups):
             return Answer(why=f"this replica cannot start {program}: {error.strerror or error}")
         if ended is None:
             return Answer(
-                why=f"no answer within {limit_s:g} s: restart the device, and check the network "
-                "to it"
+                why=(
+                    f"no response within {limit_s:g} s: restart the device, and check the network "
+                    "to it"
+                )
             )
         status, text = ended
         is_on = _POWER_BY_STATUS[action].get(status)
@@ -219,7 +221,7 @@ def _lines(text: str) -> list[str]:
 def reason_in(text: str) -> str:
     """Return the reason in an agent's errors, with what to do if that is known."""
     last_line = next((line for line in reversed(_lines(text)) if line and line != _USAGE), "")
-    reason = _OBJECT.sub("", last_line)[-_REASON_MAX:] or "it failed without a reason"
+    reason = _OBJECT.sub("", last_line)[-_REASON_MAX:] or "it failed without an error message"
     advice = next((hint.advice for hint in _HINTS if re.search(hint.pattern, last_line)), "")
     return f"{reason}: {advice}" if advice else reason
 

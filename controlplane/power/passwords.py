@@ -14,7 +14,7 @@ def with_password(
     """Return a device with its password encrypted. Raises Unavailable without a key."""
     if not password:
         return replace(device, password=b"", key_id="")
-    keys = available(encryptor, "the passwords of power devices")
+    keys = available(encryptor, "power device passwords")
     encrypted = keys.encrypt(password.encode(), _owner(node_id))
     return replace(device, password=encrypted.data, key_id=encrypted.key_id)
 
@@ -24,9 +24,7 @@ def password_of(encryptor: Encryptor | None, node_id: str, device: PowerDevice) 
     if not device.password:
         return ""
     encrypted = Ciphertext(device.key_id, device.password)
-    text = available(encryptor, "the passwords of power devices").decrypt(
-        encrypted, _owner(node_id)
-    )
+    text = available(encryptor, "power device passwords").decrypt(encrypted, _owner(node_id))
     return text.decode()
 
 

@@ -71,6 +71,6 @@ class NoPowerDevices:
 
 def _unreachable(node: Node) -> PowerFailed:
     return PowerFailed(
-        f"this replica can ask no power device. If {node.name} is off, say so: novacron node "
-        f"confirm-off {node.name}"
+        f"this replica cannot query power devices. If {node.name} is off, confirm it: novacron "
+        f"node confirm-off {node.name}"
     )

@@ -56,7 +56,7 @@ class CompiledRule:
         fault = self.fault(vm, node)
         if fault is None:
             return ""
-        why = f"the rule fails here: {fault}" if fault else self.record.message
+        why = f"the rule cannot be evaluated here: {fault}" if fault else self.record.message
         return f"placement rule {self.record.name}: {why}"
 
 

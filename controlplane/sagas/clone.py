@@ -80,7 +80,7 @@ async def _place(context: StepContext) -> Outcome:
         return Done(placed)
     if context.is_over_limit(PLACE_LIMIT) or (named and named not in context.state.nodes):
         known = condition(clone, PLACED)
-        why = "the node cannot take the clone any more" if known is None else known.message
+        why = "the node can no longer host the clone" if known is None else known.message
         raise StepFailed(problem("unschedulable", why, retryable=True))
     if named:
         return Writes(bind(context.parts.capacity.check))
@@ -97,9 +97,9 @@ async def _snapshot(context: StepContext) -> Outcome:
     if journal.temporary:
         original = _held_original(context)
         if disks_change(original):
-            return Waits("the original's node has not taken the snapshot yet")
+            return Waits("the source VM's node has not taken the snapshot yet")
         if temporary_snapshot(original) is None:
-            why = "the original's node has refused the snapshot: see the agent's log there"
+            why = "the source VM's node has refused the snapshot: see the agent's log there"
             raise StepFailed(original.status.fault or problem("disks_refused", why))
         return Done(name_files)
     clone, original = _clone(context), _original(context)
@@ -160,7 +160,7 @@ async def _use(context: StepContext) -> Outcome:
     is_uefi = original.spec.boot.firmware is Firmware.UEFI
     unread = is_uefi and tie_by_uefi(original, source, context.parts.clock.now())
     if unread and not context.is_over_limit(UEFI_READ_WITHIN):
-        return await poll_again("the original's agent has not read its UEFI variables yet")
+        return await poll_again("the source VM's agent has not read its UEFI variables yet")
     return Done(release_clone)
 
 
@@ -170,7 +170,7 @@ async def _run(context: StepContext) -> Outcome:
     original = context.state.find(Vm, journal_of(context.operation).original)
     is_dropped = original is None or original.status.backup or not disks_change(original)
     if not is_dropped and not context.is_over_limit(DROP_LIMIT):
-        return Waits("the original's node has not dropped the snapshot yet")
+        return Waits("the source VM's node has not deleted the snapshot yet")
     if vm is None or vm.deleting:
         return Done(unchanged)
     runs = vm.status.attempt is not None and vm.status.attempt.state is AttemptState.RUNNING
@@ -178,7 +178,7 @@ async def _run(context: StepContext) -> Outcome:
         return Done(unchanged)
     if context.is_over_limit(START_LIMIT):
         why = "" if vm.status.fault is None else f" ({vm.status.fault.detail})"
-        return Done(note(f"its disks are copied, but its guest does not run yet{why}"))
+        return Done(note(f"its disks are copied, but its guest is not running yet{why}"))
     return Waits("the clone's node has not reported on it yet")
 
 
@@ -214,7 +214,7 @@ def _original(context: StepContext) -> Vm:
     """Return the original. Raises StepFailed if it is gone."""
     vm = context.state.find(Vm, journal_of(context.operation).original)
     if vm is None or vm.deleting:
-        raise StepFailed(problem("not_found", "the original was deleted"))
+        raise StepFailed(problem("not_found", "the source VM was deleted"))
     return vm
 
 
@@ -223,7 +223,7 @@ def _held_original(context: StepContext) -> Vm:
     original, source = _original(context), journal_of(context.operation).source
     _check_nodes(context, _clone(context), source)
     if original.status.node != source or not is_held(original, context.operation):
-        raise StepFailed(problem("node_lost", "the original has left its node", retryable=True))
+        raise StepFailed(problem("node_lost", "the source VM has left its node", retryable=True))
     return original
 
 
@@ -234,7 +234,7 @@ def _unchanged_original(context: StepContext) -> Vm:
     written = {file.name for file in written_files(original.id, original.spec, original.disks)}
     is_written = any(written.intersection(disk.files) for disk in files)
     if snapshot is None or snapshot.files != files or is_written:
-        why = "the original's files were merged while they were read: clone it again"
+        why = "the source VM's files were merged while they were being read: clone it again"
         raise StepFailed(problem("clone_failed", why, retryable=True))
     return original
 
@@ -245,13 +245,13 @@ def _check_nodes(context: StepContext, clone: Vm, source: str) -> None:
     The messages name no node, because a tenant's members may not see nodes.
     """
     node_id = journal_of(context.operation).node
-    for whose, checked_id in (("original", source), ("clone", node_id)):
+    for whose, checked_id in (("source VM", source), ("clone", node_id)):
         node = context.state.find(Node, checked_id)
         if node is None or node.is_off or (whose == "clone" and clone.status.node != checked_id):
             raise StepFailed(problem("node_lost", f"the {whose}'s node was lost", retryable=True))
         unreachable_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
         if node.state is NodeState.SILENT and unreachable_for > UNREACHABLE_LIMIT:
-            why = f"the {whose}'s node stopped answering"
+            why = f"the {whose}'s node stopped responding"
             raise StepFailed(problem("node_unreachable", why, retryable=True))
 
 
@@ -279,7 +279,7 @@ def _copy_fault(context: StepContext, fault: Problem) -> Problem:
     agent_error = FieldError(
         f"/nodes/{'' if node is None else node.name}", fault.code, fault.detail
     )
-    why = "the disks could not be copied, and the original is unchanged: clone it again"
+    why = "the disks could not be copied, and the source VM is unchanged: clone it again"
     return problem("clone_failed", why, errors=(agent_error,), retryable=True)
 
 
@@ -294,7 +294,7 @@ async def _end_copy(context: StepContext) -> str:
         try:
             order = EndFileFetch(work=operation.id, vm=operation.target)
             if (await order_files(context, journal.node, order)).stage is not Stage.DONE:
-                why = "the clone's node is ending the copying"
+                why = "the clone's node is stopping the copy"
         except (Unavailable, StepFailed) as error:
             why = str(error)
     if journal.source != journal.node:

@@ -41,10 +41,12 @@ async def move_cold(context: StepContext) -> Outcome:
     stored, journal = context.state.vms.get(context.operation.target), context.operation.saga
     assert isinstance(journal, MigrationJournal), "a migration's journal"
     if stored is None or stored.record.status.node != journal.source:
-        raise StepFailed(problem("superseded", "the VM has left its node meanwhile"))
+        raise StepFailed(problem("superseded", "the VM has left its node in the meantime"))
     vm, source = stored.record, context.state.nodes[journal.source].record
     if not is_stopped(vm):
-        raise StepFailed(problem("superseded", "the VM has started meanwhile: migrate it again"))
+        raise StepFailed(
+            problem("superseded", "the VM has started in the meantime: migrate it again")
+        )
     if why := reason_to_stay(vm, source, context.parts.clock.now()):
         raise StepFailed(problem("migration_blocked", f"{vm.name!r} cannot leave its node: {why}"))
     chosen = await choose_cold(context, vm, source, journal.requested)
@@ -96,7 +98,7 @@ def _rebound(context: StepContext, vm_id: str, source: str, chosen: str) -> Effe
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         vm, node, by = transaction.vm(vm_id), transaction.node(source), Author(operation.by)
-        rebind(transaction, vm, node, chosen, "its migration was asked for", by, check)
+        rebind(transaction, vm, node, chosen, "its migration was requested", by, check)
         assert isinstance(operation.saga, MigrationJournal), "a migration's journal"
         return replace(operation, saga=replace(operation.saga, destination=chosen))
 

@@ -179,7 +179,7 @@ def _report_remaining(
         VmLeft(
             vm=vm.id,
             name=vm.name,
-            reason=f"{action.reason}; libvirt on {names} does not answer"
+            reason=f"{action.reason}; libvirt on {names} does not respond"
             if names and action.reason == NO_OTHER_NODE
             else action.reason,
         )
@@ -217,7 +217,7 @@ async def _cancel_migrations(context: StepContext) -> Outcome:
     if any(not child.undoing and not is_past_return(child) for child in children):
         return Writes(cancel_moves)
     if children and not context.is_over_limit(CANCEL_LIMIT):
-        return Waits("its migrations must end first")
+        return Waits("its migrations must finish first")
     return Done(unchanged)
 
 
@@ -324,7 +324,7 @@ def _stay_with_device(node: Node, vm: Vm, *, copies: bool) -> DrainAction:
     shared = node.shared_pools
     is_local = any(disk.pool not in shared for disk in vm.spec.disks)
     remedy = (
-        "its disks are only here, too: shut it down before work on the node"
+        "its disks are local, too: shut it down before maintenance on the node"
         if is_local and not copies
         else "stop it, and drain again"
     )
@@ -348,7 +348,7 @@ def _action_with_local_disk(vm: Vm, disk: str, now: datetime) -> DrainAction:
     if vm.spec.devices:
         return DrainAction(
             DrainActionKind.STAY,
-            f"{has}, and a VM with devices cannot migrate: delete it, or leave it",
+            f"{has}, and a VM with passthrough devices cannot migrate: delete it, or leave it",
         )
     if vm.spec.power is Power.STOPPED:
         return DrainAction(
@@ -370,13 +370,13 @@ def _migration_delay(context: StepContext, claim: MigrationClaim) -> str:
     ]
     if unreachable:
         nodes = " and ".join(_describe_unreachable(context, unreachable))
-        return f"its migration waits for node {nodes}"
+        return f"its migration is waiting for node {nodes}"
     stored = context.state.operations.get(claim.operation)
     is_idle = stored is not None and claim.stage in IDLE_STAGES
     if stored is not None and is_idle and _now(context) - stored.record.updated_at > STUCK_AFTER:
         return (
             f"its migration ({claim.operation}) is stuck at {claim.stage.value!r}: check whether "
-            "the libvirtd of both of its nodes answers"
+            "libvirtd responds on both nodes"
         )
     return ""
 
@@ -401,7 +401,7 @@ def _describe_unreachable(context: StepContext, unreachable: list[str]) -> list[
     for node_id in unreachable:
         node = context.state.find(Node, node_id)
         is_libvirt_down = node is not None and node.state is NodeState.READY
-        why = "whose libvirtd does not answer" if is_libvirt_down else "which is not connected"
+        why = "whose libvirtd does not respond" if is_libvirt_down else "which is not connected"
         found.append(f"{node_id if node is None else node.name}, {why}")
     return found
 
@@ -461,7 +461,7 @@ def _ended(context: StepContext, attempt: DrainTry) -> DrainTry:
 def shorten(text: str, operation_id: str) -> str:
     if len(text) <= REASON_CHARS_MAX:
         return text
-    return f"{text[:REASON_CHARS_MAX]}... (all of it: novacron op show {operation_id})"
+    return f"{text[:REASON_CHARS_MAX]}... (full text: novacron op show {operation_id})"
 
 
 def _describe_error(error: Problem) -> str:
@@ -484,8 +484,8 @@ def _now(context: StepContext) -> datetime:
 def _lost(node: Node) -> Problem:
     return problem(
         "node_lost",
-        f"node {node.name!r} was lost while it was drained: its VMs start elsewhere where their "
-        "disks can be reached",
+        f"node {node.name!r} was lost during the drain: its VMs restart on nodes that can access "
+        "their disks",
     )
 
 

@@ -114,5 +114,5 @@ def _held_back(vm: Vm, company: Sequence[Vm], here: Mapping[str, DrainAction]) -
                 why = f"it must run together with {other.name}"
                 return DrainAction(kind, f"{why}: {action.reason}" if action.reason else "")
     names = ", ".join(sorted(each.name for each in company if each.id != vm.id))
-    why = f"it must run together with {names}, and no other place has room for all"
+    why = f"it must run together with {names}, and no other location has capacity for all of them"
     return DrainAction(DrainActionKind.STAY, why)

@@ -17,7 +17,9 @@ from shared.model import Node, Vm
 
 # By then the leader has searched for another node, so a recorded problem is not an old one.
 SEARCH_LIMIT = timedelta(seconds=20)
-WAITS_FOR_COPY = "its only standby copies are on this node: the drain waits for one elsewhere"
+WAITS_FOR_COPY = (
+    "its only standby copies are on this node: the drain is waiting for a copy on another node"
+)
 
 
 def copy_actions(context: StepContext, node: Node) -> list[tuple[Vm, DrainAction]]:
@@ -38,15 +40,15 @@ def copy_actions(context: StepContext, node: Node) -> list[tuple[Vm, DrainAction
 def copies_stay(vm: Vm, why: str) -> str:
     """Return the reason and the remedy for a VM whose copies cannot leave a drained node."""
     return (
-        f"its only standby copies are on this node, and no other node gets one ({why}): fix that, "
-        f"or accept it with --skip {vm.name}"
+        f"its only standby copies are on this node, and no other node can receive one ({why}): "
+        f"fix that, or accept the risk with --skip {vm.name}"
     )
 
 
 def why_no_source(state: ClusterState, vm: Vm) -> str:
     """Return why a VM's node cannot send a new copy; empty if it can."""
     own = state.find(Node, vm.status.node or "")
-    return "its own node does not answer" if own is None or own.unreachable_since else ""
+    return "its own node is unreachable" if own is None or own.unreachable_since else ""
 
 
 def _why_stuck(state: ClusterState, vm: Vm) -> str:

@@ -185,7 +185,7 @@ class SagaEngine:
         if known != why:
             self._waits[operation_id] = (why, now_s, False)
         elif not logged and now_s - since_s >= LOG_WAIT_AFTER_S:
-            log.info("%s: step %s waits: %s", operation_id, step, why)
+            log.info("%s: step %s is waiting: %s", operation_id, step, why)
             self._waits[operation_id] = (why, since_s, True)
 
 

@@ -76,9 +76,9 @@ RETURNED_AFTER = timedelta(seconds=20)
 CLOCK_SKEW_MAX = timedelta(seconds=5)
 ON_LIMIT = timedelta(minutes=10)
 OFF_STEP = "off"
-NO_DEVICES = "the node has no power devices any more"
+NO_DEVICES = "the node no longer has power devices"
 WRONG_MACHINE = (
-    "its power devices report it as off, but its agent is connected: they may have switched off "
+    "its power devices report it as off, but its agent is connected: they may have powered off "
     "another machine. Check them"
 )
 
@@ -93,7 +93,7 @@ async def _poll(context: StepContext) -> Outcome:
         return _nothing_left(journal, why)
     hold = await find_hold(context, node)
     if hold is None:
-        log.warning("switching off %s, which is silent since %s", node.name, node.state_since)
+        log.warning("fencing %s, which has been unreachable since %s", node.name, node.state_since)
         return Done(begin_off)
     if journal.asked:
         return _nothing_left(journal, hold.why)
@@ -108,8 +108,8 @@ async def _off(context: StepContext) -> Outcome:
         return Done(unchanged)
     if node.state is NodeState.READY:
         if now - node.state_since < RETURNED_AFTER:
-            return Waits(f"{node.name} has answered again")
-        return Done(nothing_left("the node answers again"))
+            return Waits(f"{node.name} is online again")
+        return Done(nothing_left("the node is online again"))
     if node.power is None or not node.power.devices:
         return Done(nothing_left(NO_DEVICES))
     if (left := _attempt_time_left(context, node)) > ATTEMPT_TIME_MIN:
@@ -134,11 +134,13 @@ async def _on(context: StepContext) -> Outcome:
     if journal.over or node is None or not node.is_off:
         return Done(unchanged)
     if node.power is None or not node.power.on_again:
-        return Done(stays_off("its power settings say so (on_again)"))
+        return Done(stays_off("its power settings keep it off (on_again)"))
     if node.off is None or node.off.proof is not OffProof.DEVICE:
-        return Done(stays_off("a person has confirmed it off, and may be working on it"))
+        return Done(
+            stays_off("an administrator confirmed that it is off, and may be working on it")
+        )
     if node.hands_off:
-        return Done(stays_off("its cordon forbids switching it (--hands-off)"))
+        return Done(stays_off("it is cordoned with --hands-off"))
     return await _switch_on(context, node, switched_on, stays_off)
 
 
@@ -170,7 +172,7 @@ def _reason_to_skip(context: StepContext, node: Node | None) -> str:
     if node.is_off:
         return "the node was confirmed off"
     if node.state is NodeState.READY:
-        return "the node answers again"
+        return "the node is online again"
     if node.power is None or not node.power.devices:
         return NO_DEVICES
     if not journal_of(context.operation).asked and not would_unblock_a_vm(context.state, node):
@@ -191,7 +193,7 @@ async def _wait_on_hold(context: StepContext, node: Node, hold: Hold) -> Outcome
     is_old = context.parts.clock.now() - updated_at > HOLD_REWRITE_INTERVAL
     if before is None or before.code != hold.code or (before != hold and is_old):
         if hold.for_person:
-            log.warning("%s is not switched off: %s", node.name, hold.why)
+            log.warning("%s is not fenced: %s", node.name, hold.why)
         return Writes(note_hold(hold))
     await _pause(context, OPERATOR_POLL_PERIOD_S if hold.for_person else POLL_PERIOD_S)
     return Waits(hold.why)
@@ -234,7 +236,7 @@ async def _switch_off(context: StepContext, node: Node, limit_s: float) -> Outco
     try:
         while not switching.done():
             if _is_online(context):
-                return Waits(f"{node.name} has answered again")
+                return Waits(f"{node.name} is online again")
             await asyncio.wait({switching}, timeout=POLL_PERIOD_S)
     finally:
         switching.cancel()
@@ -244,7 +246,7 @@ async def _switch_off(context: StepContext, node: Node, limit_s: float) -> Outco
         fault = f"{WRONG_MACHINE} (novacron node power show {node.name})"
     if not fault:
         return Done(switched_off(node.boot_id))
-    log.warning("%s could not be switched off: %s", node.name, fault)
+    log.warning("%s could not be powered off: %s", node.name, fault)
     return Writes(note_fault(fault))
 
 
@@ -282,7 +284,7 @@ async def _supplies_on(context: StepContext, node: Node) -> Outcome:
         return Done(unchanged)
     is_foreign = journal.term not in ("", context.parts.fencing.term)
     if is_foreign and journal.off_until is not None and now < journal.off_until + CLOCK_SKEW_MAX:
-        return Waits("the last leader's attempt to switch it off may still be under way")
+        return Waits("the previous leader's fencing attempt may still be in progress")
     return await _switch_on(context, node, unchanged, one_supply)
 
 
@@ -293,13 +295,13 @@ async def _switch_on(
     journal = journal_of(context.operation)
     late = journal.late_until
     if late is not None and context.parts.clock.now() < late + CLOCK_SKEW_MAX:
-        return Waits("an attempt to switch it off may still be under way")
+        return Waits("a fencing attempt may still be in progress")
     power, limit_s = context.parts.fencing.power, off_limit(node).total_seconds()
     fault = await _fault_of(lambda: power.on(node, journal.switched), limit_s)
     if not fault:
         return Done(effect)
     if context.is_over_limit(ON_LIMIT):
-        return Done(failed(f"its power devices do not switch it on: {fault}"))
+        return Done(failed(f"its power devices failed to power it on: {fault}"))
     if fault != journal.fault:
         return Writes(note_fault(fault))
     await asyncio.sleep(RETRY.total_seconds())
@@ -315,7 +317,7 @@ async def _fault_of(call: Callable[[], Awaitable[None]], limit_s: float) -> str:
         return str(failed)
     except TimeoutError:
         return (
-            f"its power devices have not answered in {limit_s:.0f} s: check them (novacron node "
+            f"its power devices have not responded in {limit_s:.0f} s: check them (novacron node "
             "power show)"
         )
     return ""

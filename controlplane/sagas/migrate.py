@@ -181,7 +181,9 @@ async def _prepare(context: StepContext) -> Outcome:
         why = "the destination is copying the files of the VM's snapshots"
         return _await_files(context, vm, claim, why)
     if claim.over_images and not context.is_over_limit(FILES_LIMIT):
-        return _await_files(context, vm, claim, "the destination fetches the images of its disks")
+        return _await_files(
+            context, vm, claim, "the destination is fetching the images of its disks"
+        )
     if context.is_over_limit(PREPARE_LIMIT):
         raise StepFailed(problem("destination_not_ready", "the destination was not ready in time"))
     return Waits("the destination is preparing")
@@ -205,12 +207,12 @@ def _await_files(context: StepContext, vm: Vm, claim: MigrationClaim, why: str) 
     assert claim.destination is not None, "it was claimed"
     source = _report(context, vm, claim, claim.source)
     if source is not None and source.end in (EndState.DOWN, EndState.ABSENT):
-        raise StepFailed(problem("guest_ended", "the guest ended before the migration"))
+        raise StepFailed(problem("guest_ended", "the guest stopped before the migration"))
     _check_boot(context, claim)
     ends = (node_of(context, claim.source), node_of(context, claim.destination))
     unreachable = [node.name for node in ends if node.unreachable_since is not None]
     if unreachable and context.is_over_limit(PREPARE_LIMIT):
-        fault = f"{unreachable[0]!r} stopped answering while the VM's files were merged or copied"
+        fault = f"{unreachable[0]!r} stopped responding while the VM's files were merged or copied"
         raise StepFailed(problem("destination_not_ready", fault))
     return Waits(why)
 
@@ -255,7 +257,7 @@ async def _transfer(context: StepContext) -> Outcome:
         return Done(unchanged)
     _check_ends(context, claim)
     if decided is MigrationOutcome.LOST:
-        raise StepFailed(problem("guest_ended", "the guest ended during the migration"))
+        raise StepFailed(problem("guest_ended", "the guest stopped during the migration"))
     raise StepFailed(failure(_report(context, vm, claim, claim.source)))
 
 
@@ -275,7 +277,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
         return (
             Writes(to_stage(MigrationStage.LOOK))
             if over
-            else Waits("the source is ending its migration job")
+            else Waits("the source is stopping its migration job")
         )
     lost = context.is_off(destination)
     if stage is MigrationStage.LOOK or (stage is MigrationStage.CLEAN and lost):
@@ -294,7 +296,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
     if _has_only_files(report, MigrationStage.CLEAN):
         return Writes(to_stage(MigrationStage.RESUME, unclean=True))
     if report is None or report.stage is not stage or not report.settled:
-        return Waits(f"a node has not answered the stage {stage.value} yet")
+        return Waits(f"a node has not acknowledged stage {stage.value} yet")
     if stage is MigrationStage.CLEAN:
         return Writes(to_stage(MigrationStage.RESUME))
     return Done(unchanged)
@@ -386,7 +388,7 @@ def _running(context: StepContext) -> tuple[Vm, MigrationClaim]:
     _check_ends(context, claim)
     attempt = vm.status.attempt
     if attempt is None or attempt.state is not AttemptState.RUNNING:
-        raise StepFailed(problem("guest_ended", "the guest ended before the migration"))
+        raise StepFailed(problem("guest_ended", "the guest stopped before the migration"))
     return vm, claim
 
 
@@ -515,7 +517,7 @@ def _check_ends(context: StepContext, claim: MigrationClaim) -> None:
         consequence = "the VM starts on another node if its disks can be reached from there"
         raise StepFailed(node_lost(node_of(context, claim.source), consequence))
     if claim.destination is not None and context.is_off(claim.destination):
-        consequence = "the VM stays where it was"
+        consequence = "the VM was not moved"
         raise StepFailed(node_lost(node_of(context, claim.destination), consequence))
 
 

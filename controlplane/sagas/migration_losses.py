@@ -32,14 +32,14 @@ def reason_to_wait(vm: Vm, source: Node, destination: Node) -> str:
     """Return why a migration waits for a destination that is off, and what helps."""
     if destination.lost:
         return (
-            f"node {destination.name} never returns, and the VM's paused guest on {source.name} "
-            "must not continue, since its shared disks may have changed: end it there (virsh "
-            f"destroy {vm.domain_name}), and the VM starts again from its disks"
+            f"node {destination.name} is permanently lost, and the VM's paused guest on "
+            f"{source.name} must not resume, since its shared disks may have changed: stop it "
+            f"there (virsh destroy {vm.domain_name}), and the VM starts again from its disks"
         )
     return (
-        f"node {destination.name} went off while the VM was migrating there, and may have its "
-        f"newest data: switch {destination.name} on again, and the VM goes on where that data is; "
-        "if that node never returns, give that data up (novacron node rm --lost "
+        f"node {destination.name} went down while the VM was migrating there, and may have its "
+        f"newest data: power {destination.name} on again, and the VM continues on the node with "
+        "that data; if the node is permanently lost, discard that data (novacron node rm --lost "
         f"{destination.name})"
     )
 

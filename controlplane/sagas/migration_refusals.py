@@ -38,5 +38,5 @@ def failure(source: MigrationReport | None) -> Problem:
         return source.fault
     return problem(
         "migration_failed",
-        "the migration failed, and the guest still runs on its node: see the agents' logs",
+        "the migration failed, and the guest is still running on its node: see the agents' logs",
     )

@@ -109,14 +109,14 @@ async def _switch(context: StepContext) -> Outcome:
     vm = context.state.find(Vm, operation.target)
     move = move_of(vm, operation)
     if move is not None and move.switching:
-        return Waits("the node has not answered for the change of the disk yet")
+        return Waits("the node has not confirmed the disk switch yet")
     if move is not None:
         _check_vm_and_node(context)
         return Writes(name_copies)
     if not journal.node or (vm is not None and has_moved(vm, journal)):
         return Done(unchanged)
     why = (
-        "the guest, its node or the node's agent ended just before the switch, so the disk is "
+        "the guest, its node or the node's agent stopped just before the switch, so the disk is "
         f"still in pool {journal.source!r}, with all its data: move it again"
     )
     raise StepFailed(problem("move_interrupted", why, retryable=True))
@@ -128,7 +128,7 @@ async def _undo_switch(context: StepContext) -> Outcome:
     vm = context.state.find(Vm, operation.target)
     move = move_of(vm, operation)
     if move is not None and move.switching:
-        return Waits("the node has not answered for the change of the disk yet")
+        return Waits("the node has not confirmed the disk switch yet")
     is_made = not journal.node or (vm is not None and has_moved(vm, journal))
     return AlreadyComplete(unchanged) if is_made else Done(unchanged)
 
@@ -165,7 +165,7 @@ def _check_vm_and_node(context: StepContext) -> None:
     node = stored.record
     unreachable_for = context.parts.clock.now() - max(node.state_since, context.parts.since)
     if node.state is NodeState.SILENT and unreachable_for > UNREACHABLE_LIMIT:
-        why = "the VM's node stopped answering during the move"
+        why = "the VM's node stopped responding during the move"
         raise StepFailed(problem("node_unreachable", why, retryable=True))
 
 

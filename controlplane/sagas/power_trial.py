@@ -55,8 +55,8 @@ async def _begin(context: StepContext) -> Outcome:
         raise StepFailed(
             problem(
                 "wrong_machine",
-                f"{node.name} is connected, but its devices say that it is off: {wrong}. Check "
-                "cables, addresses and plugs, and leave out devices that it does not need",
+                f"{node.name} is connected, but its devices report it as off: {wrong}. Check "
+                "cables, addresses and plugs, and remove devices that it does not need",
             )
         )
     return Done(answered(power_states))
@@ -84,8 +84,8 @@ async def _watch(context: StepContext) -> Outcome:
         raise StepFailed(
             problem(
                 "other_nodes_silent",
-                f"{', '.join(sorted(others))} fell silent during the test: the devices of "
-                f"{node.name} may switch them, too. Check cables and addresses, then try again",
+                f"{', '.join(sorted(others))} became unreachable during the test: the devices of "
+                f"{node.name} may control them, too. Check cables and addresses, then try again",
             )
         )
     if node.state is NodeState.READY:
@@ -94,12 +94,12 @@ async def _watch(context: StepContext) -> Outcome:
                 problem(
                     "wrong_machine",
                     f"the power devices report {node.name} as off, but its agent is connected: "
-                    "they switch another machine. Check cables and addresses",
+                    "they control another machine. Check cables and addresses",
                 )
             )
         return Waits(f"{node.name} is still connected")
     if now - node.state_since < OTHERS_LIMIT:
-        return Waits("other nodes may fall silent")
+        return Waits("checking whether other nodes become unreachable")
     if missing := context.unconnected():
         return Waits(f"not connected yet: {missing}")
     return Done(unchanged)

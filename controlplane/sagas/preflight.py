@@ -87,8 +87,8 @@ async def stopped_blockers(
     over_images = {file.pool for file in found.files if file.image is not None}
     for pool in sorted(over_images & destination.shared_pools):
         why = (
-            f"it shares pool {pool!r}, where no disk can lie over one node's copy of an image: "
-            "choose another node"
+            f"it shares pool {pool!r}, where a disk cannot be backed by a node's local copy of an "
+            "image: choose another node"
         )
         blockers += (FieldError(f"/nodes/{destination.name}", "pool_shared", why),)
     return found, blockers

@@ -84,7 +84,7 @@ def _while_stopped(action: Callable[[StepContext, Vm], Awaitable[Outcome]]) -> A
             if not error.retryable:
                 raise
             if _has_timed_out(context):
-                detail = f"a node does not answer, so {vm.name!r} stays where it was: {error}"
+                detail = f"a node does not respond, so {vm.name!r} was not moved: {error}"
                 raise StepFailed(problem("node_unreachable", detail)) from error
             return await _yield_and_poll(context, str(error))
 
@@ -107,8 +107,8 @@ async def _admit(context: StepContext, vm: Vm) -> Outcome:
     source = _node(context, journal.source)
     if may_run_elsewhere(vm):
         if not context.is_over_limit(UNREACHABLE_LIMIT):
-            return yield_queue_position(context, Waits("an earlier node has yet to clean up"))
-        why = f"{vm.name!r} cannot leave its node: an earlier node may still run it"
+            return yield_queue_position(context, Waits("a previous node has not cleaned up yet"))
+        why = f"{vm.name!r} cannot leave its node: a previous node may still be running it"
         raise StepFailed(problem("migration_blocked", why))
     if is_recovering(context.state.cluster()) or vm.status.unproven is not None:
         return yield_queue_position(context, Waits(RECOVERING))
@@ -150,7 +150,7 @@ async def _undo_transfer(context: StepContext) -> Outcome:
     if vm is not None and stopped_move_of(vm) == operation.id:
         return Writes(end_claim)
     if _awaits_cleanup(context, vm, journal.destination):
-        return Waits("the destination deletes its copies")
+        return Waits("the destination is deleting its copies")
     await _try_order(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
     return Done(unchanged)
 
@@ -180,9 +180,9 @@ async def _finalize(context: StepContext) -> Outcome:
     keep = EndFileFetch(work=operation.id, vm=operation.target, generation=journal.generation)
     has_ended = await _try_order(context, journal.destination, keep)
     if not has_ended and not context.is_over_limit(CLEANUP_LIMIT):
-        return await poll_again("the destination does not answer")
+        return await poll_again("the destination does not respond")
     if _awaits_cleanup(context, context.state.find(Vm, operation.target), journal.source):
-        return Waits("the source deletes its files")
+        return Waits("the source is deleting its files")
     await _try_order(context, journal.source, WithdrawFiles(work=operation.id, vm=operation.target))
     return Done(unchanged)
 
@@ -223,10 +223,10 @@ def _stopped(context: StepContext) -> Vm:
         journals_of(context.operation),
     )
     if vm is None:
-        raise StepFailed(problem("superseded", "the VM is gone"))
+        raise StepFailed(problem("superseded", "the VM no longer exists"))
     for node in _ends(context):
         if node.is_off:
-            raise StepFailed(node_lost(node, "the VM stays where it was"))
+            raise StepFailed(node_lost(node, "the VM was not moved"))
     if why := why_superseded(vm, context.operation):
         raise StepFailed(problem("superseded", why))
     if journal.destination and all(x.fetch != context.operation.id for x in vm.status.leftovers):

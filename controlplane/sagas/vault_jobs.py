@@ -31,7 +31,7 @@ def vault_of(context: StepContext, target_id: str) -> Vault:
     target = context.state.find(BackupTarget, target_id)
     vault = None if target is None else context.state.find(Vault, target.vault)
     if vault is None:
-        raise StepFailed(problem("not_found", "the target of the backup, or its vault, is gone"))
+        raise StepFailed(problem("not_found", "the backup target or its vault no longer exists"))
     return vault
 
 

@@ -118,26 +118,34 @@ def leaving_request(vm: Vm, source: Node) -> PlacementRequest:
 def loss_blocker(vm: Vm, lost: Node) -> str:
     """Return why a VM must wait until its node, which is off, returns; empty if it need not."""
     if vm.adoption is not None:
-        return "its definition is only there, since others have made it"
+        return "it was adopted, and its definition exists only on that node"
     if data_elsewhere(vm):
-        return "its latest data is in a file of another tool, which only its definition there names"
+        return (
+            "its latest data is in a file created by another tool, which only its definition on "
+            "that node references"
+        )
     if not vm.spec.ha.restart:
-        return "it is not to be restarted (ha.restart is false)"
+        return "HA restart is disabled for it (ha.restart is false)"
     if vm.spec.ha.on_node_loss is not NodeLoss.RESTART:
-        return "it is to wait for its node (ha.on_node_loss)"
+        return "it is set to wait for its node (ha.on_node_loss)"
     if vm.status.backup is not None and vm.status.backup.clones and vm.status.backup.restores:
         return "it is a clone whose disks were being copied there"
     if follows_backup(vm):
         return (
-            "its disks are being copied from its backup, and only that node knows to which files "
-            "its guest wrote last"
+            "its disks are being copied from its backup, and only that node knows which files "
+            "have its latest data"
         )
     if switches_pool(vm):
-        return "one of its disks was changing its pool, and only that node knows whether it has"
+        return (
+            "one of its disks was moving to another pool, and only that node knows whether the "
+            "move completed"
+        )
     if needs_standby(vm, lost) and vm.status.standby_on in ("", lost.id):
         local = [disk.name for disk in vm.spec.disks if disk.pool not in lost.shared_pools]
         disks = "disks" if len(local) > 1 else "disk"
-        return f"its {disks} {', '.join(local)} {'are' if len(local) > 1 else 'is'} only there"
+        return (
+            f"its {disks} {', '.join(local)} {'are' if len(local) > 1 else 'is'} only on that node"
+        )
     return ""
 
 

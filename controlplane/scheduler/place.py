@@ -82,7 +82,7 @@ class Plan(Struct, frozen=True, kw_only=True):
             return "the cluster has no nodes"
         seen = self.for_tenant()
         if not seen.candidates:
-            return "no node is for the VM's tenant"
+            return "no node is available to the VM's tenant"
         counts = ", ".join(f"{code.value} on {n}" for code, n in seen.refusals.items())
         return f"none of {len(seen.candidates)} nodes can run the VM: {counts}"
 

@@ -78,7 +78,7 @@ class Placement(Struct, frozen=True):
         if not self.refusals:
             return "the cluster has no nodes"
         if not seen:
-            return "no node is for the VM's tenant"
+            return "no node is available to the VM's tenant"
         return f"no node can run the VM: {', '.join(each for each in ReasonCode if each in seen)}"
 
 

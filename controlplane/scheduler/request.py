@@ -52,9 +52,9 @@ class SchedulerSettings(Struct, frozen=True, kw_only=True):
     """``novacron cluster settings`` overrides these, without a restart.
 
     ``cpu_overcommit``: vCPUs per CPU. ``memory_overcommit``: above 1, nodes must be able to swap or
-    share pages: memory that is promised twice and used twice kills guests. ``memory_reserve_mib``:
-    held back on each node for its system. ``policy``: unless the VM or its tenant has one.
-    ``spare_nodes``: whether new VMs leave room for the VMs of any one lost node.
+    share pages, or guests are killed when memory runs out. ``memory_reserve_mib``: reserved on each
+    node for the host system. ``policy``: the default, unless the VM or its tenant sets a policy.
+    ``spare_nodes``: whether new VMs must leave failover capacity for any one node (N+1).
     """
 
     # Idle guests share well, and 4 leaves a busy one a quarter.

@@ -169,12 +169,12 @@ def _is_tight(request: PlacementRequest) -> bool:
     return request.policy in (PlacementPolicy.PACK, PlacementPolicy.FIT)
 
 
-_POOL_SPACE = "share of the fullest storage pool concerned that is free after the placement"
+_POOL_SPACE = "free share of the fullest affected storage pool after the placement"
 _SPREAD = "share of the node's scarcer resource (CPU or memory) free after the placement"
 _IN_USE = "whether VMs run on the node"
-_USABLE_CAPACITY = "how little of the node's free room becomes too small for usual VMs"
-_FULLNESS = "mean share of the node's CPU and memory taken after the placement"
-_EVENNESS = "how alike the node's CPU and memory are filled after the placement"
+_USABLE_CAPACITY = "how little of the node's free capacity becomes too fragmented for typical VMs"
+_FULLNESS = "mean share of the node's CPU and memory allocated after the placement"
+_EVENNESS = "how evenly the node's CPU and memory are allocated after the placement"
 
 # A soft rule is a user's preference and outranks every policy: the first VM of another group on a
 # node costs it half of the weight, as much as all scores of a policy have together. Disk space runs
@@ -206,7 +206,7 @@ SCORES: tuple[Score, ...] = (
         1.0,
         idle,
         _under(PlacementPolicy.LOAD),
-        "part of the node's CPU, memory and I/O that nothing waits for at present",
+        "how little CPU, memory and I/O pressure the node currently has",
     ),
     # VMs that were placed since the last figures are not in these.
     Score("spread", 0.4, spread, _under(PlacementPolicy.LOAD), _SPREAD),
@@ -216,14 +216,14 @@ SCORES: tuple[Score, ...] = (
         3.0,
         groups,
         _has_soft_rules,
-        "how far the soft affinity and anti-affinity rules are followed",
+        "how well the soft affinity and anti-affinity rules are satisfied",
     ),
     Score(
         "taints",
         4.0,
         taints,
         _always,
-        "how few taints the node has by which the VM should avoid it",
+        "how few taints the node has that the VM should avoid",
         is_used=lambda columns: bool(columns.avoided(()).any()),
     ),
     Score("pool_room", 0.1, pool_room, lambda r: _has_disks(r) and not _is_tight(r), _POOL_SPACE),

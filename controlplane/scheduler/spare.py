@@ -26,7 +26,7 @@ from shared.model import Condition, Node, Vm
 
 # Each takes 0.01 s for 200 nodes, or 0.7 s where they are so full that all VMs are placed again.
 CHECKS_MAX = 50
-RULE = "new VMs leave room for the loss of any one node (scheduler.spare_nodes)"
+RULE = "new VMs must leave failover capacity for any one node (scheduler.spare_nodes)"
 
 _Asked = tuple[Vm, PlacementRequest]
 _OnNodes = Mapping[str, Sequence[Vm]]
@@ -136,4 +136,4 @@ def _why(loss: Loss) -> str:
     vms = "a VM" if len(lacking) == 1 else f"{len(lacking)} VMs"
     vcpus, memory_mib = sum(s.vcpus for s in lacking), sum(s.memory_mib for s in lacking)
     size = f"{vcpus} vCPU{'' if vcpus == 1 else 's'}, {memory_mib} MiB"
-    return f"{RULE}: with this one, {vms} of a lost node ({size}) would have no place"
+    return f"{RULE}: with this one, {vms} of a failed node ({size}) could not restart"

@@ -92,5 +92,5 @@ def place_standby(
         f"{gib} GiB in pool {pool}" for pool, gib in sorted(request.disks_gib.items())
     )
     if able:
-        return StandbyPlace(None, f"no other node has room for its copies ({space})")
-    return StandbyPlace(None, f"no other node could run the VM and keep its copies ({space})")
+        return StandbyPlace(None, f"no other node has space for its copies ({space})")
+    return StandbyPlace(None, f"no other node could run the VM and store its copies ({space})")

@@ -47,8 +47,8 @@ TENANT_HEADER = "X-Novacron-Tenant"
 SESSION_ID_PREFIX = "session-"
 NOT_READ_YET = "this replica has not read the cluster's records yet: try again in a few seconds"
 NOT_CURRENT = (
-    "this replica has lost the other ones, so it cannot tell whether the token is still valid: "
-    "try another replica"
+    "this replica has lost contact with the others, so it cannot tell whether the token is still "
+    "valid: try another replica"
 )
 # What everybody may do with their own account, also without naming one of their tenants.
 OWN = frozenset({Permission.ME_READ, Permission.ME_WRITE})
@@ -91,8 +91,8 @@ class Rights(Struct, frozen=True):
             raise Unauthenticated("the token has expired: log in with a new one")
         if self.stops_at is not None and self.stops_at <= now:
             raise Unauthenticated(
-                f"the API key has stopped, since {self.name} has not signed on at an identity "
-                "provider for too long: it works again after their next sign-on"
+                f"the API key is suspended because {self.name} has not logged in through SSO for "
+                "too long: it works again after their next SSO login"
             )
         if self.addresses and not _is_within(address, self.addresses):
             raise Unauthenticated("the token is not valid from this address")
@@ -404,8 +404,8 @@ def tenant_id(state: ClusterState, reference: str) -> str:
 def _no_tenant(reference: str) -> NotFound:
     if reference == EVERY_TENANT:
         return NotFound(
-            "only a role in the whole cluster, such as viewer, sees all tenants at once: novacron "
-            "whoami shows your roles"
+            "only a cluster-wide role, such as viewer, can see all tenants: novacron whoami shows "
+            "your roles"
         )
     return NotFound(f"there is no tenant {reference[:80]!r}")
 
@@ -417,7 +417,7 @@ def tenant_name(state: ClusterState, tenant_id: str) -> str:
 
 
 def _several_tenants(names: tuple[str, ...]) -> ValidationFailed:
-    message = f"name one of your tenants: {', '.join(names)} (novacron --tenant NAME)"
+    message = f"specify one of your tenants: {', '.join(names)} (novacron --tenant NAME)"
     return ValidationFailed((FieldError(f"/{TENANT_HEADER}", "missing", message),))
 
 

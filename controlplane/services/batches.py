@@ -110,7 +110,8 @@ class _Batch:
         try:
             if asyncio.get_running_loop().time() >= until_s:
                 raise Unavailable(
-                    "the batch took too long to get to this VM, and nothing was changed: try again"
+                    "the batch timed out before reaching this VM, and nothing was changed: try "
+                    "again"
                 )
             if self._order.dry_run:
                 return replace(named, plan=await self._plan(reference))
@@ -200,7 +201,7 @@ def _faults(order: BatchOrder) -> Iterator[FieldError]:
     seen: set[str] = set()
     for position, reference in enumerate(order.vms):
         if reference in seen:
-            yield FieldError(f"/vms/{position}", "duplicate", f"{reference!r} is listed already")
+            yield FieldError(f"/vms/{position}", "duplicate", f"{reference!r} is already listed")
         seen.add(reference)
 
 

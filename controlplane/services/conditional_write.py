@@ -48,5 +48,5 @@ class ConditionalWrite:
         assert not self._used, "one request is one command"
         self._used = True
         if self._expected is not None:
-            raise PreconditionFailed("If-Match is about one object: leave it out for a batch")
+            raise PreconditionFailed("If-Match applies to a single object: omit it for a batch")
         return self._context, self._key

@@ -26,9 +26,7 @@ class ConsoleTickets:
         """Return a new ticket. Raises Overloaded."""
         self._drop_expired(now_s)
         if len(self._passes) >= TICKETS_MAX:
-            raise Overloaded(
-                f"{TICKETS_MAX} tickets for consoles are unused: try again in a minute"
-            )
+            raise Overloaded(f"{TICKETS_MAX} console tickets are unused: try again in a minute")
         ticket = new_secret()
         self._passes[digest(ticket)] = (now_s + TICKET_LIFETIME_S, allowed)
         return ticket

@@ -96,7 +96,7 @@ def strong_tags(if_match: str) -> list[str]:
     if not strong:
         raise PreconditionFailed(
             f"{IF_MATCH} has only weak ETags (W/), which never match: a proxy that compresses "
-            "answers adds the W/; send the ETag without it"
+            "responses adds the W/; send the ETag without it"
         )
     return strong
 

@@ -82,7 +82,7 @@ async def start(context: Context, principal: Principal, query: EventQuery) -> St
     """
     if query.last is not None:
         raise _last_refused(
-            "cannot be used while following events: these begin now, or after since"
+            "cannot be used while following events: the stream starts now, or after since"
         )
     for permission in _needed(context, query):
         authorize(principal, permission)

@@ -21,8 +21,8 @@ def node_to_wait_for(state: ClusterState, operation: Operation) -> str:
         if node is None or since is None:
             continue
         if node.state is NodeState.SILENT:
-            return f"node {node.name} has been silent since {since:%Y-%m-%d %H:%M} UTC"
-        return f"libvirt on node {node.name} has not answered since {since:%Y-%m-%d %H:%M} UTC"
+            return f"node {node.name} has been unreachable since {since:%Y-%m-%d %H:%M} UTC"
+        return f"libvirt on node {node.name} has not responded since {since:%Y-%m-%d %H:%M} UTC"
     return ""
 
 

@@ -121,7 +121,7 @@ class Passwords:
 
     async def _serialized(self, work: Callable[[], T]) -> T:
         if self._hashes >= HASHES_MAX:
-            raise TooManyAttempts("too many people are logging in: try again in a moment", 1)
+            raise TooManyAttempts("too many logins are in progress: try again in a moment", 1)
         self._hashes += 1
         try:
             return await self._offload(work)
@@ -146,7 +146,7 @@ class Attempts:
         over_s = whole_at - now - self._most * self._period_s
         if over_s > 0:
             raise TooManyAttempts(
-                f"too many attempts to log in: try again in {math.ceil(over_s)} s", over_s
+                f"too many login attempts: try again in {math.ceil(over_s)} s", over_s
             )
         if len(self._whole_at) >= COUNTERS_MAX:
             self._forget(now)

@@ -25,9 +25,14 @@ class ReportLimiter:
     async def report_slot(self, asker: str) -> AsyncIterator[None]:
         """Wait until earlier reports are made. Raises Overloaded."""
         if self._askers.count(asker) >= REPORTS_OF_ONE_MAX:
-            raise Overloaded(f"{REPORTS_OF_ONE_MAX} reports of yours are under way: wait for them")
+            raise Overloaded(
+                f"you already have {REPORTS_OF_ONE_MAX} reports in progress: wait for them to "
+                "finish"
+            )
         if len(self._askers) >= REPORTS_MAX:
-            raise Overloaded(f"this replica already makes {REPORTS_MAX} reports: try again later")
+            raise Overloaded(
+                f"this replica is already generating {REPORTS_MAX} reports: try again later"
+            )
         self._askers.append(asker)
         try:
             async with self._lock:

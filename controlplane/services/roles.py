@@ -71,5 +71,6 @@ def check_not_above(principal: Principal, roles: dict[str, Role]) -> None:
     excess = given - principal.permissions - WITHOUT_ROLE
     if excess:
         raise Forbidden(
-            f"the account may do more than this token of {principal.name}, such as {min(excess)}"
+            f"the account has more permissions than this token of {principal.name}, such as "
+            f"{min(excess)}"
         )

@@ -79,7 +79,7 @@ QUERIES_PER_NODE_MAX = 16
 
 
 class AgentSessionSettings(Struct, frozen=True, kw_only=True):
-    """``silence_limit_s``: a node is silent after so long without a heartbeat."""
+    """``silence_limit_s``: a node is unreachable after this long without a heartbeat."""
 
     heartbeat_period_s: float = 2.0
     silence_limit_s: float = 10.0
@@ -191,7 +191,7 @@ class AgentSessions:
             raise NodeUnreachable("the node's agent is not connected")
         if len(session.queries) >= QUERIES_PER_NODE_MAX:
             raise Overloaded(
-                f"{session.node_name} is answering {QUERIES_PER_NODE_MAX} queries: try again"
+                f"{session.node_name} is already handling {QUERIES_PER_NODE_MAX} queries: try again"
             )
         answer: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
         session.queries[query.id] = answer
@@ -201,7 +201,7 @@ class AgentSessions:
                 return await answer
         except TimeoutError:
             raise NodeUnreachable(
-                f"{session.node_name} did not answer in {QUERY_TIMEOUT_S:.0f} s"
+                f"{session.node_name} did not respond in {QUERY_TIMEOUT_S:.0f} s"
             ) from None
         except Disconnected as gone:
             raise NodeUnreachable(f"{session.node_name} disconnected") from gone
@@ -220,7 +220,7 @@ class AgentSessions:
         except Disconnected:
             return
         except TimeoutError:
-            await reject(channel, Unavailable("the agent's greeting took too long"))
+            await reject(channel, Unavailable("the agent's handshake timed out"))
             return
         except Unavailable as passing:
             # Not logged: a replica that stops leading gets a thousand of these at once.

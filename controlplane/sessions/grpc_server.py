@@ -225,7 +225,7 @@ class AgentServer:
     def _identify(self, context: Any) -> Shown:
         identity = identity_among(_names(context))
         if identity.role is not ProcessRole.AGENT or identity.cell != self._cell:
-            raise Unauthenticated(f"{identity} is not an agent of cell {self._cell}")
+            raise Unauthenticated(f"{identity} is not an agent of cluster {self._cell}")
         (certificate,) = context.auth_context()["x509_pem_cert"]
         return Shown(identity, serial_of(certificate))
 

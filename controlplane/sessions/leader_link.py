@@ -111,7 +111,7 @@ class LeaderLink:
             )
         except OutcomeUnknown as silent:
             raise NodeUnreachable(
-                f"the leader did not answer the query to the node: {silent}"
+                f"the leader did not respond to the query to the node: {silent}"
             ) from silent
 
     async def _execute_once(self, command: Command[Result], limit_s: float) -> Result:
@@ -150,7 +150,7 @@ class LeaderLink:
                 raise error
             raise Unavailable(f"{error}; this replica has not read the related change yet")
         if not isinstance(answer, kind):
-            raise OutcomeUnknown(f"the leader at {address} sent an unexpected answer")
+            raise OutcomeUnknown(f"the leader at {address} sent an unexpected response")
         return answer
 
     async def _unless_replaced(self, address: str, call: Awaitable[PeerAnswer]) -> PeerAnswer:
@@ -160,7 +160,9 @@ class LeaderLink:
             while not calling.done():
                 await asyncio.wait({calling}, timeout=LEADER_CHECK_PERIOD_S)
                 if not calling.done() and self._leader_address() != address:
-                    raise OutcomeUnknown(f"the leader at {address} was replaced before it answered")
+                    raise OutcomeUnknown(
+                        f"the leader at {address} was replaced before it responded"
+                    )
             return calling.result()
         finally:
             calling.cancel()

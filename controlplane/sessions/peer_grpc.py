@@ -42,7 +42,7 @@ class PeerDialler:
             data = await call(pack(request), timeout=limit_s, metadata=metadata)
         except grpc.RpcError as error:
             raise OutcomeUnknown(
-                f"the replica at {address} did not answer: {_why(error)}"
+                f"the replica at {address} did not respond: {_why(error)}"
             ) from error
         answer: PeerAnswer = unpack(data, cast(Any, PeerAnswer))
         return answer

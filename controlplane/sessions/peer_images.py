@@ -35,10 +35,10 @@ class PeerImages:
         """Raises Unavailable, Disconnected, OutcomeUnknown, or the peer's error."""
         address = self._peers().get(replica)
         if address is None:
-            raise Unavailable(f"replica {replica} is not registered: check whether it runs")
+            raise Unavailable(f"replica {replica} is not registered: check whether it is running")
         answer = await self._call(address, request, READ_LIMIT_S)
         if isinstance(answer, PeerRefused):
             raise error_of(answer.problem)
         if not isinstance(answer, ImagePart):
-            raise Unavailable(f"replica {replica} sent an unexpected answer")
+            raise Unavailable(f"replica {replica} sent an unexpected response")
         return answer.data

@@ -163,5 +163,5 @@ def _expect(answer: PeerAnswer, kind: type[Answer]) -> Answer:
     if isinstance(answer, PeerRefused):
         raise error_of(answer.problem)
     if not isinstance(answer, kind):
-        raise Unavailable("the replica sent an unexpected answer")
+        raise Unavailable("the replica sent an unexpected response")
     return answer

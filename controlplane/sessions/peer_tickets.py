@@ -29,15 +29,17 @@ class PeerTickets:
         address = self._peers().get(replica)
         # A client can write any name into its ticket, so the texts do not repeat it.
         if address is None:
-            raise Unauthenticated("the ticket is of a replica that does not run: request a new one")
+            raise Unauthenticated(
+                "the ticket was issued by a replica that is not running: request a new one"
+            )
         try:
             answer = await self._call(address, RedeemTicket(ticket=ticket), REDEEM_LIMIT_S)
         except (Disconnected, OutcomeUnknown) as error:
             raise Unauthenticated(
-                "the replica that issued the ticket does not answer: request a new one"
+                "the replica that issued the ticket does not respond: request a new one"
             ) from error
         if isinstance(answer, PeerRefused):
             raise error_of(answer.problem)
         if not isinstance(answer, TicketRedeemed):
-            raise Unavailable("the replica that issued the ticket sent an unexpected answer")
+            raise Unavailable("the replica that issued the ticket sent an unexpected response")
         return answer.allowed

@@ -122,7 +122,7 @@ class PeerAnswers:
         """Serve a peer's request; an error becomes the answer ``PeerRefused``."""
         try:
             if identity.role is not ProcessRole.REPLICA or identity.cell != self._cell:
-                raise Forbidden(f"{identity} is not a replica of cell {self._cell}")
+                raise Forbidden(f"{identity} is not a replica of cluster {self._cell}")
             return await self._answer(request, identity)
         except NovacronError as error:
             return PeerRefused(problem=problem_of(error), revision=self._state.revision)

@@ -184,10 +184,11 @@ class Applier:
         if waiting in self._waiting:
             self._waiting.remove(waiting)
             return StoreUnavailable(
-                "etcd does not answer, and nothing was changed: try again later"
+                "etcd does not respond, and nothing was changed: try again later"
             )
         return OutcomeUnknown(
-            "etcd does not answer, and the change may or may not be written: read the object again"
+            "etcd does not respond, and the change may or may not have been written: read the "
+            "object again"
         )
 
     async def _commit_group(self) -> None:
@@ -246,7 +247,7 @@ class Applier:
         try:
             revision = committing.result()
         except asyncio.CancelledError:
-            _refuse_all(group, OutcomeUnknown("the replica stopped while it wrote the change"))
+            _refuse_all(group, OutcomeUnknown("the replica stopped while writing the change"))
             raise
         except TermOver as over:
             unknown = OutcomeUnknown(

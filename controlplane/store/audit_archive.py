@@ -171,7 +171,7 @@ class AuditArchive:
             try:
                 newest = self.read(firsts[-1])
             except RecordUnreadable as error:
-                log.error("%s; it stays as it is, and a new file begins", error)
+                log.error("%s; the file is kept, and a new one is started", error)
             else:
                 if len(newest.records) < RECORDS_MAX:
                     before, new = newest.before, [*newest.records, *new]

@@ -174,7 +174,7 @@ class GrpcMember:
             call.cancel()
         if reply is grpc.aio.EOF:
             raise OutcomeUnknown(
-                f"etcd member {self._endpoint} ended a keep-alive without an answer"
+                f"etcd member {self._endpoint} ended a keep-alive without a response"
             )
         return Lease(_header(reply), reply.ID, reply.TTL)
 
@@ -345,7 +345,7 @@ def _channel(endpoint: str, tls: EtcdTls | None) -> Any:
 def _failure(endpoint: str, error: Exception, revision: int) -> NovacronError:
     """Return the error for a failed call; ``revision`` is the requested one, if any."""
     if not isinstance(error, grpc.aio.AioRpcError):
-        return OutcomeUnknown(f"the call to etcd member {endpoint} was cut off: {error}")
+        return OutcomeUnknown(f"the call to etcd member {endpoint} was interrupted: {error}")
     details = error.details() or ""
     if "required revision has been compacted" in details:
         return Compacted(revision + 1)
@@ -361,7 +361,7 @@ def _failure(endpoint: str, error: Exception, revision: int) -> NovacronError:
         return StoreUnavailable(f"etcd member {endpoint} is overloaded")
     if error.code() in _REFUSALS:
         return StoreError(f"etcd member {endpoint} refused: {error.code().name} {details}")
-    return OutcomeUnknown(f"no answer of etcd member {endpoint}: {error.code().name} {details}")
+    return OutcomeUnknown(f"no response from etcd member {endpoint}: {error.code().name} {details}")
 
 
 def _serialize(message: Any) -> bytes:

@@ -115,8 +115,8 @@ class Members:
                 break
             await asyncio.sleep(delay_s)
         if executed_maybe and effect is not Effect.READ:
-            raise OutcomeUnknown(f"etcd did not answer in time: {problem}") from problem
-        raise StoreUnavailable(f"no etcd member answered: {problem}") from problem
+            raise OutcomeUnknown(f"etcd did not respond in time: {problem}") from problem
+        raise StoreUnavailable(f"no etcd member responded: {problem}") from problem
 
     async def choose(self, end: float) -> MemberRpc:
         """Return the member in use, or the first that passes a probe before the loop time ``end``.

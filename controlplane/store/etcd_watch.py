@@ -92,7 +92,7 @@ async def _receive(stream: WatchStream, idle_timeout_s: float) -> WatchAnswer:
             async with asyncio.timeout(idle_timeout_s):
                 await stream.send_progress_request()
             if not await _done_within(reading, idle_timeout_s):
-                raise WatchLost(f"the watch was silent for {2 * idle_timeout_s:g} s")
+                raise WatchLost(f"the watch was idle for {2 * idle_timeout_s:g} s")
         return reading.result()
     except TimeoutError as error:
         raise WatchLost("the watch does not accept progress requests") from error

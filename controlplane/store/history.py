@@ -64,8 +64,8 @@ _REMEDIES = {
     sqlite3.SQLITE_READONLY: "give this replica's user permission to read and write it",
 }
 _REMEDY_ELSE = (
-    "stop this replica, move the file away, and start it: the file is a copy, and the replica "
-    "copies again what etcd still has"
+    "stop this replica, move the file away, and start the replica: the file is a copy, and the "
+    "replica rebuilds it from what etcd still has"
 )
 _PRIMARY_CODE_MASK = 0xFF
 
@@ -176,7 +176,7 @@ class History:
     def one_check(self) -> Iterator[None]:
         """Let one check of all audit records run at a time. Raises Overloaded for a second one."""
         if self._is_checked:
-            raise Overloaded("this replica is checking its audit records already: try again later")
+            raise Overloaded("this replica is already verifying its audit records: try again later")
         self._is_checked = True
         try:
             yield
@@ -256,7 +256,7 @@ class History:
     def _unavailable(self, error: sqlite3.Error) -> Unavailable:
         remedy = _REMEDIES.get(_primary_code(error), _REMEDY_ELSE)
         return Unavailable(
-            f"the copy of history {self._path or 'in memory'} cannot be used: {error}; {remedy}"
+            f"the history database {self._path or 'in memory'} cannot be used: {error}; {remedy}"
         )
 
     def _copied_seq(self) -> int:

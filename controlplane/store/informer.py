@@ -274,7 +274,7 @@ class Informer:
                 self.replicas[item.key.removeprefix(keys.REPLICAS)] = unpack(item.value, Replica)
         except RecordUnreadable as error:
             self.unreadable.add(item.key)
-            log.error("%s is set aside, because it cannot be read: %s", item.key, error)
+            log.error("%s is ignored because it cannot be read: %s", item.key, error)
             return False
         self.unreadable.discard(item.key)
         return True
@@ -304,7 +304,7 @@ class Informer:
         if known is None or known.revision >= item.mod_revision:
             return
         log.error(
-            "%s was changed by another program at revision %d: the leader does not know the change",
+            "%s was changed by another program at revision %d: the leader is unaware of the change",
             item.key,
             item.mod_revision,
         )

@@ -167,7 +167,7 @@ class ModelMember:
         self._model.serve(task)
         done, _ = await asyncio.wait({task}, timeout=max(deadline_s, 0))
         if not done:
-            raise OutcomeUnknown(f"no answer of etcd member {self.endpoint}: deadline")
+            raise OutcomeUnknown(f"no response from etcd member {self.endpoint}: deadline")
         return task.result()
 
 

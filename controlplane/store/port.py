@@ -18,14 +18,15 @@ from shared.text.units import GIB
 ETCD_QUOTA_BYTES = 2 * GIB
 # Advice for every refusal by etcd for lack of space (its alarm NOSPACE).
 STORE_IS_FULL = (
-    "the store is full: it accepts no changes, not even stops or deletions; guests run on, and "
-    "reads work. Free space with `novacron cluster repair-store`"
+    "the store is full: it accepts no changes, not even stops or deletions; guests keep running, "
+    "and reads work. Free space with `novacron cluster repair-store`"
 )
 # Advice when etcd has found that its members hold different data (its alarm CORRUPT).
 STORE_IS_CORRUPT = (
-    "etcd's members hold different data (alarm CORRUPT): it accepts no changes; guests run on. "
-    "Find the member that differs (etcdctl endpoint hashkv --cluster), stop etcd there, replace it "
-    "(playbook replace_etcd_member), then clear the alarm yourself (etcdctl alarm disarm)"
+    "etcd's members hold different data (alarm CORRUPT): it accepts no changes; guests keep "
+    "running. Find the member that differs (etcdctl endpoint hashkv --cluster), stop etcd there, "
+    "replace it (playbook replace_etcd_member), then clear the alarm yourself (etcdctl alarm "
+    "disarm)"
 )
 
 

@@ -41,7 +41,7 @@ async def free_space(store: Store) -> Repaired:
         raise StoreCorrupt(STORE_IS_CORRUPT)
     reachable = [member for member in before if member.reachable]
     if not reachable:
-        raise StoreUnavailable("no etcd member answers: check that etcd runs")
+        raise StoreUnavailable("no etcd member responds: check that etcd is running")
     await store.compact(max(member.revision for member in reachable), physical=True)
     await _until_all_compacted(store)
     for member in sorted(reachable, key=lambda member: member.is_leader):

@@ -109,11 +109,15 @@ def _table_rows(table: FigureTable, labels: _NodeLabels) -> Iterator[Row]:
 
 
 NODE_GAUGES: tuple[tuple[str, str, Callable[[NodeFigures], float]], ...] = (
-    ("novacron_node_ready", "1 if the node is ready, 0 if its agent is silent.", lambda n: n.ready),
-    ("novacron_node_cordoned", "1 if the node gets no new VMs.", lambda n: n.cordoned),
+    (
+        "novacron_node_ready",
+        "1 if the node is ready, 0 if its agent is unreachable.",
+        lambda n: n.ready,
+    ),
+    ("novacron_node_cordoned", "1 if the node is cordoned.", lambda n: n.cordoned),
     (
         "novacron_node_can_be_fenced",
-        "1 if every replica can ask the node's power devices; 0 also if it has none.",
+        "1 if every replica can query the node's power devices; 0 also if it has none.",
         lambda n: n.can_be_fenced,
     ),
     ("novacron_node_capacity_cpus", "CPUs available to VMs.", lambda n: n.capacity_cpus),

@@ -171,13 +171,13 @@ class Metrics:
     def _register(self, registry: CollectorRegistry) -> None:
         self._build_info = Gauge(
             "novacron_build_info",
-            "Always 1; names the version.",
+            "Always 1; the labels hold the version.",
             ("replica", "version"),
             registry=registry,
         )
         self._is_leader = Gauge(
             "novacron_is_leader",
-            "1 if this replica is the leader, and etcd answers it.",
+            "1 if this replica is the leader and can reach etcd.",
             registry=registry,
         )
         self._transitions = Counter(
@@ -205,7 +205,7 @@ class Metrics:
         )
         paced = Counter(
             "novacron_http_paced_requests",
-            "Requests over their sender's limit: served after a wait (delayed), or not (refused).",
+            "Requests over the client's rate limit, either delayed or refused.",
             ("outcome",),
             registry=registry,
         )
@@ -220,7 +220,7 @@ class Metrics:
     def _register_store(self, registry: CollectorRegistry) -> None:
         self._etcd = Histogram(
             "novacron_etcd_request_duration_seconds",
-            "Time of an etcd request, failed ones included.",
+            "Duration of etcd requests, including failed ones.",
             ("method",),
             registry=registry,
             buckets=ETCD_BUCKETS_S,
@@ -232,14 +232,14 @@ class Metrics:
         )
         self._foreign_writes = Counter(
             "novacron_foreign_writes",
-            "Keys that another program wrote while this replica led.",
+            "Keys that another program wrote while this replica was the leader.",
             registry=registry,
         )
         self._store_full = Gauge(
             "novacron_store_full", "1 if etcd rejects writes (full or corrupt).", registry=registry
         )
         self._store_quota = Gauge(
-            "novacron_store_quota_bytes", "Largest size of etcd's database.", registry=registry
+            "novacron_store_quota_bytes", "Maximum size of etcd's database.", registry=registry
         )
         self._store_size = Gauge(
             "novacron_store_size_bytes",

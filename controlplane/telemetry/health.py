@@ -52,32 +52,33 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     "novacron_node_usage_memory_pressure_percent": (OF_NODE, ""),
     "novacron_silent_nodes": (
         (),
-        "Silent nodes, without those that are off, in maintenance or rebooting.",
+        "Unreachable nodes, excluding those that are off, in maintenance or rebooting.",
     ),
     "novacron_node_silent": (
         OF_NODE,
-        "1 if the node is silent, and neither off nor in maintenance nor rebooting.",
+        "1 if the node is unreachable, and neither off nor in maintenance nor rebooting.",
     ),
     "novacron_node_off": (
         OF_NODE,
-        "1 if the node is proven off, and neither in maintenance nor being removed.",
+        "1 if the node is confirmed off, and neither in maintenance nor being removed.",
     ),
     "novacron_node_cannot_run_guests": (
         OF_NODE,
-        "1 if libvirt on the connected node does not answer its agent, or starts no guests.",
+        "1 if libvirt on the connected node does not respond or cannot start guests.",
     ),
     "novacron_stuck_vms": (
         ("phase",),
-        "VMs that should run and have not for 5 minutes, and migrations without progress for 10.",
+        "VMs that should be running but have been down for 5 minutes, and migrations stalled for "
+        "10.",
     ),
     "novacron_store_spare_members": (
         (),
-        "Members of etcd that may still fail before nothing can be changed.",
+        "Number of etcd members that can fail without loss of quorum.",
     ),
-    "novacron_store_used_percent": ((), "Used part of etcd's quota."),
+    "novacron_store_used_percent": ((), "Share of etcd's quota in use."),
     "novacron_store_slow_answers_percent": (
         (),
-        "Share of etcd's answers in 5 minutes that took longer than 250 ms.",
+        "Share of etcd requests in the last 5 minutes that took longer than 250 ms.",
     ),
     "novacron_pool_free_bytes": (
         OF_POOL,
@@ -86,15 +87,15 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     "novacron_pool_capacity_bytes": (OF_POOL, "Size of a storage pool; a shared pool has no node."),
     "novacron_certificate_end_timestamp_seconds": (
         ("kind", "name"),
-        "End of the certificate of a node or replica.",
+        "Expiry time of a node's or replica's certificate.",
     ),
     "novacron_api_key_ending": (
         ("owner", "key", "key_id"),
-        "1 for each API key in use that ends or stops within a week, or just has.",
+        "1 for each API key in use that expires or is suspended within a week, or just was.",
     ),
     "novacron_backup_timestamp_seconds": (
         (),
-        "Time of the last whole backup of the control plane; at first of the cluster's creation.",
+        "Time of the last complete control plane backup; initially the cluster's creation time.",
     ),
     "novacron_vms_without_backup": (
         ("plan",),
@@ -102,28 +103,28 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     ),
     "novacron_vms_with_overdue_standby": (
         ("tenant", "standby"),
-        "VMs whose newest copy is older than four intervals of their standby, or whose only copies "
-        "are on their own node.",
+        "VMs whose newest standby copy is older than four replication intervals, or whose only "
+        "copies are on their own node.",
     ),
     "novacron_undelivered_seconds": (
         ("receiver", "name", "cause"),
-        "How far a sink or a webhook of the cluster is behind for this cause; 0 without it.",
+        "Lag of a sink or cluster webhook, by cause; 0 if the cause does not apply.",
     ),
     "novacron_budget_used_percent": (
         ("tenant",),
-        "A tenant's costs in this month so far, as a share of its budget.",
+        "A tenant's month-to-date costs, as a share of its budget.",
     ),
     "novacron_budget_expected_percent": (
         ("tenant",),
-        "A tenant's costs of the whole month if it goes on like this, as a share of its budget.",
+        "A tenant's projected costs for the month, as a share of its budget.",
     ),
     "novacron_order_due": (
         ("resource", "pool"),
-        "1 from a week before the forecast's day to order more memory, vCPUs or space in a pool.",
+        "1 from a week before the forecast date for ordering more memory, vCPUs or pool space.",
     ),
     "novacron_import_old_guest_runs": (
         ("import",),
-        "1 if the old guest of an import runs, although the VM here has the right to.",
+        "1 if the source VM of an import is running although the imported VM has taken over.",
     ),
     "novacron_overlay_changes_wait": (
         (),
@@ -131,16 +132,16 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     ),
     "novacron_node_overlay_fault": (
         OF_NODE,
-        "1 if the node has OVN, and cannot connect guests or does not take in changes.",
+        "1 if the node has OVN, and cannot connect guests or is not applying changes.",
     ),
     "novacron_node_power_unreachable": (
         OF_NODE,
-        "1 if some replica cannot ask the node's power devices, or if one belongs to another "
+        "1 if some replica cannot query the node's power devices, or if one belongs to another "
         "machine.",
     ),
     "novacron_node_clock_difference_seconds": (
         OF_NODE,
-        "Difference between the clocks of the node and of this replica, which gets its samples.",
+        "Clock offset between the node and the replica that receives its samples.",
     ),
     "novacron_node_emulated_vms": (OF_NODE, "VMs that run without KVM although the node has it."),
 }
@@ -194,7 +195,7 @@ class HealthFigures:
     Unknown figures are omitted; before the first poll, all are unknown.
     """
 
-    name = "health figures"
+    name = "health metrics"
     period_s = PERIOD_S
 
     def __init__(self, state: ClusterState, sources: HealthSources) -> None:

@@ -49,7 +49,7 @@ class HttpDurations:
 
     def text(self) -> Iterator[bytes]:
         """Yield the metric in Prometheus' text format, in pieces."""
-        yield from written(NAME, "Time to answer an API request.", HISTOGRAM, self._rows())
+        yield from written(NAME, "Duration of API requests.", HISTOGRAM, self._rows())
 
     def _begin(self, key: _Key) -> _Series:
         if key[1] not in METHODS or len(self._series) >= LABEL_SETS_MAX:

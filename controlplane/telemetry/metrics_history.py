@@ -166,7 +166,7 @@ class MetricsHistory:
         Raises Unavailable before the first one has ended.
         """
         if not self._has_read_all:
-            raise Unavailable("this replica is still reading its history of usage")
+            raise Unavailable("this replica is still reading its usage history")
         return {vm_id: rows for vm_id in vm_ids if (rows := self._day_rows.get(vm_id))}
 
     async def points(self, object_id: str, since: float, period_min: int) -> Points:
@@ -241,7 +241,7 @@ class MetricsHistory:
         try:
             return self._files.read(object_id)
         except OSError as error:
-            log.warning("the history of usage of %s cannot be read: %s", object_id, error)
+            log.warning("the usage history of %s cannot be read: %s", object_id, error)
             return b""
 
 

@@ -57,16 +57,16 @@ PrometheusUrl = Annotated[
     str,
     Meta(
         pattern=r"^https?://(\[[0-9A-Fa-f:.]+\]|[^/:\[\]\s?#@]+)(:[0-9]{1,5})?(/[!-~]*)?$",
-        description="the URL of a Prometheus, such as https://prometheus.example.com:9090",
+        description="the URL of a Prometheus server, such as https://prometheus.example.com:9090",
     ),
 ]
 
 
 class PrometheusSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """A Prometheus that scrapes this cluster: graphs of more than 30 days come from it.
+    """A Prometheus server that scrapes this cluster: graphs of more than 30 days come from it.
 
-    ``token_file``: has a bearer token for it. ``ca``: has the CA of its certificate, if the system
-    does not trust that.
+    ``token_file``: file with a bearer token. ``ca``: its CA certificate, if the system does not
+    trust it.
     """
 
     url: PrometheusUrl
@@ -161,19 +161,21 @@ class PrometheusQuery:
                 status, body = await self._post(urlencode(form).encode())
             answer = msgspec.json.decode(body, type=_Answer)
         except TimeoutError:
-            raise self._failed(f"has not answered within {TIME_LIMIT_S:g} s") from None
+            raise self._failed(f"has not responded within {TIME_LIMIT_S:g} s") from None
         except msgspec.DecodeError as error:
-            raise self._failed(f"answered with status {status}, and not as Prometheus") from error
+            raise self._failed(
+                f"responded with status {status}, but not in Prometheus format"
+            ) from error
         except (OSError, UnicodeError, Disconnected, SourceFailed) as error:
-            raise self._failed(f"cannot be asked: {error}") from error
+            raise self._failed(f"cannot be queried: {error}") from error
         if answer.data is None:
-            raise self._failed(f"answered with status {status}: {answer.error}")
+            raise self._failed(f"responded with status {status}: {answer.error}")
         return points_of(answer.data.result, period_min)
 
     def _failed(self, why: str) -> Unavailable:
         return Unavailable(
-            f"usage from before the last 30 days comes from the Prometheus at {self._place}, which "
-            f"{why}. Up to 30 days need no Prometheus"
+            f"usage older than 30 days comes from Prometheus at {self._place}, which {why}. The "
+            "last 30 days are available without Prometheus"
         )
 
     async def _post(self, form: bytes) -> tuple[int, bytes]:
@@ -191,7 +193,7 @@ class PrometheusQuery:
             async for piece in answer.body():
                 body += piece
                 if len(body) > ANSWER_BYTES_MAX:
-                    raise SourceFailed("its answer is too large")
+                    raise SourceFailed("its response is too large")
             return answer.status, bytes(body)
 
 

@@ -14,7 +14,7 @@ def to_stop(source: ImportSource, key: str, name: str) -> tuple[str, ...]:
         return (
             f"qm shutdown {key}, never by force",
             f"qm set {key} --lock migrate",
-            "its LVM and RBD volumes are activated, to be read",
+            "its LVM and RBD volumes are activated for reading",
         )
     if source.kind is SourceKind.LIBVIRT:
         domain = shlex.quote(name)

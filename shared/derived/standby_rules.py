@@ -38,13 +38,15 @@ def standby_of(standbys: Iterable[Standby], vm: Vm) -> Standby | None:
 def why_without_copies(vm: Vm, node: Node | None) -> str:
     """Return why a VM that a standby covers gets no copies; empty if it does. ``node`` is its."""
     if vm.adoption is not None:
-        return "its definition is only on its node, since others have made it"
+        return "it was adopted, and its definition exists only on its node"
     if not vm.spec.disks:
         return "it has no disks"
     if node is None or not may_have_run(vm):
         return "it has never run, so its disks have no data"
     if all(disk.pool in node.shared_pools for disk in vm.spec.disks):
-        return "all its disks are in shared pools, so it outlives its node as it is"
+        return (
+            "all its disks are in shared pools, so it survives a node failure without replication"
+        )
     return ""
 
 
@@ -98,7 +100,7 @@ def same_node_notes(series: Iterable[StandbySeries], node: Node) -> tuple[str, .
     if {ref.series.node for ref in usable_copies(series)} != {node.id}:
         return ()
     return (
-        f"its only standby copies are on {node.name}, too: it would not survive the loss of that "
+        f"its only standby copies are also on {node.name}: it would not survive the loss of that "
         "node until another node has a copy",
     )
 
@@ -175,15 +177,15 @@ def why_not_by_itself(
     if standby is None or not copies:
         return "no other node has a copy of its disks"
     if not vm.spec.ha.restart:
-        return "it is not to be restarted (ha.restart is false)"
+        return "HA restart is disabled for it (ha.restart is false)"
     if vm.spec.ha.on_node_loss is not NodeLoss.RESTART:
-        return "it is to wait for its node (ha.on_node_loss)"
+        return "it is set to wait for its node (ha.on_node_loss)"
     if standby.on_node_loss is not NodeLoss.RESTART:
-        return f"its standby {standby.name!r} is to wait for its owner"
+        return f"its standby {standby.name!r} is set to manual failover"
     if outdated := why_outdated(copies[-1].copy, vm):
         return f"its newest copy {outdated}"
     if missing_time(copies[-1].copy, vm, node, now) > age_max(standby):
-        return f"its newest copy is older than {INTERVALS_MAX} intervals of its standby"
+        return f"its newest copy is older than {INTERVALS_MAX} replication intervals"
     return ""
 
 

@@ -181,14 +181,14 @@ def check_action(action: VmAction, vm: Vm) -> None:
     if vm.status.migration is not None:
         operation = vm.status.migration.operation
         raise StateConflict(
-            f"cannot {action} {vm.name!r} while {operation} migrates it: wait for that, or cancel "
-            f"it (novacron op cancel {operation})"
+            f"cannot {action} {vm.name!r} while {operation} is migrating it: wait for it to "
+            f"finish, or cancel it (novacron op cancel {operation})"
         )
     if vm.status.backup is not None and vm.status.backup.restores:
         operation, verb = vm.status.backup.operation, vm.status.backup.verb
         raise StateConflict(
-            f"cannot {action} {vm.name!r} while {operation} {verb} its disks: wait for that, or "
-            f"cancel it (novacron op cancel {operation})"
+            f"cannot {action} {vm.name!r} while {operation} {verb} its disks: wait for it to "
+            f"finish, or cancel it (novacron op cancel {operation})"
         )
     if action is VmAction.START and (why := import_hold(vm)):
         raise StateConflict(f"cannot start {vm.name!r}: {why}")

@@ -58,7 +58,7 @@ def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
         return tie
     if local := local_disks(vm, node):
         are = "s {} are" if len(local) > 1 else " {} is"
-        return f"its disk{are.format(', '.join(local))} only there"
+        return f"its disk{are.format(', '.join(local))} only on that node"
     if vm.spec.boot.firmware is Firmware.UEFI and may_have_run(vm):
         return tie_by_uefi(vm, node, now)
     return ""
@@ -67,9 +67,9 @@ def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
 def tie_beside_disks(vm: Vm, node: Node) -> str:
     """Return why a stopped VM cannot leave its node even if its files are copied."""
     if vm.adoption is not None:
-        return "its definition is only there, since others have made it"
+        return "it was adopted, and its definition exists only on that node"
     if node.inventory is None or node.inventory.migration is None:
-        return "its node's agent is too old to let it go: upgrade the agent"
+        return "its node's agent is too old to hand it over: upgrade the agent"
     if tie := backup_tie(vm):
         return tie
     if disks_change(vm):
@@ -83,9 +83,9 @@ def tie_by_data(vm: Vm) -> str:
     if vm.disks.lazy:
         return "its disks are still being copied from its backup"
     if fault is not None and fault.code == DiskElsewhere.code:
-        return f"its newest data may be only there ({fault.detail})"
+        return f"its newest data may exist only on that node ({fault.detail})"
     if changed is not None and not changed.status:
-        return f"others have changed it there ({changed.message})"
+        return f"it was changed outside NovaCron on that node ({changed.message})"
     return ""
 
 
@@ -150,10 +150,13 @@ def _never_wrote(vm: Vm) -> bool:
 def tie_by_uefi(vm: Vm, node: Node, now: datetime) -> str:
     """Return why a guest's boot entries may be only on its node."""
     if not vm.uefi_variables:
-        return "its UEFI variables are only there"
+        return "its UEFI variables are only on that node"
     attempt = vm.status.attempt
     ended_at = None if attempt is None else attempt.ended_at
     last_seen_at = node.unreachable_since or now
     if ended_at is not None and last_seen_at - ended_at < UEFI_READ_WITHIN:
-        return "its UEFI variables are only there until its agent has read them, within two minutes"
+        return (
+            "its UEFI variables are only on that node until its agent has read them, within two "
+            "minutes"
+        )
     return ""

@@ -130,7 +130,7 @@ def unknown_node(vm: Vm) -> str:
     """Return why nothing may be done to a VM whose node is unknown."""
     if is_displaced(vm):
         return f"another tool has migrated its guest (novacron vm locate {vm.name} NODE)"
-    return "its node is not known yet since the cluster was restored"
+    return "its node is not known yet after the cluster restore"
 
 
 def is_deleted(vm: Vm) -> bool:
@@ -214,8 +214,8 @@ def backup_tie(vm: Vm) -> str:
     if claim is None:
         return ""
     return (
-        f"{claim.operation} {claim.verb} its disks: wait for "
-        f"that, or cancel it (novacron op cancel {claim.operation})"
+        f"{claim.operation} {claim.verb} its disks: wait for it to finish, or cancel it (novacron "
+        f"op cancel {claim.operation})"
     )
 
 
@@ -240,7 +240,7 @@ def device_tie(vm: Vm) -> str:
     if not vm.spec.devices:
         return ""
     names = ", ".join(device.name for device in vm.spec.devices)
-    return f"its guest has a device of its node ({names}), whose state cannot be copied"
+    return f"its guest has a passthrough device ({names}), whose state cannot be copied"
 
 
 def unrecorded_data(vm: Vm) -> tuple[str, ...]:

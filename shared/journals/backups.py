@@ -39,7 +39,7 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class RestoredDisk(Struct, frozen=True, kw_only=True, gc=False):
-    """A disk to make from a backup: ``disk`` is its name there, ``file`` the new volume's."""
+    """A disk to create from a backup: ``disk`` is its name there, ``file`` the new volume's."""
 
     disk: str
     pool: str
@@ -48,11 +48,11 @@ class RestoredDisk(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class BackupJournal(Struct, frozen=True, kw_only=True, tag="backup", gc=False):
-    """``backup`` is the new one's id, ``base`` the one that it is an increment of; empty for a full
-    one, of which ``why_full`` gives the reason. ``plan`` is the plan's id, if one asked for it.
-    ``change`` is the number of the last change of the VM's disks when it began, and ``quiesced``:
-    the guest's file systems were frozen then. ``missing_disks`` are those of the domain that the
-    VM's record lacks; None if the node has not told.
+    """``backup`` is the new backup's id, ``base`` the one that it is an increment of; empty for a
+    full one, of which ``why_full`` gives the reason. ``plan`` is the plan's id, if one asked for
+    it. ``change`` is the number of the last change of the VM's disks when it began, and
+    ``quiesced``: the guest's file systems were frozen then. ``missing_disks`` are those of the
+    domain that the VM's record lacks; None if the node has not reported them.
     """
 
     target: str
@@ -68,11 +68,11 @@ class BackupJournal(Struct, frozen=True, kw_only=True, tag="backup", gc=False):
 
 class RestoreJournal(Struct, frozen=True, kw_only=True, tag="restore", gc=False):
     """``vm`` is the VM that was backed up. ``follows``: the guest starts at once, and its disks are
-    copied while it runs. ``power_on``: the VM starts when its disks are there. ``attach_to`` is the
-    VM that a restored volume is then attached to. ``change`` is that of a VM's disks by which they
-    become the restored ones, and ``copied`` that by which lazily fetched ones become local.
-    ``fetching``: the node has begun. ``allow_damaged``: what the backup has lost becomes zeros.
-    With a ``handover``, ``vm`` is an import, and the backup is made on the way.
+    copied while it runs. ``power_on``: the VM starts when its disks are complete. ``attach_to`` is
+    the VM that a restored volume is then attached to. ``change`` is that of a VM's disks by which
+    they become the restored ones, and ``copied`` that by which lazily fetched ones become local.
+    ``fetching``: the node has begun. ``allow_damaged``: lost data is replaced with zeros. With a
+    ``handover``, ``vm`` is an import, and the backup is made as part of the operation.
 
     The target of the operation is the VM, or the volume, that gets the data.
     """
@@ -93,9 +93,9 @@ class RestoreJournal(Struct, frozen=True, kw_only=True, tag="restore", gc=False)
 
 
 class VerifyJournal(Struct, frozen=True, kw_only=True, tag="verify_backup", gc=False):
-    """``boots``: besides reading all data, start a VM of the backup. ``trial`` is that VM's id, and
-    ``restore`` the operation that makes it. ``booted``, ``problem``, ``damaged`` and ``screenshot``
-    are the result, as in ``Verification``; ``noted``: the backup's record has it.
+    """``boots``: besides reading all data, start a VM from the backup. ``trial`` is that VM's id,
+    and ``restore`` the operation that creates it. ``booted``, ``problem``, ``damaged`` and
+    ``screenshot`` are the result, as in ``Verification``; ``noted``: the backup's record has it.
     """
 
     target: str

@@ -9,11 +9,11 @@ from shared.parts.attachments import DiskFiles
 
 class CloneJournal(Struct, frozen=True, kw_only=True, tag="clone", gc=False):
     """``original`` is the VM that is cloned, and ``snapshot`` the one of its snapshots that the
-    clone is made of; empty for its present disks. The target of the operation is the clone.
+    clone is created from; empty for its current disks. The target of the operation is the clone.
 
     ``node`` is the clone's, ``source`` the original's. ``power_on``: the clone starts when its
-    disks are there. ``temporary`` is the snapshot that keeps the ``files`` unchanged while they are
-    read. ``stopped_at`` is the original's generation, if it was stopped when that was taken.
+    disks are complete. ``temporary`` is the snapshot that keeps the ``files`` unchanged while they
+    are read. ``stopped_at`` is the original's generation, if it was stopped when that was taken.
     """
 
     original: str

@@ -32,9 +32,9 @@ class RelayProbed(Struct, frozen=True, kw_only=True):
 
 
 class Hold(Struct, frozen=True, kw_only=True, gc=False):
-    """The rule that keeps a silent node from being switched off: its code, the cause, the remedy.
+    """The rule that prevents fencing an unreachable node: its code, cause and remedy.
 
-    ``for_person``: it does not pass by itself.
+    ``for_person``: an administrator must intervene.
     """
 
     code: str
@@ -43,18 +43,18 @@ class Hold(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class FenceJournal(Struct, frozen=True, kw_only=True, tag="fence", gc=False):
-    """``asked``: a person has asked for it, which lifts some of the rules.
+    """``asked``: fencing was requested manually, which lifts some of the rules.
 
-    ``hold`` is the rule that forbids it at present. The leader of ``term`` has begun an attempt to
-    switch the node off, and ends it by ``off_until``; without a term, the last one has failed.
+    ``hold`` is the rule that currently prevents it. The leader of ``term`` has begun an attempt to
+    power off the node, and ends it by ``off_until``; without a term, the last one has failed.
     Attempts before it end by ``late_until``. ``fault`` is the last failure of the power devices.
     ``over`` is the reason why nothing is left to do.
 
     ``off_since`` is the beginning of the last attempt; releases that do not know it give each one
     two minutes. ``switched`` names the devices that were asked to switch off; None if such a
-    release may have asked any of them. ``said_on`` has those that had said "on" right before, since
-    the node fell silent last. ``has_returned``: it has answered between two attempts, so that
-    devices which were switched off before may be those of another machine.
+    release may have asked any of them. ``said_on`` has those that had reported "on" right before,
+    since the node last became unreachable. ``has_returned``: it has responded between two attempts,
+    so that devices which were powered off before may be those of another machine.
     """
 
     asked: bool = False

@@ -15,8 +15,8 @@ from shared.text.open_enum import OpenEnum
 class Hold(OpenEnum):
     """Why an imported VM must not start.
 
-    ``arriving``: it has not got the right yet. ``back``: its old guest has the right again.
-    ``restored``: the control plane was restored, and does not know which of them has it.
+    ``arriving``: the cutover is not complete. ``back``: the import was rolled back to the source
+    VM. ``restored``: the control plane was restored, and does not know which of the two may run.
     """
 
     NONE = "none"
@@ -40,24 +40,24 @@ class OldSelf(Struct, frozen=True, kw_only=True, gc=False):
             return ""
         if self.hold is Hold.BACK:
             return (
-                "its old guest has taken over again (import back): clone it to get at its data, "
-                "or delete it and import it anew"
+                "its import was rolled back to the source VM (import back): clone it to access "
+                "its data, or delete it and import it again"
             )
         if self.hold is Hold.RESTORED:
             return (
-                "the cluster was restored from a backup, and its old guest may run again: see "
-                f"novacron import show {self.name}"
+                "the cluster was restored from a backup, and its source VM may be running again: "
+                f"see novacron import show {self.name}"
             )
-        return f"its old guest is not known to be off: see novacron import show {self.name}"
+        return f"its source VM is not confirmed to be off: see novacron import show {self.name}"
 
 
 class Handover(Struct, frozen=True, kw_only=True, gc=False):
-    """The part of a restore by which a VM takes over from its old guest.
+    """The part of a restore in which a VM takes over from its source VM.
 
-    ``touched``: the old one may have been asked to shut down, or locked. It has ``shutdown_s``
+    ``touched``: the source VM may have been asked to shut down, or locked. It has ``shutdown_s``
     for that, and was last asked at ``asked_at``. ``is_off``: it was seen off, with ``stamp``.
-    ``confirmed``: a person has said that it is off. ``without_source``: the source is dead, and an
-    earlier copy is used.
+    ``confirmed``: a user has confirmed that it is off. ``without_source``: the source is dead, and
+    an earlier copy is used.
     """
 
     shutdown_s: int
@@ -70,8 +70,8 @@ class Handover(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class WayBackJournal(Struct, frozen=True, kw_only=True, tag="import_back", gc=False):
-    """``asked``: the VM here was told to stop, within ``shutdown_s``. ``was_running``: it was to
-    run until then.
+    """An import's rollback. ``asked``: the imported VM was told to stop within ``shutdown_s``.
+    ``was_running``: its desired state was running until then.
     """
 
     shutdown_s: int

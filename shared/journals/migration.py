@@ -116,10 +116,10 @@ class MovedFile(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class StoppedMove(Struct, frozen=True, kw_only=True, gc=False):
-    """The copying of a VM that does not run; a start changes its highest ``generation``.
+    """An offline migration; a start changes its highest ``generation``.
 
-    When it was asked for, the VM ``was_stopped`` by its user, and ``was_proven`` stopped. ``stamp``
-    stands for the times of the ``files`` before they were copied.
+    When it was requested, the VM ``was_stopped`` by its user, and ``was_proven`` stopped. ``stamp``
+    identifies the timestamps of the ``files`` before they were copied.
     """
 
     generation: int
@@ -160,7 +160,7 @@ class VmLeft(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class DrainTry(Struct, frozen=True, kw_only=True, gc=False):
-    """The last migration with which a drain tried to move one VM, and the number of tries.
+    """The last migration with which a drain tried to move one VM, and the number of attempts.
 
     ``code`` and ``detail`` are the problem it ended with: history keeps that for a while only.
     """
@@ -175,7 +175,7 @@ class DrainTry(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Unanswered(Struct, frozen=True, gc=False):
-    """A node that has not answered a drain's question, and since when."""
+    """A node that has not responded to a drain's query, and since when."""
 
     node: str
     since: datetime
@@ -186,7 +186,7 @@ class DrainJournal(Struct, frozen=True, kw_only=True, tag="drain", gc=False):
 
     ``total`` is how many VMs the node had when the drain began. ``refused`` are stopped VMs that
     stay because their new node refused them; none is tried twice. ``unanswered`` are nodes that
-    have not answered yet.
+    have not responded yet.
     """
 
     reason: str = ""

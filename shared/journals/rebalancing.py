@@ -17,13 +17,13 @@ MOVES_MAX = 200
 
 
 class RebalanceOrder(Struct, frozen=True, kw_only=True, gc=False):
-    """What a run is for; by default it repairs broken rules, and then evens the load out.
+    """The goal of a run; by default it fixes rule violations, then balances the load.
 
-    ``rules_only``: it only repairs. ``for_vm`` is the id of a VM to make room for, ``relieves``
-    that of a node whose CPUs are too busy; with either, nothing else moves. ``copy_disks``: VMs
-    with local disks may move. ``automatic``: nobody has asked, so VMs rest that were started or
-    moved within a day, and emulated ones stay. ``use_spare_capacity``: fewer nodes may be able to
-    fail afterwards.
+    ``rules_only``: only fix violations. ``for_vm`` is the id of a VM to free capacity for,
+    ``relieves`` that of a node whose CPUs are overloaded; with either, nothing else moves.
+    ``copy_disks``: VMs with local disks may move. ``automatic``: not a manual run, so it skips
+    emulated VMs and those started or moved in the last day. ``use_spare_capacity``: the run may
+    reduce failover capacity.
     """
 
     rules_only: bool = False
@@ -52,11 +52,11 @@ class MoveState(OpenEnum):
 
 
 class PlannedMove(Struct, frozen=True, kw_only=True, gc=False):
-    """One move, by ids. ``gain`` is how much less uneven the cluster is after it, in the plan's
-    order. ``copy_gib`` counts memory and disks.
+    """One move, by ids. ``gain`` is how much it reduces the imbalance, in the plan's order.
+    ``copy_gib`` counts memory and disks.
 
-    ``reason`` names the broken rule of a repair, in words. ``operation`` is the migration, once it
-    has been asked for; ``outcome`` says why the move was dropped or has failed.
+    ``reason`` names the violated rule that it fixes. ``operation`` is the migration, once it has
+    been requested; ``outcome`` says why the move was dropped or has failed.
     """
 
     vm: str
@@ -73,9 +73,10 @@ class PlannedMove(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class RebalanceJournal(Struct, frozen=True, kw_only=True, tag="rebalance", gc=False):
-    """``planned_at`` is set once the ``moves`` are known. ``left_out``: more would have helped.
+    """``planned_at`` is set once the ``moves`` are known. ``left_out``: more moves would have
+    helped.
 
-    Until the run ends, the VM of ``order.for_vm`` counts on the node ``room_on`` for all others.
+    Until the run ends, capacity for ``order.for_vm`` is reserved on the node ``room_on``.
     ``warnings`` say what the plan costs; the run's notes have them at its end.
     """
 

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 
 class StandbyJournal(Struct, frozen=True, kw_only=True, tag="standby_start", gc=False):
-    """The copy that a VM is to start from, and its series. ``asked``: a person has chosen it.
+    """The copy that a VM is to start from, and its series. ``asked``: a user has chosen it.
 
     ``is_missing``: its node lacks a file of it.
     """
@@ -22,7 +22,7 @@ class StandbyJournal(Struct, frozen=True, kw_only=True, tag="standby_start", gc=
 class StandbyStart(Struct, frozen=True, kw_only=True, gc=False):
     """A VM's last start from a standby, at ``at``.
 
-    What its guest wrote between ``missing_from`` and ``missing_until``, when its node was proven
+    What its guest wrote between ``missing_from`` and ``missing_until``, when its node was confirmed
     off, is missing. The two are equal if nothing is.
     """
 

@@ -19,9 +19,9 @@ KEY_SEPARATOR = "//"
 
 
 class OldPower(OpenEnum):
-    """``running`` is all that is not off for certain, such as a guest that shuts down.
+    """``running`` covers every state that is not definitely off, such as shutting down.
 
-    ``unknown``: nobody can be asked, as for files; or the VM has left that host.
+    ``unknown``: the source cannot be queried, as with files, or the VM has left that host.
     """
 
     RUNNING = "running"
@@ -76,7 +76,7 @@ class FoundNic(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Loss(Struct, frozen=True, kw_only=True, gc=False):
-    """Something that does not come over, and what that means for the guest."""
+    """Something that is not imported, and what that means for the guest."""
 
     what: str
     means: str

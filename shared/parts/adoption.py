@@ -12,8 +12,8 @@ from shared.text.open_enum import OpenEnum
 
 
 class AdoptionStage(OpenEnum):
-    """WATCHED: seen and counted, but never changed. MARKING: its node is writing our mark into its
-    metadata. RELEASING: its node is removing that mark.
+    """WATCHED: seen and counted, but never changed. MARKING: its node is writing NovaCron's mark
+    into its metadata. RELEASING: its node is removing that mark.
     """
 
     WATCHED = "watched"
@@ -27,9 +27,9 @@ class Adoption(Struct, frozen=True, kw_only=True, gc=False):
     """``ties`` say what keeps the VM on its node; ``autostart`` is the original value, to be
     restored.
 
-    ``settings`` are those of the ties that are no data of the VM: it can be deleted with them.
-    ``notes`` say where the record has more than the domain had when it was adopted. ``created``:
-    NovaCron has made the domain itself, and only releases it.
+    ``settings`` are the ties that involve no data, and so do not prevent deletion. ``notes`` say
+    where the record has more than the domain had when it was adopted. ``created``: NovaCron created
+    the domain itself, and only releases it.
     """
 
     stage: AdoptionStage = AdoptionStage.WATCHED

@@ -34,7 +34,8 @@ class NatFacts(Struct, frozen=True, kw_only=True, gc=False):
 class UsedSubnet(Struct, frozen=True, kw_only=True, gc=False):
     """A subnet that a node uses itself; ``user`` says for what.
 
-    ``routed``: a router leads there. ``active`` is False for a libvirt network that is stopped.
+    ``routed``: it is reached through a router. ``active`` is False for a libvirt network that is
+    stopped.
     """
 
     subnet: str

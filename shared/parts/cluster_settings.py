@@ -20,8 +20,7 @@ CpuOvercommit = Annotated[
     Meta(
         ge=0.1,
         le=64,
-        description="vCPUs for each CPU of a node: idle guests share well, and 4 leaves a busy one "
-        "a quarter",
+        description="vCPUs per CPU of a node; at 4, each busy vCPU still gets a quarter of a CPU",
     ),
 ]
 MemoryOvercommit = Annotated[
@@ -29,8 +28,10 @@ MemoryOvercommit = Annotated[
     Meta(
         ge=0.1,
         le=8,
-        description="memory promised for each byte that a node has: above 1 it must be able to "
-        "swap or share pages, or guests are killed",
+        description=(
+            "ratio of allocated to physical memory; above 1, the node must be able to swap or "
+            "share pages, or guests are killed"
+        ),
     ),
 ]
 MemoryReserve = Annotated[
@@ -38,18 +39,20 @@ MemoryReserve = Annotated[
     Meta(
         ge=0,
         le=1024 * 1024,
-        description="MiB held back on each node for its kernel, libvirtd, agent and page cache",
+        description="MiB reserved on each node for its kernel, libvirtd, agent and page cache",
     ),
 ]
 _Slots = Annotated[int, Meta(ge=1, le=1000)]
 MigrationsInCluster = Annotated[
-    _Slots, Meta(description="migrations at once in the cluster: more make none faster")
+    _Slots, Meta(description="maximum concurrent migrations in the cluster")
 ]
 MigrationsOut = Annotated[
-    _Slots, Meta(description="migrations at once from one node: each uses its link and a core")
+    _Slots,
+    Meta(description="maximum concurrent migrations from one node; each uses bandwidth and a core"),
 ]
 MigrationsInto = Annotated[
-    _Slots, Meta(description="migrations at once to one node: each uses its link and a core")
+    _Slots,
+    Meta(description="maximum concurrent migrations to one node; each uses bandwidth and a core"),
 ]
 
 
@@ -58,7 +61,9 @@ AuditRetentionDays = Annotated[
     Meta(
         ge=30,
         le=36_525,
-        description="days for which each replica keeps audit records: laws ask for up to ten years",
+        description=(
+            "audit log retention on each replica, in days; regulations may require up to ten years"
+        ),
     ),
 ]
 
@@ -74,11 +79,16 @@ BackupsFrom = Annotated[
     Meta(
         ge=1,
         le=100,
-        description="backups at once from one node: each reads its disks and uses its link",
+        description="maximum concurrent backups from one node; each uses disk I/O and bandwidth",
     ),
 ]
 BackupsInto = Annotated[
-    int, Meta(ge=1, le=100, description="backups at once to one vault: each takes a core there")
+    int,
+    Meta(
+        ge=1,
+        le=100,
+        description="maximum concurrent backups to one vault; each uses a CPU core there",
+    ),
 ]
 
 
@@ -105,13 +115,15 @@ RequestsPerSecond = Annotated[
     Meta(
         ge=1,
         le=1_000_000,
-        description="requests a second that each replica answers for one account, or for one "
-        "address without a login: further ones wait",
+        description=(
+            "requests per second that each replica allows per account, or per address without a "
+            "login; excess requests are delayed"
+        ),
     ),
 ]
 RequestsAtOnce = Annotated[
     int,
-    Meta(ge=100, le=1_000_000, description="requests that are answered at once after a pause"),
+    Meta(ge=100, le=1_000_000, description="requests allowed in a burst after an idle period"),
 ]
 
 
@@ -127,8 +139,10 @@ SignOnHours = Annotated[
     Meta(
         ge=1,
         le=168,
-        description="hours that a sign-on at an identity provider lasts: whoever has left may "
-        "keep their access for so long",
+        description=(
+            "lifetime of an SSO session, in hours; a user removed at the identity provider may "
+            "keep access this long"
+        ),
     ),
 ]
 KeyDays = Annotated[
@@ -136,8 +150,9 @@ KeyDays = Annotated[
     Meta(
         ge=1,
         le=3660,
-        description="days after their last sign-on at which the API keys of people stop who have "
-        "only a provider to log in with",
+        description=(
+            "days after their last login until the API keys of SSO-only users are suspended"
+        ),
     ),
 ]
 WrongPasswords = Annotated[
@@ -145,8 +160,10 @@ WrongPasswords = Annotated[
     Meta(
         ge=1,
         le=100,
-        description="wrong passwords in a row that go to a directory: at least two fewer than "
-        "lock an account there",
+        description=(
+            "consecutive wrong passwords forwarded to an LDAP directory; set it at least two "
+            "below the directory's lockout threshold"
+        ),
     ),
 ]
 PauseMinutes = Annotated[
@@ -154,14 +171,16 @@ PauseMinutes = Annotated[
     Meta(
         ge=1,
         le=1440,
-        description="minutes for which none goes there then: as long as the directory remembers "
-        "a wrong password",
+        description=(
+            "minutes for which logins are blocked after that many wrong passwords; match the "
+            "directory's lockout counter reset time"
+        ),
     ),
 ]
 
 
 class SignOnSettings(Struct, frozen=True, kw_only=True, gc=False):
-    """How long the word of an identity provider counts, and what a directory is spared."""
+    """The lifetime of SSO logins, and lockout protection for LDAP directories."""
 
     hours: SignOnHours = 12
     key_days: KeyDays = 30
@@ -170,7 +189,7 @@ class SignOnSettings(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class LimitGroup(Struct, frozen=True, kw_only=True, gc=False):
-    """Other limits on nodes that have all of ``node_labels``; None: the cluster's count."""
+    """Limits for nodes that have all of ``node_labels``; null uses the cluster's value."""
 
     node_labels: Labels
     cpu_overcommit: CpuOvercommit | None = None
@@ -209,7 +228,10 @@ LedgerRetentionDays = Annotated[
     Meta(
         ge=62,
         le=36_525,
-        description="days for which each replica keeps the ledger: last month's costs need 62",
+        description=(
+            "retention of the ledger (usage history) on each replica, in days; last month's costs "
+            "need 62"
+        ),
     ),
 ]
 
@@ -225,20 +247,21 @@ LeadDays = Annotated[
     Meta(
         ge=0,
         le=365,
-        description="days from an order of hardware until it takes VMs: order so long before the "
-        "cluster may be full",
+        description="hardware lead time, in days from ordering a node until it can run VMs",
     ),
 ]
 
 
 class ForecastSettings(Struct, frozen=True, kw_only=True, gc=False):
-    """``lead_days``: the time of delivery, by which "order by" lies before the earliest date."""
+    """``lead_days``: hardware lead time; "order by" is this long before the earliest date."""
 
     lead_days: LeadDays = 42
 
 
 class WebhookSettings(Struct, frozen=True, kw_only=True, gc=False):
-    """``hosts``: where tenants' webhooks may lead, such as ``*.example.com``; by default none."""
+    """``hosts``: the allowed hosts for tenants' webhooks, such as ``*.example.com``; by default
+    none.
+    """
 
     hosts: tuple[str, ...] = ()
 
@@ -286,10 +309,10 @@ WebhookHosts = Annotated[tuple[Annotated[str, Meta(max_length=300)], ...], Meta(
 
 
 class WebhookSettingsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``hosts`` replaces all hosts to which tenants' webhooks may lead.
+    """``hosts`` replaces all hosts to which tenants' webhooks may connect.
 
-    Each is a name or an address, with the port unless that is 443. ``*.example.com`` stands for all
-    names that end so, over https only.
+    Each is a name or an address, with the port unless that is 443. ``*.example.com`` matches all
+    subdomains, over https only.
     """
 
     hosts: WebhookHosts | UnsetType | None = UNSET

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 
 class FailedStarts(Struct, frozen=True, kw_only=True, gc=False):
-    """How often in a row a node has failed to start a VM, when it did last, and what it said."""
+    """A node's consecutive failures to start a VM, with the time and error of the last one."""
 
     node: str
     node_name: str

@@ -36,7 +36,7 @@ class HardwareSpec(Struct, frozen=True, kw_only=True, gc=False):
     case, except as the first disk.
 
     ``windows``: the guest gets a clock in local time, a USB tablet and Hyper-V's interfaces.
-    ``virtio``: it has virtio's faster devices instead; the others stay recorded for the way back.
+    ``virtio``: it has virtio's faster devices instead; the others stay recorded for a rollback.
     ``boot_all_disks``: every disk has a boot order, so that the boot loader can read all of them.
     """
 

@@ -40,9 +40,9 @@ class PoolFacts(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class DeviceFacts(Struct, frozen=True, kw_only=True, gc=False):
-    """``count``: how many devices of this name VMs can have, whether or not they have them now.
+    """``count``: the devices of this name that VMs can use, whether in use or not.
 
-    ``faults`` say of each other one why they cannot.
+    ``faults`` explain why each remaining device is unusable.
     """
 
     name: str
@@ -72,7 +72,7 @@ class MigrationFacts(Struct, frozen=True, kw_only=True, gc=False):
     messages.
 
     ``tls``: its QEMU has the certificates that encrypt migrations. ``over_images``: its agent can
-    lay the disks of VMs that come over its copies of images.
+    use its copies of images as backing files for incoming VMs.
     """
 
     address: str
@@ -97,11 +97,11 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     ``spare_…`` are what the machine has beyond that. ``memory_mib`` leaves out ``hugepages``.
     ``networks`` are those that the node's configuration names, ``bridges`` all that it has.
     ``foreign_loads`` are the parts that foreign domains take, by name. ``subnets`` are used on the
-    node by other things than our networks. ``metrics`` is where Prometheus reaches the agent's
-    metrics, as ``address:port``; empty if only the node itself does. ``pool_faults`` say of pools
-    why they cannot be used now: ``pools`` then lacks them, or has them without free space.
-    ``releases``: its agent can release VMs that NovaCron has created, and ``merges``: files of
-    other tools over their disks. ``ovn`` is set if it can carry overlay networks.
+    node by anything other than NovaCron's networks. ``metrics`` is where Prometheus reaches the
+    agent's metrics, as ``address:port``; empty if only the node itself does. ``pool_faults``
+    explain why pools cannot be used now: ``pools`` then lacks them, or has them without free space.
+    ``releases``: its agent can release VMs that NovaCron has created, and ``merges``: it can merge
+    other tools' overlay files. ``ovn`` is set if it can carry overlay networks.
     """
 
     cpus: int

@@ -8,7 +8,7 @@ from shared.text.open_enum import OpenEnum
 
 
 class Postponed(OpenEnum):
-    """Why a VM's last start left its next size waiting; every further start tries it again."""
+    """Why a pending resize was not applied at the last start; each later start retries it."""
 
     NO_ROOM = "no_room"
     START_FAILED = "start_failed"

@@ -10,8 +10,8 @@ from shared.text.open_enum import OpenEnum
 
 
 class NodeFaultKind(OpenEnum):
-    """LIBVIRT_SILENT: libvirt does not answer the agent; guests run on, and nothing is known of
-    them. STARTS_NO_GUESTS: libvirt answers, and refuses to start even the agent's test guest.
+    """LIBVIRT_SILENT: libvirt does not respond; guests keep running, but their state is unknown.
+    STARTS_NO_GUESTS: libvirt responds, but refuses to start even the agent's test guest.
     """
 
     LIBVIRT_SILENT = "libvirt_silent"

@@ -20,15 +20,19 @@ _Seconds = Annotated[int, Meta(ge=0, le=86_400)]
 OffAfter = Annotated[
     _Seconds,
     Meta(
-        description="seconds of silence after which a node is switched off: a switch that restarts "
-        "must not cost every node"
+        description=(
+            "seconds that a node must be unreachable before it is fenced; allow enough for a "
+            "network switch to restart"
+        )
     ),
 ]
 LeftAlone = Annotated[
     _Seconds,
     Meta(
-        description="seconds for which a node is left alone after its agent was stopped in order: "
-        "a reboot first shuts guests down"
+        description=(
+            "seconds that fencing is delayed after a node's agent stops cleanly, to allow for a "
+            "reboot"
+        )
     ),
 ]
 SilentMax = Annotated[
@@ -36,8 +40,10 @@ SilentMax = Annotated[
     Meta(
         ge=2,
         le=10_000,
-        description="silent nodes at which none is switched off, nor at half of all: then rather "
-        "the network is down than they are",
+        description=(
+            "fencing pauses when this many nodes, or half of all, are unreachable, since a "
+            "network failure is then more likely"
+        ),
     ),
 ]
 RestartsAtOnce = Annotated[
@@ -45,13 +51,13 @@ RestartsAtOnce = Annotated[
     Meta(
         ge=1,
         le=1_000,
-        description="VMs of lost nodes that start at the same time: more only slow each other down",
+        description="maximum number of VMs that HA restarts at the same time",
     ),
 ]
 
 
 class NodeLoss(OpenEnum):
-    """The wish for a VM whose node is proven off: start it on another node, or leave it there."""
+    """The HA policy for a VM whose node is confirmed off: restart on another node, or wait."""
 
     RESTART = "restart"
     WAIT = "wait"
@@ -59,7 +65,7 @@ class NodeLoss(OpenEnum):
 
 
 class OffProof(OpenEnum):
-    """The evidence that a node is off: a person's word, or a power device that has switched it."""
+    """The evidence that a node is off: manual confirmation, or fencing by a power device."""
 
     PERSON = "person"
     DEVICE = "device"
@@ -67,7 +73,7 @@ class OffProof(OpenEnum):
 
 
 class NodeOff(Struct, frozen=True, kw_only=True, gc=False):
-    """The moment at which a node was proven off, the principal who stated it, and the proof."""
+    """The time at which a node was confirmed off, the principal who stated it, and the proof."""
 
     at: datetime
     by: str
@@ -95,7 +101,7 @@ class PowerDevice(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class PowerFault(Struct, frozen=True, kw_only=True, gc=False):
-    """A replica that cannot ask a node's power devices, and the reason."""
+    """A replica that cannot query a node's power devices, and the reason."""
 
     replica: str
     why: str
@@ -142,7 +148,7 @@ class NodePower(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class PowerTestJournal(Struct, frozen=True, kw_only=True, tag="power_test", gc=False):
-    """The journal of a test of power devices, whose steps say all."""
+    """The journal of a power device test; the operation's steps hold all of its state."""
 
 
 class NodeLossSettings(Struct, frozen=True, kw_only=True, gc=False):

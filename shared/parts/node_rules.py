@@ -103,4 +103,4 @@ def selector(rule: NodeRule) -> str:
             return f"{rule.label}>{values}"
         case LabelOperator.LESS:
             return f"{rule.label}<{values}"
-    return f"{rule.label} by an operator that this release does not know"
+    return f"{rule.label} with an operator that this release does not know"

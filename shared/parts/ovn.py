@@ -70,11 +70,15 @@ class OvnState(OpenEnum):
 # Tenants read these, too.
 NOT_CONNECTED_YET = "its node has not connected its NICs in overlay networks yet"
 WHY_CHANGES_WAIT = {
-    OvnState.STARTING: "the databases of overlay networks are starting",
-    OvnState.NOT_INSTALLED: "changes of overlay networks wait: the leader has no OVN",
-    OvnState.FAILED: "changes of overlay networks wait: their databases do not start",
-    OvnState.TOO_NEW: "changes of overlay networks wait: the leader's OVN is newer than a node's",
-    OvnState.RECOVERING: "changes of overlay networks wait until the cluster's restore has ended",
+    OvnState.STARTING: "the overlay network databases are starting",
+    OvnState.NOT_INSTALLED: "overlay network changes are pending: the leader has no OVN",
+    OvnState.FAILED: "overlay network changes are pending: the OVN databases fail to start",
+    OvnState.TOO_NEW: (
+        "overlay network changes are pending: the leader's OVN is newer than a node's"
+    ),
+    OvnState.RECOVERING: (
+        "overlay network changes are pending until the cluster restore has finished"
+    ),
 }
 
 

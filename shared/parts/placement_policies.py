@@ -12,9 +12,10 @@ from shared.text.open_enum import OpenEnum
 class PlacementPolicy(OpenEnum):
     """How the scheduler chooses among the nodes that can run a VM.
 
-    SPREAD: the node that stays freest. PACK: one in use, so that few are. FIT: the one whose free
-    room stays useful for most of the other VMs. KEEP_EMPTY: the freest one of those that run VMs;
-    the others stay empty while these have room. LOAD: the least busy one at present.
+    SPREAD: the node with the most free capacity. PACK: a node already in use, to use as few as
+    possible. FIT: the one whose free capacity stays useful for most of the other VMs. KEEP_EMPTY:
+    the emptiest of those that run VMs; the others stay empty while these have capacity. LOAD: the
+    currently least busy node.
     """
 
     SPREAD = "spread"
@@ -29,16 +30,18 @@ POLICY_NAMES = tuple(each.value for each in PlacementPolicy if each is not Place
 ClusterPolicy = Annotated[
     PlacementPolicy,
     Meta(
-        description="choice among the nodes that can run a VM, unless the VM or its tenant has a "
-        "policy: spread keeps headroom everywhere, pack needs the fewest nodes, fit keeps "
-        "room for large VMs and GPUs usable, keep-empty leaves nodes without VMs empty while "
-        "others have room, load prefers nodes that are less busy at present"
+        description=(
+            "default placement policy, unless the VM or its tenant sets one: spread keeps "
+            "headroom on every node, pack uses the fewest nodes, fit preserves capacity for large "
+            "VMs and GPUs, keep-empty avoids empty nodes while others have capacity, load prefers "
+            "nodes that are currently less busy"
+        )
     ),
 ]
 
 
 class SpareNodes(OpenEnum):
-    """What happens where the loss of one node could not be absorbed by the others."""
+    """What happens when the cluster lacks failover capacity for one node (N+1)."""
 
     OFF = "off"
     WARN = "warn"
@@ -49,7 +52,9 @@ class SpareNodes(OpenEnum):
 SpareNodesRule = Annotated[
     SpareNodes,
     Meta(
-        description="room for the VMs of any one lost node: warn says when it is missing (novacron "
-        "doctor), refuse also lets new VMs wait rather than take it"
+        description=(
+            "failover capacity for any one node (N+1): warn reports a shortfall (novacron "
+            "doctor), refuse also keeps new VMs pending rather than use it"
+        )
     ),
 ]

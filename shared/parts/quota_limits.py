@@ -10,11 +10,11 @@ Limit = Annotated[int, Meta(ge=0, le=2**53 - 1)]
 
 
 class Quota(Struct, frozen=True, kw_only=True, gc=False):
-    """The most that a tenant may use; None for no limit.
+    """A tenant's resource limits; None for no limit.
 
-    ``disk_gib`` counts the disks of VMs, running or not, their standbys, and volumes.
-    ``addresses`` are those that the cell's networks have assigned. ``networks`` are the tenant's
-    overlay networks, whose addresses do not count.
+    ``disk_gib`` counts the disks of VMs, running or not, their standbys, and volumes. ``addresses``
+    are those that the cluster's networks have assigned. ``networks`` are the tenant's overlay
+    networks, whose addresses do not count.
     """
 
     vms: Limit | None = None

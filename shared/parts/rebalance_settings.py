@@ -24,22 +24,28 @@ class Relief(OpenEnum):
 
 
 _MODE = Meta(
-    description="recommend warns in doctor if moves would mend a broken rule or a busy node; auto "
-    "makes them at night"
+    description=(
+        "recommend warns in novacron doctor if migrations would fix a rule violation or an "
+        "overloaded node; auto runs them on a schedule"
+    )
 )
 _RELIEF = Meta(
-    description="with auto, one or two VMs leave a node at any hour once its CPUs have been 95 % "
-    "busy for 30 minutes"
+    description=(
+        "in auto mode, migrate one or two VMs off a node at any time once its CPUs have been 95 % "
+        "busy for 30 minutes"
+    )
 )
-_AT = Meta(description="times of day at which auto begins, such as 01:00,13:00")
-_DAYS = Meta(description="days on which auto begins, such as saturday,sunday; without any, each")
+_AT = Meta(description="times of day at which automatic load balancing starts, such as 01:00,13:00")
+_DAYS = Meta(description="days for automatic runs, such as saturday,sunday; empty means every day")
 _ZONE = Meta(description="time zone of these times and days, such as Europe/Berlin")
-_WINDOW = Meta(description="minutes after each time within which the moves of auto begin")
+_WINDOW = Meta(
+    description="minutes after each scheduled time during which automatic migrations may start"
+)
 _NIGHT = Schedule()
 
 
 class RebalanceSettings(Struct, frozen=True, kw_only=True, gc=False):
-    """What the cluster does about uneven load when nobody asks, and when."""
+    """The mode and schedule of automatic load balancing."""
 
     mode: Annotated[RebalanceMode, _MODE] = RebalanceMode.RECOMMEND
     relief: Annotated[Relief, _RELIEF] = Relief.ON

@@ -47,7 +47,7 @@ class Firmware(OpenEnum):
 class Watchdog(OpenEnum):
     """The action when a guest has started its watchdog and stops feeding it.
 
-    These are the libvirt actions that fit a VM's desired state: the guest runs on (RESET,
+    These are the libvirt actions that fit a VM's desired state: the guest keeps running (RESET,
     INJECT_NMI), or ends like a crashed one, which is started again if ``ha.restart`` is set
     (POWEROFF). A paused guest would be resumed at once, since no user has asked for a pause.
     """
@@ -59,9 +59,9 @@ class Watchdog(OpenEnum):
 
 
 class DiskSource(Struct, frozen=True, kw_only=True, gc=False):
-    """The image that a disk is made from, by id or name.
+    """The image that a disk is created from, by id or name.
 
-    ``copy``: a full copy of it, which takes longer to make; otherwise the node's one copy is the
+    ``copy``: a full copy of it, which takes longer to create; otherwise the node's one copy is the
     disk's backing file, and the disk holds only the differences.
     """
 
@@ -86,7 +86,7 @@ class IoLimits(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class NewDisk(Struct, frozen=True, kw_only=True, gc=False):
-    """A disk to make; its size may come from its source, its volume or the flavor.
+    """A disk to create; its size may come from its source, its volume or the flavor.
 
     Without a ``source`` it begins empty. ``volume`` is the id of an existing volume to attach.
     """
@@ -100,7 +100,7 @@ class NewDisk(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class DeviceSpec(Struct, frozen=True, kw_only=True, gc=False):
-    """Devices of a node that a guest has for itself, by their name in the agents' configuration.
+    """Passthrough devices, by their name in the agents' configuration.
 
     ``amount`` counts in thousandths of one device, and guests get whole ones: 1000, 2000 and so on.
     """
@@ -136,8 +136,8 @@ class GroupRule(Struct, frozen=True, kw_only=True, gc=False):
     them.
 
     ``label``: nodes with the same value of this label count as one, such as those of a rack.
-    ``max_skew``, for anti-affinity: the VM need not be alone, but its rack may have at most so many
-    VMs of the group more than the emptiest one that could take it.
+    ``max_skew``, for anti-affinity: the VM need not be alone, but its rack may have at most this
+    many more VMs of the group than the emptiest one that could take it.
     """
 
     group: Name
@@ -151,9 +151,9 @@ NodeRules = Annotated[tuple[NodeRule, ...], Meta(max_length=16)]
 
 
 class PlacementSpec(Struct, frozen=True, kw_only=True, gc=False):
-    """Where the VM may run. ``node_labels`` are labels that the node must have with these very
-    values; ``node_rules`` say the same of other conditions, and all must be met. ``tolerations``:
-    nodes with these taints may take it all the same.
+    """Where the VM may run. ``node_labels`` are labels that the node must have with exactly these
+    values; ``node_rules`` are further conditions that must all be met. ``tolerations``: nodes with
+    these taints may still host it.
     """
 
     node_labels: Labels = {}
@@ -167,8 +167,8 @@ class PlacementSpec(Struct, frozen=True, kw_only=True, gc=False):
 class HaSpec(Struct, frozen=True, kw_only=True, gc=False):
     """``restart``: a guest that crashes is started again, with back-off.
 
-    ``on_node_loss``: whether the VM starts on another node once its own is proven off. A VM whose
-    disks are only there waits for it in any case, as does one without ``restart``. VMs with a
+    ``on_node_loss``: whether the VM starts on another node once its own is confirmed off. A VM
+    whose disks are local always waits for its node, as does one without ``restart``. VMs with a
     higher ``priority`` start first.
     """
 

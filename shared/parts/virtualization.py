@@ -32,7 +32,7 @@ class KvmFinding(Struct, frozen=True, kw_only=True, gc=False):
     detail: str = ""
 
 
-_ASK_AGAIN = "the agent retries by itself, or at once after systemctl reload novacron-agent"
+_ASK_AGAIN = "the agent retries automatically, or immediately after systemctl reload novacron-agent"
 
 REMEDIES: dict[KvmCause, str] = {
     KvmCause.SET: (
@@ -54,7 +54,8 @@ REMEDIES: dict[KvmCause, str] = {
     ),
     KvmCause.REFUSED: f"journalctl -u libvirtd on the node has the details; {_ASK_AGAIN}",
     KvmCause.HANGS: (
-        f"if the machine is itself a VM, it needs nested virtualization by hardware; {_ASK_AGAIN}"
+        "if the machine is itself a VM, it needs hardware-assisted nested virtualization; "
+        f"{_ASK_AGAIN}"
     ),
     KvmCause.UNKNOWN: "run novacron-agent doctor on the node for the reason",
 }

@@ -23,7 +23,7 @@ GIVEN_UP = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Severity(OpenEnum):
-    """CRITICAL: VMs are down or will be; somebody has to act now. WARNING: within days."""
+    """CRITICAL: VMs are down or will be; act now. WARNING: act within days."""
 
     CRITICAL = "critical"
     WARNING = "warning"

@@ -30,7 +30,7 @@ class BackupMode(OpenEnum):
 
 
 class Verification(Struct, frozen=True, kw_only=True, gc=False):
-    """``booted``: a guest of the backup has started and answered; some have no way to answer.
+    """``booted``: a test VM from the backup started and responded; some guests cannot respond.
     ``problem`` is why the backup is not good, empty if it is. ``damaged``: the vault has found
     wrong or missing data. Without it, a ``problem`` is from a check by an earlier release, which
     may have failed for any reason. ``screenshot`` is the name of the picture that the vault keeps.
@@ -44,7 +44,7 @@ class Verification(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class BackupFailure(Struct, frozen=True, kw_only=True, gc=False):
-    """The last attempts in a row that have failed; ``detail`` is why the last one did."""
+    """Consecutive failed attempts; ``detail`` is the reason for the last failure."""
 
     at: datetime
     code: str
@@ -113,7 +113,7 @@ class ArchivedVm(Struct, frozen=True, kw_only=True):
 
 def lack_of(missing_disks: tuple[str, ...]) -> str:
     """Say which disks a backup lacks."""
-    return f"the backup lacks what another tool has attached: {', '.join(missing_disks)}"
+    return f"the backup does not include disks attached by another tool: {', '.join(missing_disks)}"
 
 
 def series_id(vm_id: str, target_id: str) -> str:
@@ -160,7 +160,7 @@ Count = Annotated[int, Meta(ge=0, le=BACKUPS_MAX)]
 
 
 class Keep(Struct, frozen=True, kw_only=True, gc=False):
-    """How many backups a plan keeps: the last ones, and the last of so many days, weeks, months."""
+    """A plan's retention: the number of latest, daily, weekly and monthly backups to keep."""
 
     last: Count = 3
     daily: Count = 7

@@ -64,11 +64,11 @@ class AddedNic(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Choices(Struct, frozen=True, kw_only=True, gc=False):
-    """What a VM gets instead of what it had; null keeps that.
+    """Overrides for an imported VM; null keeps the source's value.
 
-    ``flavor`` gives it its vCPUs and memory. ``addresses`` are those that its guest has by itself:
-    each is recorded for the NIC in whose subnet it lies. ``nics`` follow those that it has; a bare
-    disk has none.
+    ``flavor`` gives it its vCPUs and memory. ``addresses`` are its guest's static addresses: each
+    is recorded for the NIC in whose subnet it lies. ``nics`` are added after its existing NICs; a
+    bare disk has none.
     """
 
     flavor: Reference | None = None

@@ -43,8 +43,8 @@ class Holding(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
 
 
 class PoolRoom(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
-    """A node's pool in GiB. Of a ``shared`` one, each node has the whole capacity and use, but
-    only its own part of what is promised.
+    """A node's pool in GiB. Of a ``shared`` one, each node has the whole capacity and use, but only
+    its own part of what is allocated.
     """
 
     capacity_gib: int

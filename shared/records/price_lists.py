@@ -26,23 +26,24 @@ Money = Annotated[
     Meta(
         max_length=22,
         pattern=rf"^[0-9]{{1,12}}(\.[0-9]{{1,{PRICE_DECIMALS}}})?$",
-        description=f"a decimal number such as 0.004, with at most {PRICE_DECIMALS} digits after "
-        "the point",
+        description=f"a decimal number such as 0.004, with at most {PRICE_DECIMALS} decimal places",
     ),
 ]
 Month = Annotated[
     str,
-    Meta(max_length=7, pattern=r"^2[0-9]{3}-(0[1-9]|1[0-2])$", description="a month, as 2027-01"),
+    Meta(
+        max_length=7, pattern=r"^2[0-9]{3}-(0[1-9]|1[0-2])$", description="a month, such as 2027-01"
+    ),
 ]
 Currency = Annotated[
-    str, Meta(max_length=3, pattern=r"^[A-Z]{3}$", description="three capital letters, as EUR")
+    str, Meta(max_length=3, pattern=r"^[A-Z]{3}$", description="three capital letters, such as EUR")
 ]
 LabelPair = Annotated[
     str,
     Meta(
         max_length=127,
         pattern=r"^[a-z0-9]([a-z0-9.-]*[a-z0-9])?=[A-Za-z0-9._-]*$",
-        description="a label with its value, as os=windows",
+        description="a label with its value, such as os=windows",
     ),
 ]
 PricesByName = Annotated[dict[Name, Money], Meta(max_length=PRICES_MAX)]
@@ -107,7 +108,7 @@ def currency_warning(currency: str) -> str:
     swapped = [code for code in codes if sorted(code) == sorted(currency)]
     near = swapped or [code for code in codes if sum(map(str.__ne__, code, currency)) == 1]
     advice = f": did you mean {' or '.join(near[:3])}?" if near else ""
-    return f"{currency} is no currency of ISO 4217{advice}"
+    return f"{currency} is not an ISO 4217 currency code{advice}"
 
 
 def ambiguity(amount: str, decimals: int) -> str:

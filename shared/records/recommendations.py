@@ -97,21 +97,21 @@ def why_outdated(premise: Premise, record: Vm | Volume) -> str:
         return _why_size_outdated(premise, record)
     if premise.kind is RecommendationKind.OLD_SNAPSHOTS:
         is_same = premise.snapshots == _snapshot_ids(record)
-        return "" if is_same else "has other snapshots by now"
+        return "" if is_same else "now has different snapshots"
     power, attempt = record.spec.power, record.status.attempt
     if premise.generation != record.status.generation:
         return "has been started or moved since"
     if premise.kind is RecommendationKind.OFF:
         return "" if power is Power.STOPPED else "has been started since"
     runs = power is Power.RUNNING and attempt is not None and attempt.state is AttemptState.RUNNING
-    return "" if runs else "does not run any more"
+    return "" if runs else "is no longer running"
 
 
 def _why_size_outdated(premise: Premise, vm: Vm) -> str:
     if (vm.spec.vcpus, vm.spec.memory_mib) != (premise.vcpus, premise.memory_mib):
-        return "has another size by now"
+        return "has been resized since"
     if vm.next_size is not None:
-        return "has a size for its next start already"
+        return "already has a pending resize"
     return ""
 
 

@@ -16,7 +16,7 @@ SCOPES = ("openid", "profile", "email")
 
 
 class ProviderKind(OpenEnum):
-    """OpenID Connect for people, an issuer of tokens for programs alone, or a directory (LDAP)."""
+    """OpenID Connect for users, a token issuer for service accounts, or an LDAP directory."""
 
     OIDC = "oidc"
     PROGRAMS = "programs"

@@ -25,7 +25,7 @@ GAP = "history.gap"
 
 
 class Form(OpenEnum):
-    """STANDARD: signed, one event a message. The others are what chats show to people."""
+    """STANDARD: signed, one event per message. The others are formats for chat services."""
 
     STANDARD = "standard"
     CHAT = "chat"

@@ -115,7 +115,7 @@ def _read(link: ssl.SSLSocket, count: int, deadline_s: float) -> bytes:
         link.settimeout(_left_s(deadline_s))
         part = link.recv(count - len(data))
         if not part:
-            raise ConnectionAbortedError("the peer closed the connection during the greeting")
+            raise ConnectionAbortedError("the peer closed the connection during the handshake")
         data += part
     return data
 
@@ -123,5 +123,5 @@ def _read(link: ssl.SSLSocket, count: int, deadline_s: float) -> bytes:
 def _left_s(deadline_s: float) -> float:
     left_s = deadline_s - time.monotonic()
     if left_s <= 0:
-        raise TimeoutError("the peer did not greet in time")
+        raise TimeoutError("the handshake with the peer timed out")
     return left_s

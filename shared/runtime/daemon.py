@@ -120,7 +120,7 @@ def _parser(
     commands = parser.add_subparsers(dest="command", metavar="COMMAND")
     config = commands.add_parser("config", help="check a configuration")
     actions = config.add_subparsers(dest="action", required=True)
-    check = actions.add_parser("check", help="read it as a start would, without running")
+    check = actions.add_parser("check", help="validate the file without starting the service")
     check.add_argument("file", type=Path, nargs="?", default=default_config)
     every: tuple[Verb[C] | Command, ...] = (*verbs, *further)
     for each in every:

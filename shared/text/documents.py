@@ -23,7 +23,9 @@ LOOKALIKES = {
     **dict.fromkeys("“”„‟″«»", 'write "'),
     **dict.fromkeys("‘’‚‛′´", "write '"),
     **dict.fromkeys("‐‑‒–—−", "write -"),
-    **dict.fromkeys("\u00a0\u2007\u202f\u3000", "it looks like a space: write one"),
+    **dict.fromkeys(
+        "\u00a0\u2007\u202f\u3000", "it looks like a space: replace it with a normal space"
+    ),
     **dict.fromkeys(INVISIBLE, "it is invisible: delete it"),
 }
 _LOOKALIKE = re.compile(f"[{''.join(LOOKALIKES)}]")
@@ -49,7 +51,7 @@ def parse_json(text: str, name: str) -> Any:
 def lookalike(text: str, first_line: int = 1) -> str:
     """Return a hint about the first character that looks like another; empty without one."""
     if text.lstrip().startswith(FENCE):
-        return f"; it begins with {FENCE}, which is Markdown's: delete that line and the last one"
+        return f"; it begins with {FENCE}, a Markdown fence: delete that line and the last one"
     found = _LOOKALIKE.search(text)
     if found is None:
         return ""

@@ -32,7 +32,7 @@ def mac_fault(mac: str) -> str | None:
     if int(mac[:2], 16) & 1:
         return f"is a multicast address, because its first byte, {mac[:2]}, is odd: use an even one"
     if mac == "00:00:00:00:00:00":
-        return "is all zeros: leave it out, and NovaCron assigns an address"
+        return "is all zeros: omit it, and NovaCron assigns an address"
     return None
 
 

@@ -20,19 +20,20 @@ _EVERY_ADDRESS = "::"
 def address_fault(text: str) -> str | None:
     """Return why other machines cannot use ``text`` as an address; None if they can."""
     if "://" in text:
-        return f"{text!r} is a URL: give only the name or the IP address"
+        return f"{text!r} is a URL: specify only the name or the IP address"
     if "%" in text:
-        return f"{text!r} is a link-local address: give one that every machine can reach"
+        return f"{text!r} is a link-local address: specify one that every machine can reach"
     if (found := _ip_address(text)) is not None:
         if found.is_unspecified or found.is_multicast:
             return (
-                f"{text!r} does not identify one machine: give the address at which others reach it"
+                f"{text!r} does not identify one machine: specify the address at which others "
+                "reach it"
             )
         return None
     if text.startswith("["):
         return f"{text!r} is in brackets: write the IPv6 address without them"
     if _WITH_PORT.fullmatch(text):
-        return f"{text!r} ends with a port: give only the name or the IP address"
+        return f"{text!r} ends with a port: specify only the name or the IP address"
     labels = text.removesuffix(".").split(".")
     is_name = len(text) <= _NAME_LENGTH_MAX and all(_LABEL.fullmatch(label) for label in labels)
     # A name that ends with a number would be parsed as an IPv4 address, and fail.

@@ -36,7 +36,7 @@ _RFC4716 = re.compile(
 _CONVERSIONS = (
     (
         "---- BEGIN SSH2 PUBLIC KEY",
-        "is cut off: its last line (---- END …) is missing; copy the whole key again",
+        "is truncated: its last line (---- END …) is missing; copy the whole key again",
     ),
     ("-----BEGIN PUBLIC KEY", "is in PKCS8 format: convert it (ssh-keygen -i -m PKCS8 -f FILE)"),
     ("-----BEGIN RSA PUBLIC KEY", "is in PEM format: convert it (ssh-keygen -i -m PEM -f FILE)"),
@@ -78,7 +78,7 @@ def parse_public_key(text: str) -> PublicKey:
     text = with_line_feeds(without_boms(text)).translate(_CLEAN).strip()
     if _PRIVATE.search(text):
         raise PrivateKeyGiven(
-            "is a private key: give the public key instead (ssh-keygen -y -f FILE)"
+            "is a private key: specify the public key instead (ssh-keygen -y -f FILE)"
         )
     blocks = _RFC4716.findall(text)
     if blocks:
@@ -101,8 +101,8 @@ def _check_one(places: list[str]) -> None:
     if len(places) > 1:
         listed = ", ".join(places[:10]) + (", …" if len(places) > 10 else "")
         raise TextUnreadable(
-            f"contains {len(places)} keys ({listed}), but a name stands for one: add each under "
-            "its own name"
+            f"contains {len(places)} keys ({listed}), but only one is allowed: add each under its "
+            "own name"
         )
 
 
@@ -116,7 +116,9 @@ def _from_broken(lines: list[str], second: int) -> PublicKey:
     number.
     """
     if _tried(lines[0]) is not None:
-        raise TextUnreadable(f"line {second} is not part of a key: give only the line with the key")
+        raise TextUnreadable(
+            f"line {second} is not part of a key: specify only the line with the key"
+        )
     return _tried("".join(lines)) or _from_line(" ".join(lines))
 
 
@@ -174,8 +176,8 @@ def _is_type(word: str) -> bool:
 
 def _why_not(kind: str) -> str:
     if kind.endswith("-cert-v01@openssh.com"):
-        return "is a certificate: give its key instead (the .pub file without -cert)"
-    return _REFUSED.get(kind, f"the key is cut off, or of an unknown type: {kind[:40]!r}")
+        return "is a certificate: specify its key instead (the .pub file without -cert)"
+    return _REFUSED.get(kind, f"the key is truncated, or of an unknown type: {kind[:40]!r}")
 
 
 def _check_options(options: str) -> None:
@@ -239,7 +241,7 @@ def _parts(blob: bytes) -> list[bytes]:
     return parts
 
 
-_CUT_OFF = "the key is cut off: copy the whole line again"
+_CUT_OFF = "the key is truncated: copy the whole line again"
 
 Fits = Callable[[bytes], bool]
 

@@ -28,4 +28,4 @@ def missing_words(since: datetime, until: datetime) -> str:
     if until <= since:
         return "nothing"
     length = span(max(1, int(until.timestamp()) - int(since.timestamp())))
-    return f"what it wrote from {stamp(since)} to {stamp(until)} ({length})"
+    return f"the data written from {stamp(since)} to {stamp(until)} ({length})"

@@ -42,8 +42,8 @@ _BOM = "\ufeff"
 _REASONS = {
     errno.ENOENT: "there is no such file",
     errno.ENOTDIR: "there is no such file",
-    errno.EISDIR: "it is a directory: give a file in it",
-    errno.EACCES: "this user may not read it: check the owner and mode of it and its directories",
+    errno.EISDIR: "it is a directory: specify a file in it",
+    errno.EACCES: "permission denied: check the owner and mode of the file and its directories",
 }
 
 
@@ -66,7 +66,7 @@ def read_given_bytes(source: str | Path, bytes_max: int = TEXT_BYTES_MAX) -> byt
     if str(source) != STANDARD_INPUT:
         return read_bytes(Path(source), bytes_max)
     if sys.stdin is None:
-        raise TextUnreadable("standard input is closed: give a file")
+        raise TextUnreadable("standard input is closed: specify a file")
     try:
         data = sys.stdin.buffer.read(bytes_max + 1)
     except OSError as error:
@@ -113,7 +113,7 @@ def decode_as_is(data: bytes, name: str) -> str:
         text = data.decode(encoding)
     except UnicodeDecodeError as error:
         if encoding != "utf-8":
-            raise TextUnreadable(f"{name}: is cut off, or not text: save it as UTF-8") from error
+            raise TextUnreadable(f"{name}: is truncated, or not text: save it as UTF-8") from error
         place = _place(data[: error.start].decode("utf-8"))
         raise TextUnreadable(
             f"{name}: byte 0x{data[error.start]:02X} at {place} is not UTF-8: save it as UTF-8"
@@ -146,7 +146,7 @@ def unpacked(data: bytes, name: str, bytes_max: int = TEXT_BYTES_MAX) -> bytes:
         raise TextUnreadable(f"{name}: its gzip data is damaged: {error}") from error
     _bounded(content, name, bytes_max)
     if not reader.eof:
-        raise TextUnreadable(f"{name}: its gzip data is cut off: compress the file again")
+        raise TextUnreadable(f"{name}: its gzip data is truncated: compress the file again")
     return content
 
 
@@ -190,5 +190,5 @@ def _first_of_pipe(descriptor: int, path: Path) -> bytes:
     waiting = select.poll()
     waiting.register(descriptor, select.POLLIN)
     if not first and not waiting.poll(_WRITER_LIMIT_MS):
-        raise TextUnreadable(f"{path}: is a pipe without a writer: give a file")
+        raise TextUnreadable(f"{path}: is a pipe without a writer: specify a file")
     return first

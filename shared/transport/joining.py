@@ -108,14 +108,14 @@ class Joining:
             try:
                 answer = msgspec.json.decode(data, type=_Answer[kind])  # type: ignore[valid-type]
             except msgspec.DecodeError as error:
-                detail = f"the control plane sent an unexpected answer: {error}"
+                detail = f"the control plane sent an unexpected response: {error}"
                 raise Unavailable(detail) from error
             if answer.certificates is not None:
                 return answer.certificates
             if not is_reported:
                 sys.stderr.write(f"waiting for `{approval}`\n")
                 is_reported = True
-            waiting = "an operator has not approved this node yet: run this again later"
+            waiting = "an administrator has not approved this node yet: run this again later"
             _pause(deadline_s, Unavailable(waiting))
 
 
@@ -203,7 +203,7 @@ def _error(endpoint: str, status: int, data: bytes) -> NovacronError:
     try:
         problem = msgspec.json.decode(data, type=_Problem)
     except msgspec.DecodeError:
-        return Unavailable(f"{endpoint} answered with status {status}")
+        return Unavailable(f"{endpoint} responded with status {status}")
     return error_of(
         Problem(
             type="",

@@ -30,12 +30,12 @@ _URI = re.compile(
 
 _CLOCK_DOUBTS = {
     9: (
-        "the certificate is not valid yet by this machine's clock: set the clock (timedatectl "
-        "set-ntp true)"
+        "the certificate is not valid yet according to this machine's clock: set the clock "
+        "(timedatectl set-ntp true)"
     ),
     10: (
-        "the certificate has expired by this machine's clock: check the clock (timedatectl); if "
-        "it is right, create new certificates (playbook rotate_certificates)"
+        "the certificate has expired according to this machine's clock: check the clock "
+        "(timedatectl); if it is right, create new certificates (playbook rotate_certificates)"
     ),
 }
 

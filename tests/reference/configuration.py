@@ -23,7 +23,8 @@ from vault.config import VaultConfig
 HEAD = f"""\
 # Configuration
 
-Agents, replicas and vaults read a TOML file when they start. To check a file:
+Agents, replicas (control-plane servers) and vaults (backup servers) each read a TOML file at
+startup. To validate a file:
 
 ```sh
 novacron-agent config check /etc/novacron/agent.toml
@@ -31,31 +32,31 @@ novacron-controlplane config check /etc/novacron/controlplane.toml
 novacron-vault config check /etc/novacron/vault.toml
 ```
 
-A process with a faulty file does not start, and lists every fault with its place. Keys that are not
-on this page are faults. Here, `key = value` shows a default.
+With an invalid file, the service does not start, and lists every error with its location. Unknown
+keys are errors. On this page, `key = value` shows a default.
 
 The environment variable `{PREFIX}SECTION__KEY`, such as `{PREFIX}API__LISTEN`, overrides the file.
 
 ## Slow machines
 
-On an emulated or overloaded machine, `{VARIABLE}` multiplies the time limits for slow
-work. It is a whole number from 1 (the default) to {FACTOR_MAX}. Give the same value to every agent,
-replica and vault, and to the command:
+On an emulated or overloaded machine, `{VARIABLE}` multiplies the timeouts of slow
+operations. It is an integer from 1 (the default) to {FACTOR_MAX}. Set the same value for every
+agent, replica and vault, and for the CLI:
 
 ```sh
-sudo {VARIABLE}=5 novacron up   # passes it on; with --install, to the services
+sudo {VARIABLE}=5 novacron up   # with --install, also applies to the services
 sudo systemctl edit novacron-agent           # add Environment={VARIABLE}=5 under [Service]
 ```
 
-- **Stretched:** calls to libvirt, storage pools, guest agents and vaults; the leader's calls to
+- **Extended:** calls to libvirt, storage pools, guest agents and vaults; the leader's calls to
   agents; steps of migrations, backups and restores; how long a guest may stay frozen or paused for
-  a snapshot or a disk move; the KVM probe; the start of `novacron up`; the command's waits.
+  a snapshot or a disk move; the KVM probe; the start of `novacron up`; CLI timeouts.
   So are a replica's calls to etcd and, without an `[election]` section, the leader's lease: a
   failed leader is replaced that much later.
-- **Never stretched:** heartbeats, fencing, the waits before a VM starts on another node, the
+- **Never extended:** heartbeats, fencing, the waits before a VM starts on another node, the
   revocation of tokens, and times that you set, such as `--timeout`.
 
-So processes with different factors are safe together; the one with the lower factor gives up first.
+Mixing factors is safe: the process with the lower factor times out first.
 """
 FILES = (
     ("/etc/novacron/agent.toml", AgentConfig),

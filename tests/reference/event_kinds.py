@@ -15,20 +15,20 @@ HEAD = """\
 these kinds, or a group such as `'vm.*'`. A kind that ends in `_requested` reports a request; its
 result is another event.
 
-A kind that can match nothing gets a warning with the nearest valid one. A webhook, a sink or an
-event stream is refused if none of its kinds can match.
+A kind that matches nothing causes a warning that suggests the nearest valid kind. A webhook, sink
+or event stream is refused if none of its kinds can match.
 """
 SECTIONS = (
-    ("Events of a tenant", "The tenant's users and webhooks get these.", TENANT_EVENTS),
+    ("Events of a tenant", "Visible to the tenant's users and webhooks.", TENANT_EVENTS),
     (
         "Events of the cluster",
-        "Only roles of the whole cluster, webhooks with `--cluster`, and sinks without "
-        "`--of-tenant` get these.",
+        "Visible only to cluster-wide roles, webhooks with `--cluster`, and sinks without "
+        "`--of-tenant`.",
         CLUSTER_EVENTS,
     ),
     (
         "Audit actions",
-        "For `novacron audit ls --action`, and for `--kind` of a sink that gets "
+        "For `novacron audit ls --action`, and for `--kind` of a sink that receives "
         "[audit records](audit.md).",
         AUDIT_ACTIONS,
     ),

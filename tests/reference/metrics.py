@@ -25,7 +25,7 @@ from tests.reference.markdown import fill
 HEAD = """\
 # Metrics
 
-[Monitoring](alerts.md#monitoring) sets up Prometheus and Grafana. They read:
+[Monitoring](alerts.md#monitoring) sets up Prometheus and Grafana. Prometheus scrapes:
 
 | Process | Address | Access |
 | --- | --- | --- |
@@ -36,7 +36,7 @@ HEAD = """\
 - Every replica exports the capacity, allocation and state of all nodes. Only the replica that gets
   a node's samples exports its usage.
 - `GET /api/v1/prometheus/targets` lists the agents for `http_sd_configs`, if their `metrics.listen`
-  is more than the loopback.
+  is not a loopback address.
 
 `novacron_vm_info` joins the metrics of a libvirt domain with its VM. CPU use by VM, in CPUs:
 
@@ -55,47 +55,49 @@ novacron vm top web-1 --since 7d
 novacron node top n1 --since 2026-12-01
 ```
 
-| Kept for | One point every |
+| Retention | Resolution |
 | --- | --- |
 | 10 minutes | 5 seconds |
-| a day | minute |
+| 1 day | 1 minute |
 | 30 days | 15 minutes |
 
-- **Disk space**: at most 250 kB for a node or VM, so 15 GB for 60,000, in `metrics/` of the
+- **Disk space**: at most 250 kB per node or VM, so 15 GB for 60,000, in `metrics/` of the
   replicas' `data_dir`. With less than 1 GiB free, a replica logs a warning and records no usage.
-- **Gaps**: a replica's crash costs up to eight minutes, the loss of `metrics/` its part of the
-  graphs.
+- **Gaps**: a replica crash loses up to eight minutes of data. If `metrics/` is lost, so is that
+  replica's share of the graphs.
 
-### The week for rebalancing
+<a id="the-week-for-rebalancing"></a>
 
-For [rebalancing](balance.md), each replica also notes every quarter of an hour how many CPUs each
-VM has used, and keeps that for a week. A plan asks all replicas for their parts.
+### CPU history for load balancing
+
+For [load balancing](balance.md), each replica also records each VM's CPU usage every 15 minutes,
+and keeps it for a week. A plan combines the data of all replicas.
 
 - **Disk space**: 672 files in `cpu-week/` of `data_dir`. A VM takes 8 kB, so 50,000 take 400 MB
-  on all replicas together. With less than 1 GiB free, a replica logs a warning and notes nothing.
-- **Gaps**: a replica's restart costs its part of the present quarter hour, a damaged file its part
-  of that one. The files need no backup.
-- **A replica that is away** is named in the plan, for up to a week. The VMs with figures then
-  stand for the whole cluster, in each quarter hour in which they have a third of its running vCPUs.
-- **A VM that was off or did not exist** at a busy moment counts with its mean at the others. A new
-  one needs four figures, which it has after at most about 12 hours.
+  across all replicas. With less than 1 GiB free, a replica logs a warning and records nothing.
+- **Gaps**: a restart or a damaged file loses that replica's share of one 15-minute interval. The
+  files need no backup.
+- **An unreachable replica** is named in the plan for up to a week. Usage is then extrapolated from
+  the VMs with data, for each interval in which they have at least a third of the running vCPUs.
+- **A VM that was off or did not exist** during a peak is assumed to use its mean of the other
+  peaks. A new VM needs four data points, which takes at most about 12 hours.
 
 ### More than 30 days
 
-With a Prometheus, graphs go back up to five years. It has to scrape agents for VMs, and replicas
-for nodes. Name it in `controlplane.toml` of every replica, and restart them:
+With Prometheus, graphs go back up to five years. It has to scrape agents for VMs, and replicas
+for nodes. Configure it in `controlplane.toml` of every replica, and restart them:
 
 ```toml
 [prometheus]
 url = "https://prometheus.example.com:9090"
-token_file = "/etc/novacron/prometheus-token"  # if it wants a token
+token_file = "/etc/novacron/prometheus-token"  # if it requires a token
 ca = "/etc/novacron/prometheus-ca.crt"         # if the system does not trust its certificate
 ```
 
 ## Names and labels
 
 Labels are in parentheses; each `novacron_node_…` has `node` and `node_id`. Counters end in
-`_total`, and `_timestamp_seconds` count from 1970.
+`_total`, and `_timestamp_seconds` are Unix times.
 """
 
 

@@ -79,7 +79,8 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
             changeable(transaction, original.id)
         if not is_online(transaction, original):
             raise StateConflict(
-                f"cannot clone {original.name!r} while its node does not answer: wait for it"
+                f"cannot clone {original.name!r} while its node is unreachable: wait until the "
+                "node is online"
             )
         vm = self.vm.make(transaction)
         operation = self._operation(transaction, vm)
@@ -129,13 +130,13 @@ def _blockers(vm: Vm, snapshot: VmSnapshot | None) -> Iterator[str]:
         yield "it is being deleted"
     if vm.adoption is not None:
         yield (
-            "it was adopted, and NovaCron takes no snapshots of such disks: back it up, and "
-            "restore the backup as a new VM (novacron backup restore BACKUP --name NEW)"
+            "it was adopted, and NovaCron cannot snapshot adopted disks: back it up, and restore "
+            "the backup as a new VM (novacron backup restore BACKUP --name NEW)"
         )
     if vm.status.unproven is not None:
         yield unknown_node(vm)
     if vm.status.backup is not None and vm.status.backup.restores:
-        yield f"its own disks are not whole yet: wait for {vm.status.backup.operation}"
+        yield f"its own disks are not complete yet: wait for {vm.status.backup.operation}"
     if not vm.spec.disks or not may_have_run(vm) or vm.status.node is None:
         lack = "has never run, so its disks have no data" if vm.spec.disks else "has no disks"
         yield f"it {lack}: create another VM like it instead (novacron vm create)"
@@ -145,7 +146,9 @@ def _blockers(vm: Vm, snapshot: VmSnapshot | None) -> Iterator[str]:
         saved = {file.disk for file in snapshot.files}
         own = {disk.name for disk in vm.spec.disks if disk.volume is None}
         if snapshot.temporary or not own <= saved:
-            yield f"snapshot {snapshot.name!r} does not keep all of its disks: name another one"
+            yield (
+                f"snapshot {snapshot.name!r} does not include all of its disks: choose another one"
+            )
 
 
 def cloned_disks(vm: Vm, snapshot_id: str) -> tuple[DiskSpec, ...]:
@@ -173,9 +176,9 @@ def image_faults(clone: Vm, shared_pools: frozenset[str]) -> Iterator[str]:
     for disk in clone.spec.disks:
         if disk.name in over_images and disk.pool in shared_pools:
             yield (
-                f"disk {disk.name!r} lies over an image, which a clone cannot take along into the "
-                f"shared pool {disk.pool!r}: clone it into a pool of a node, and move it from "
-                "there (novacron vm move-disk)"
+                f"disk {disk.name!r} is backed by an image, so it cannot be cloned into the "
+                f"shared pool {disk.pool!r}: clone it into a local pool, then move it (novacron "
+                "vm move-disk)"
             )
 
 
@@ -202,7 +205,7 @@ def reason_to_queue(original: Vm, operation: Operation, others: Iterable[Operati
     ]
     for node_id in (original.status.node, journal_of(operation).node):
         if (busy := sum(node_id in ends for ends in copying)) >= CLONES_MAX:
-            return f"{busy} clones are being made from or on one of its nodes (limit {CLONES_MAX})"
+            return f"{busy} clones are in progress on one of its nodes (limit {CLONES_MAX})"
     return ""
 
 
@@ -226,7 +229,7 @@ def placed(transaction: Transaction, operation: Operation) -> Operation:
     """Record the clone's node. One that stays stopped takes no memory there from now on."""
     vm, journal = _held(transaction, operation, operation.target), journal_of(operation)
     if vm.status.node is None:
-        raise StateConflict(f"{vm.name!r} has no node any more")
+        raise StateConflict(f"{vm.name!r} no longer has a node")
     if not journal.power_on:
         spec = replace(vm.spec, power=Power.STOPPED)
         put_vm(transaction, replace(vm, spec=spec, status=without_condition(vm.status, PLACED)))

@@ -33,7 +33,7 @@ class DropTemporarySnapshot(Struct, frozen=True, kw_only=True):
         if vm is not None and (snapshot := temporary_snapshot(vm)) is not None:
             changeable(transaction, vm.id)
             if not is_online(transaction, vm):
-                raise StateConflict(f"the node of {vm.name!r} does not answer")
+                raise StateConflict(f"the node of {vm.name!r} does not respond")
             put_vm(transaction, _changed(vm, without_snapshot(vm, snapshot)))
 
 

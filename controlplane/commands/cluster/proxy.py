@@ -47,8 +47,8 @@ def https_origin(url: str) -> str:
         return ""
     if not _ORIGIN.fullmatch(url.lower()):
         raise ValueError(
-            "must be https:// and a host, perhaps with a port, such as https://cloud.example.com: "
-            "NovaCron cannot be served under a path, or without TLS"
+            "must be https:// and a host, optionally with a port, such as "
+            "https://cloud.example.com: NovaCron cannot be served under a path, or without TLS"
         )
     try:
         parts = urlsplit(url)
@@ -56,11 +56,11 @@ def https_origin(url: str) -> str:
         host = name if _NAME.fullmatch(name) else _in_url(ip_address(name))
     except ValueError:
         raise ValueError(
-            "needs a valid host name or address, and a port of at most 65535; write a name with "
-            "other letters than a to z in its form xn--…"
+            "needs a valid host name or address, and a port of at most 65535; write "
+            "internationalized names in Punycode (xn--…)"
         ) from None
     if port == 0:
-        raise ValueError("cannot have the port 0: give the one on which the proxy listens")
+        raise ValueError("cannot use port 0: specify the port that the proxy listens on")
     return f"https://{host}" if port in (None, HTTPS_PORT) else f"https://{host}:{port}"
 
 
@@ -77,13 +77,15 @@ def _subnet(text: str) -> str:
             "must be an address or a subnet, such as 10.0.0.5 or 10.0.0.0/28, not a host name"
         ) from None
     if "/" in text and ip_address(text.partition("/")[0]) != subnet.network_address:
-        raise ValueError(f"is ambiguous: give the address alone, or the whole subnet as {subnet}")
+        raise ValueError(
+            f"is ambiguous: specify the address alone, or the whole subnet as {subnet}"
+        )
     if isinstance(subnet, IPv6Network) and subnet.subnet_of(_MAPPED):
         length = subnet.prefixlen - _MAPPED.prefixlen
         subnet = ip_network(f"{subnet.network_address.ipv4_mapped}/{length}")
     if subnet.prefixlen < PREFIX_MIN[subnet.version] or subnet.network_address.is_unspecified:
         raise ValueError(
-            "would let every client choose its own address: give only the addresses from which "
-            "the proxies connect"
+            "would let every client spoof its address: specify only the addresses from which the "
+            "proxies connect"
         )
     return str(subnet.network_address if subnet.num_addresses == 1 else subnet)

@@ -76,7 +76,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         runs = isinstance(place, Located) and not place.at_rest
         if self.released and not isinstance(place, Undecided):
             if runs and any(each.power in RUNNING_POWERS for each in self.released):
-                self._hold(transaction, vm, f"it runs, and so does {_listed(self.released)}")
+                self._hold(transaction, vm, f"it is running, and so is {_listed(self.released)}")
                 return
             if not runs:
                 watch_released(transaction, vm, self.released, self.by)
@@ -142,7 +142,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
                 "not_found",
                 "no node had this VM when the cluster was restored from a backup: it was deleted "
                 "after the backup, was never started, or is on a node that has not reported; "
-                "start it if you are sure that it does not run elsewhere, or delete it",
+                "start it if you are sure that it is not running elsewhere, or delete it",
             )
             transaction.event("vm.not_found", vm.id, self.by, tenant=vm.tenant, node=status.node)
         self._put(transaction, vm, status, Power.STOPPED)
@@ -156,7 +156,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             power = Power.STOPPED
             caveat = (
                 f"{place.seen.node_name} had started to migrate the VM when its record was lost, "
-                "and no connected node runs it: start it if you are sure that it does not run "
+                "and no connected node runs it: start it if you are sure that it is not running "
                 "elsewhere"
             )
         self._take(transaction, vm, place, AttemptState.ENDED, power, caveat)
@@ -252,7 +252,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             self._hold(
                 transaction,
                 vm,
-                f"its record says that it runs on {runs}, but it is also on {active[0]}",
+                f"it is recorded as running on {runs}, but it is also on {active[0]}",
             )
             return
         place = locate(active, attempt_generation(vm))
@@ -271,7 +271,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             watch_released(transaction, vm, away, self.by)
         elif any(each.power in RUNNING_POWERS for each in away):
             runs = transaction.node(attempt.node).name
-            self._hold(transaction, vm, f"it runs on {runs}, and so does {_listed(away)}")
+            self._hold(transaction, vm, f"it is running on {runs}, and so is {_listed(away)}")
 
 
 class RecordNodeReport(Struct, frozen=True, kw_only=True):
@@ -328,7 +328,7 @@ class DeclareGone(Struct, frozen=True, kw_only=True, tag="declare_gone"):
 
 
 def _listed(released: tuple[ReleasedDomain, ...]) -> str:
-    return f"its domain on {' and '.join(each.node_name for each in released)} that was released"
+    return f"its released domain on {' and '.join(each.node_name for each in released)}"
 
 
 def _settled(vm: Vm, status: VmStatus) -> VmStatus:

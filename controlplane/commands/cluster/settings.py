@@ -45,9 +45,9 @@ _LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups", *_NEW)
 class SettingsPatch(Struct, frozen=True, kw_only=True):
     """Changes to the cluster's settings; null restores a default.
 
-    ``cpu_model``: the CPU of guests from their next start on; ``auto`` takes the best model that
-    all nodes have at present. ``cpu_groups``: other models on nodes with certain labels; the first
-    match counts. The other parts apply at once, on all replicas.
+    ``cpu_model``: the CPU of guests at their next start; ``auto`` takes the best model that all
+    nodes currently support. ``cpu_groups``: other models on nodes with certain labels; the first
+    match applies. The other parts apply immediately, on all replicas.
     """
 
     cpu_model: CpuModel | UnsetType = UNSET
@@ -79,7 +79,7 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
         cluster = transaction.cluster()
         if cluster is None:
             raise Unavailable("the cluster's record does not exist yet: try again in a few seconds")
-        require_level(transaction, HARDWARE_LEVEL, "a change of the cluster's settings")
+        require_level(transaction, HARDWARE_LEVEL, "changing cluster settings")
         for part in new_parts(self.patch):
             require_level(transaction, STORAGE_LEVEL, part)
         cpu = changed_cpu(transaction, cluster.cpu, self.patch.cpu_model, self.patch.cpu_groups)
@@ -146,7 +146,10 @@ def _group_faults(groups: tuple[LimitGroup, ...]) -> Iterator[FieldError]:
         earlier = (n for n, each in enumerate(groups[:position]) if each.node_labels)
         hidden_by = next((n for n in earlier if groups[n].node_labels.items() <= labels), None)
         if hidden_by is not None:
-            message = f"never counts, since group {hidden_by} fits these nodes, too: swap them"
+            message = (
+                f"never applies, because group {hidden_by} matches these nodes first: swap the "
+                "groups"
+            )
             yield FieldError(pointer, "duplicate", message)
 
 

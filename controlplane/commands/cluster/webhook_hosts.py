@@ -34,7 +34,7 @@ def _normalized(text: str) -> str:
         origin = https_origin(_HTTPS + text.replace("*", "x")).removeprefix(_HTTPS)
     except ValueError:
         raise ValueError(
-            "must be a name or an address without https:// and a path, with the port unless that "
-            "is 443, such as hooks.example.com, *.example.com or 10.0.0.5:8443"
+            "must be a host name or address without https:// or a path, with a port unless it is "
+            "443, such as hooks.example.com, *.example.com or 10.0.0.5:8443"
         ) from None
     return f"*{origin[1:]}" if text.startswith("*.") else origin

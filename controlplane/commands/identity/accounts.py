@@ -52,7 +52,7 @@ class CreateAccount(Struct, frozen=True, kw_only=True, tag="create_account"):
         account = self.user or self.program
         assert account is not None, "the caller sets one of them"
         for login in () if self.user is None else self.user.logins:
-            require_level(transaction, STORAGE_LEVEL, "logins at identity providers")
+            require_level(transaction, STORAGE_LEVEL, "single sign-on (SSO)")
             _check_login_is_free(transaction, login)
         return make_named(transaction, account, self.by)
 
@@ -98,7 +98,7 @@ def _renamed(transaction: Transaction, user: User, name: str) -> User:
 
 def _with_login(transaction: Transaction, user: User, login: ProviderLogin) -> User:
     """Return a user with a login. It replaces one at the same provider, whose sessions end."""
-    require_level(transaction, TOPOLOGY_LEVEL, "giving an existing user a login")
+    require_level(transaction, TOPOLOGY_LEVEL, "linking an SSO login to an existing user")
     if user_with((user,), login.provider, login.subject):
         return user
     _check_login_is_free(transaction, login)
@@ -210,8 +210,8 @@ def keeping_administrator(transaction: Transaction) -> Iterator[None]:
     yield
     if had_one and not has_administrator(transaction):
         raise StateConflict(
-            "afterwards nobody could administer the cluster: first give another user with a "
-            "password the role cluster-admin, or make a token on the first machine (novacron "
+            "this would leave the cluster without an administrator: first give another user with "
+            "a password the role cluster-admin, or create a token on the first machine (novacron "
             "init --new-admin-token)"
         )
 

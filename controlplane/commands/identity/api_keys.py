@@ -30,7 +30,7 @@ class CreateApiKey(Struct, frozen=True, kw_only=True, tag="create_api_key"):
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
-        require_level(transaction, HARDWARE_LEVEL, "API keys of accounts")
+        require_level(transaction, HARDWARE_LEVEL, "account API keys")
         owner = find_account(transaction, self.key.owner)
         others = [each for each in transaction.all_of(ApiKey) if each.owner == owner.id]
         if any(each.name == self.key.name for each in others):

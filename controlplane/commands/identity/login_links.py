@@ -20,7 +20,7 @@ from shared.records.identity import LoginLink, Session
 LIFETIME = timedelta(minutes=5)
 # Of one API key or session; a further one ends the oldest.
 LINKS_MAX = 10
-ANOTHER = "`novacron web` prints another one"
+ANOTHER = "`novacron web` prints a new one"
 
 
 class CreateLoginLink(Struct, frozen=True, kw_only=True, tag="create_login_link"):
@@ -33,9 +33,9 @@ class CreateLoginLink(Struct, frozen=True, kw_only=True, tag="create_login_link"
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
-        require_level(transaction, HARDWARE_LEVEL, "links for browsers")
+        require_level(transaction, HARDWARE_LEVEL, "browser login links")
         if self.link.for_terminal:
-            require_level(transaction, STORAGE_LEVEL, "codes for terminals")
+            require_level(transaction, STORAGE_LEVEL, "terminal login codes")
         mine = sorted(
             (each.created_at, each.id)
             for each in transaction.all_of(LoginLink)
@@ -78,7 +78,7 @@ class UseLoginLink(Struct, frozen=True, kw_only=True, tag="use_login_link"):
         elif key is not None:
             session = replace(self.session, api_key=key.id)
         else:
-            raise Unauthenticated("the login that asked for this link has ended")
+            raise Unauthenticated("the session that requested this link has ended")
         # Retained until it expires, so that a second use is refused with the reason.
         transaction.put(replace(link, used_at=now))
         # Otherwise a copied session could be extended indefinitely by chaining links.
@@ -101,5 +101,5 @@ def check_unused(link: LoginLink, now: datetime) -> None:
 def words_for(*, for_terminal: bool) -> tuple[str, str]:
     """Return what people call a link, and where they get another one."""
     if for_terminal:
-        return "code", "the console's account menu gives another one"
+        return "code", "get a new one from the console's account menu"
     return "login link", ANOTHER

@@ -67,7 +67,7 @@ class OpenSession(Struct, frozen=True, kw_only=True, tag="open_session"):
     def _check_user(self, transaction: Transaction) -> None:
         user = transaction.find(User, self.session.user)
         if user is None or user.disabled or user.password != self.password:
-            raise Unauthenticated("the account was changed at this moment: log in again")
+            raise Unauthenticated("the account was changed during the login: log in again")
         changed = with_code_used(transaction, user, self.proof)
         if changed is not user:
             transaction.put(changed)

@@ -41,7 +41,8 @@ class BeginSecondFactor(Struct, frozen=True, kw_only=True, tag="begin_second_fac
         user = transaction.resource(User, self.user_id)
         if user.second_factor is not None:
             raise StateConflict(
-                f"{user.name} has a second factor: end it first, then begin with another"
+                f"{user.name} already has two-factor authentication: disable it before setting it "
+                "up again"
             )
         transaction.put(replace(user, totp=self.totp))
         return user.id
@@ -62,7 +63,7 @@ class ConfirmSecondFactor(Struct, frozen=True, kw_only=True, tag="confirm_second
     def decide(self, transaction: Transaction) -> str:
         user = transaction.resource(User, self.user_id)
         if user.totp is None or user.totp.confirmed or user.totp.secret != self.secret:
-            raise StateConflict("another request has changed the second factor: begin again")
+            raise StateConflict("another request has changed the two-factor setup: start again")
         totp = replace(user.totp, confirmed=True, last_step=self.step, recovery=self.recovery)
         return _changed(transaction, user, totp, "begin", "begun", self.by)
 
@@ -113,16 +114,16 @@ def with_code_used(transaction: Transaction, user: User, proof: Proof | None) ->
     if totp is None:
         return user
     if proof is None:
-        raise SecondFactorNeeded("the one-time password of your app is needed besides the password")
+        raise SecondFactorNeeded("a one-time password from your authenticator app is also required")
     check_unlocked(totp, transaction.now)
     if proof.recovery:
         if proof.recovery not in totp.recovery:
-            raise Unauthenticated("the recovery code was already used: take another one")
+            raise Unauthenticated("the recovery code was already used: use another one")
         left = tuple(each for each in totp.recovery if each != proof.recovery)
         return replace(user, totp=replace(totp, recovery=left, failures=0, locked_until=None))
     if proof.step <= totp.last_step:
         raise Unauthenticated(
-            "the one-time password was already used: wait for the next one, half a minute at most"
+            "the one-time password was already used: wait for the next one (up to 30 seconds)"
         )
     return replace(user, totp=replace(totp, last_step=proof.step, failures=0, locked_until=None))
 

@@ -109,7 +109,7 @@ class DeleteTenant(Struct, frozen=True, kw_only=True, tag="delete_tenant"):
 def check_quota_level(records: KnowsCluster, quota: Quota | None) -> None:
     """Raise UpgradeUnfinished for a limit that the previous release would drop."""
     if quota is not None and quota.networks is not None:
-        require_level(records, STORAGE_LEVEL, "a quota of networks")
+        require_level(records, STORAGE_LEVEL, "a network quota")
 
 
 def check_budget_level(records: KnowsCluster, budget: str | UnsetType | None) -> None:

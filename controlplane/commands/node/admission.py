@@ -170,7 +170,8 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
         vault = transaction.by_name(Vault, self.name)
         if vault is not None and host_and_port(vault.address)[0].lower() != self.address.lower():
             raise Conflict(
-                f"the vault at {vault.address} has the name {self.name!r}: give this node another"
+                f"the vault at {vault.address} has the name {self.name!r}: give this node a "
+                "different name"
             )
 
     def _refuse_to_displace(self, transaction: Transaction, known: Admission | None) -> None:

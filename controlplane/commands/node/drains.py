@@ -53,8 +53,8 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
         for operation in transaction.operations_on(node.id):
             if operation.kind == DRAIN and operation.undoing:
                 raise StateConflict(
-                    f"{operation.id}, which drains the node, is being cancelled: try again when "
-                    "it has ended"
+                    f"{operation.id}, which is draining the node, is being cancelled: try again "
+                    "when it has finished"
                 )
             if operation.kind == DRAIN:
                 self._check_same(transaction, operation)
@@ -87,7 +87,7 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
         if set(skips) != set(self.skip):
             names = [vm.name for skip in skips if (vm := transaction.find(Vm, skip)) is not None]
             raise StateConflict(
-                f"{in_progress.id} already drains the node, and skips "
+                f"{in_progress.id} is already draining the node, skipping "
                 f"{', '.join(sorted(names)) or 'no VM'}: wait for it, or cancel it (novacron op "
                 f"cancel {in_progress.id}) and try again"
             )

@@ -67,8 +67,8 @@ class RequestFence(Struct, frozen=True, kw_only=True, tag="request_fence"):
             return known.id
         if node.hands_off:
             raise StateConflict(
-                f"the cordon of node {node.name!r} forbids switching it off: uncordon it first "
-                f"(novacron node uncordon {node.name})"
+                f"node {node.name!r} is cordoned with --hands-off, which prevents fencing: "
+                f"uncordon it first (novacron node uncordon {node.name})"
             )
         transaction.audit("node.fence", node.id, self.by)
         if known is None:
@@ -96,7 +96,7 @@ class RecordLeft(Struct, frozen=True, kw_only=True):
 def _begin(
     transaction: Transaction, node: Node, request: OpenFence | RequestFence, *, asked: bool
 ) -> str:
-    require_level(transaction, HARDWARE_LEVEL, "switching nodes off")
+    require_level(transaction, HARDWARE_LEVEL, "fencing")
     _check(node)
     operation = new_saga(
         transaction,
@@ -118,15 +118,15 @@ def _begin(
 def _check(node: Node) -> None:
     """Raise StateConflict unless the node is unreachable and has power devices."""
     if node.is_off:
-        raise StateConflict(f"node {node.name!r} is off already")
+        raise StateConflict(f"node {node.name!r} is already off")
     if node.state is NodeState.READY:
         raise StateConflict(
-            f"node {node.name!r} is connected, so it is not switched off: to take it out of "
+            f"node {node.name!r} is connected, so it will not be fenced: to take it out of "
             f"service, drain it (novacron node drain {node.name})"
         )
     if node.power is None or not node.power.devices:
         raise StateConflict(
-            f"node {node.name!r} has no power devices: switch it off by hand, then say so "
+            f"node {node.name!r} has no power devices: power it off manually, then confirm it "
             f"(novacron node confirm-off {node.name}). To add devices: novacron node power set"
         )
 
@@ -167,7 +167,7 @@ def begin_off(transaction: Transaction, operation: Operation) -> Operation:
     journal, node = journal_of(operation), transaction.node(operation.target)
     _check(node)
     if node.hands_off:
-        raise StateConflict(f"the cordon of {node.name!r} forbids switching it off")
+        raise StateConflict(f"{node.name!r} is cordoned with --hands-off, which prevents fencing")
     if not journal.off_until:
         transaction.event(
             "node.switching_off",
@@ -276,7 +276,7 @@ def one_supply(why: str) -> Effect:
     """Record that a node that answers may run on a part of its power supplies."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
-        note = f"a power supply of the node may still be off, switch it on by hand: {why}"
+        note = f"a power supply of the node may still be off; power it on manually: {why}"
         return replace(operation, notes=(*operation.notes, note))
 
     return effect

@@ -61,7 +61,7 @@ class RemoveLostNode(Struct, frozen=True, kw_only=True, tag="remove_lost_node"):
         node = transaction.node(self.node_id)
         if node.lost:
             return node.id
-        require_level(transaction, HARDWARE_LEVEL, "the removal of a lost node")
+        require_level(transaction, HARDWARE_LEVEL, "removing a lost node")
         _check_removable(transaction, node)
         transaction.audit("node.remove_lost", node.id, self.by)
         transaction.event("node.lost", node.id, self.by, name=node.name)
@@ -124,50 +124,52 @@ def _check_removable(transaction: Transaction, node: Node) -> None:
         )
     if not node.is_off:
         raise StateConflict(
-            f"node {node.name!r} is not proven off: make sure that it is, and confirm that first "
-            f"(novacron node confirm-off {node.name})"
+            f"node {node.name!r} is not confirmed off: make sure that it is, and confirm that "
+            f"first (novacron node confirm-off {node.name})"
         )
     if operations := transaction.operations_on(node.id):
         raise StateConflict(
-            f"{operations[0].id} is still running on node {node.name!r}: wait until it has ended, "
+            f"{operations[0].id} is still running on node {node.name!r}: wait for it to finish, "
             f"or cancel it (novacron op cancel {operations[0].id})"
         )
     vms = sorted(transaction.vms_on(node.id), key=_id)
     moving = [vm.name for vm in vms if vm.status.unproven or _is_moving(vm, node)]
     if moving:
         raise StateConflict(
-            f"it is not known yet where {named('VMs', moving)} of node {node.name!r} are: wait "
-            "until their migrations, or the restore of the cluster, have ended"
+            f"the location of {named('VMs', moving)} from node {node.name!r} is not known yet: "
+            "wait for their migrations or the cluster restore to finish"
         )
     if following := [vm.name for vm in vms if _moves(vm, node) and follows_backup(vm)]:
         raise StateConflict(
             f"the disks of {named('VMs', following)} were being copied from a backup, and only "
-            f"node {node.name!r} knows how far: restore the backup as a new VM, and delete this one"
+            f"node {node.name!r} knows the progress: restore the backup as a new VM, and delete "
+            "this one"
         )
     # A VM cannot be deleted while one of its volumes switches, so that must not be the way out.
     undecided = (vm for vm in vms if switches_pool(vm) and not _switches_volume(vm))
     if switching := [vm.name for vm in undecided if _moves(vm, node)]:
         raise StateConflict(
-            f"disks of {named('VMs', switching)} were changing their pools, and only node "
-            f"{node.name!r} knows whether they have: bring it back, or delete these VMs"
+            f"disks of {named('VMs', switching)} were moving to another pool, and only node "
+            f"{node.name!r} knows whether the move completed: bring the node back online, or "
+            "delete these VMs"
         )
     if starting := [vm.name for vm in vms if _is_to_restart(vm, node)]:
         raise StateConflict(
-            f"{named('VMs', starting)} of node {node.name!r} are still to start on other nodes: "
-            "wait until they run (novacron vm explain), or stop them"
+            f"{named('VMs', starting)} of node {node.name!r} are waiting to restart on other "
+            "nodes: wait until they are running (novacron vm explain), or stop them"
         )
     if copied := [vm.name for vm in vms if _has_copies(transaction, vm, node)]:
         raise StateConflict(
             f"{named('VMs', copied)} would be deleted with node {node.name!r}, although other "
-            "nodes have copies of their disks: start them from these (novacron standby start), or "
-            "delete them first"
+            "nodes have copies of their disks: start them from the copies (novacron standby "
+            "start), or delete them first"
         )
     _check_unprotected(transaction, node, vms)
     stuck = [vm.name for vm in vms if _moves(vm, node) and _new_node(transaction, vm, node) is None]
     if stuck:
         raise StateConflict(
-            f"no connected node has the shared pools of {named('VMs', stuck)} and takes VMs: mount "
-            "them on one, uncordon one, or delete the VMs"
+            f"no connected node has the shared pools of {named('VMs', stuck)} and accepts VMs: "
+            "mount the pools on a node, uncordon a node, or delete the VMs"
         )
 
 
@@ -176,8 +178,8 @@ def _check_unprotected(transaction: Transaction, node: Node, vms: list[Vm]) -> N
     protected = [vm.name for vm in vms if vm.protected and is_lost_with(vm, node)]
     if protected:
         raise StateConflict(
-            f"{named('VMs', protected)} would be deleted with node {node.name!r}, and are "
-            "protected from that: unprotect them first (novacron vm unprotect)"
+            f"{named('VMs', protected)} would be deleted with node {node.name!r}, but have "
+            "deletion protection: unprotect them first (novacron vm unprotect)"
         )
     volumes = [
         volume.name
@@ -186,8 +188,8 @@ def _check_unprotected(transaction: Transaction, node: Node, vms: list[Vm]) -> N
     ]
     if volumes:
         raise StateConflict(
-            f"{named('volumes', volumes)} would be deleted with node {node.name!r}, and are "
-            "protected from that: unprotect them first (novacron volume unprotect)"
+            f"{named('volumes', volumes)} would be deleted with node {node.name!r}, but have "
+            "deletion protection: unprotect them first (novacron volume unprotect)"
         )
 
 

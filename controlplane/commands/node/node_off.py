@@ -118,11 +118,11 @@ def check_rebind(transaction: Transaction, vm: Vm, node: Node) -> None:
     attempt = vm.status.attempt
     bound = vm.adoption is not None or vm.status.migration is not None
     if vm.status.node != node.id or vm.deleting or bound:
-        raise StateConflict(f"{vm.name!r} no longer waits for {node.name!r}")
+        raise StateConflict(f"{vm.name!r} is no longer waiting for {node.name!r}")
     if attempt is not None and attempt.state is not AttemptState.ENDED:
         raise StateConflict(f"the last attempt to run {vm.name!r} has not ended yet")
     if may_run_elsewhere(vm):
-        raise StateConflict(f"{vm.name!r} may still run on another node")
+        raise StateConflict(f"{vm.name!r} may still be running on another node")
     check_recovered(transaction, vm)
 
 

@@ -24,8 +24,8 @@ from shared.records.admission import Admission
 from shared.records.standbys import StandbySeries
 
 WAS_NOT_OFF = (
-    "it was recorded as off, but it has been running all the time: another machine may have been "
-    "switched off. Check its power devices (novacron node power show), then uncordon it"
+    "it was recorded as off, but it never stopped running: another machine may have been powered "
+    "off. Check its power devices (novacron node power show), then uncordon it"
 )
 
 
@@ -169,13 +169,13 @@ class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
         for operation in transaction.operations_on(node.id):
             if not self.cordoned and isinstance(operation.saga, DrainJournal):
                 raise StateConflict(
-                    f"{operation.id} is draining node {node.name!r}: wait until it has ended, or "
+                    f"{operation.id} is draining node {node.name!r}: wait for it to finish, or "
                     f"cancel it (novacron op cancel {operation.id})"
                 )
             if not self.cordoned and isinstance(operation.saga, PowerTestJournal):
                 raise StateConflict(
-                    f"{operation.id} switches node {node.name!r} off for a test: wait until it has "
-                    "ended"
+                    f"{operation.id} is power-cycling node {node.name!r} for a test: wait for it "
+                    "to finish"
                 )
         transaction.audit(f"node.{verb}", node.id, self.by)
         put_cordon(
@@ -204,8 +204,9 @@ class RemoveNode(Struct, frozen=True, kw_only=True, tag="remove_node"):
         left = [vm.name for vm in transaction.vms_on(node.id)]
         if left and node.is_off:
             raise StateConflict(
-                f"node {node.name!r} is off and still has something of {named('VMs', left)}: if it "
-                f"never returns, remove it with that (novacron node rm --lost {node.name})"
+                f"node {node.name!r} is off and still has data of {named('VMs', left)}: if it "
+                "never returns, remove it along with that data (novacron node rm --lost "
+                f"{node.name})"
             )
         if left:
             raise StateConflict(
@@ -214,8 +215,7 @@ class RemoveNode(Struct, frozen=True, kw_only=True, tag="remove_node"):
             )
         if operations := transaction.operations_on(node.id):
             raise StateConflict(
-                f"{operations[0].id} is still running on node {node.name!r}: wait until it has "
-                "ended"
+                f"{operations[0].id} is still running on node {node.name!r}: wait for it to finish"
             )
         if must_tell(transaction.cluster(), node) and not node.recovery.gone:
             raise StateConflict(
@@ -224,9 +224,9 @@ class RemoveNode(Struct, frozen=True, kw_only=True, tag="remove_node"):
             )
         if not node.is_off and (waiting := _with_last_copies(transaction, node)):
             raise StateConflict(
-                f"the copies on node {node.name!r} may be all that is left of "
-                f"{named('VMs', waiting)}, whose own nodes do not answer or cannot start them: "
-                "wait for these nodes, or start the VMs from the copies (novacron standby start)"
+                f"the standby copies on node {node.name!r} may be the only remaining data of "
+                f"{named('VMs', waiting)}, whose own nodes are unreachable or cannot start them: "
+                "wait for those nodes, or start the VMs from the copies (novacron standby start)"
             )
         reassign_volumes(transaction, node, self.by)
         transaction.event("node.removed", node.id, self.by, name=node.name)

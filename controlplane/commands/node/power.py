@@ -36,7 +36,9 @@ class SetPower(Struct, frozen=True, kw_only=True, tag="set_power"):
         node = transaction.node(self.node_id)
         for operation in transaction.operations_on(node.id):
             if isinstance(operation.saga, PowerTestJournal):
-                raise StateConflict(f"{operation.id} tests these devices: wait until it has ended")
+                raise StateConflict(
+                    f"{operation.id} is testing these devices: wait for it to finish"
+                )
         if faults := tuple(outlet_conflicts(node.id, self.devices, transaction.nodes())):
             raise ValidationFailed(faults)
         power = self._power(node.power)
@@ -164,7 +166,7 @@ def outlet_conflicts(
     for position, device in enumerate(devices):
         key, pointer = outlet(device), f"/devices/{position}"
         if key in owners:
-            why = f"already switches node {owners[key]}: switching it off would stop both"
+            why = f"already controls node {owners[key]}: fencing would power off both nodes"
             yield FieldError(pointer, "in_use", why)
         if seen.setdefault(key, position) != position:
             yield FieldError(pointer, "duplicate", f"is the same as device {seen[key] + 1}")

@@ -35,17 +35,19 @@ class RequestPowerTest(Struct, frozen=True, kw_only=True, tag="request_power_tes
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
-        require_level(transaction, HARDWARE_LEVEL, "the test of power devices")
+        require_level(transaction, HARDWARE_LEVEL, "testing power devices")
         node = transaction.node(self.node_id)
         for in_progress in transaction.operations_on(node.id):
             if in_progress.kind == POWER_TEST:
                 return in_progress.id
-            raise StateConflict(f"{in_progress.id} still runs on node {node.name!r}: wait for it")
+            raise StateConflict(
+                f"{in_progress.id} is still running on node {node.name!r}: wait for it"
+            )
         if why := reason_against(transaction, node):
             raise StateConflict(why)
         if node.state is not NodeState.READY:
             raise StateConflict(
-                f"node {node.name!r} is not connected, so that a test would show nothing"
+                f"node {node.name!r} is not connected, so its power devices cannot be tested"
             )
         operation = new_saga(
             transaction,
@@ -75,20 +77,23 @@ def reason_against(transaction: Transaction, node: Node) -> str:
         )
     if node.hands_off:
         return (
-            f"the cordon of node {node.name!r} forbids switching it off: uncordon it first "
-            f"(novacron node uncordon {node.name}), and cordon it without --hands-off"
+            f"node {node.name!r} is cordoned with --hands-off, which prevents fencing: uncordon "
+            f"it first (novacron node uncordon {node.name}), and cordon it without --hands-off"
         )
     if not node.cordoned:
-        return f"node {node.name!r} may get VMs: drain it first (novacron node drain {node.name})"
+        return (
+            f"node {node.name!r} still accepts new VMs: drain it first (novacron node drain "
+            f"{node.name})"
+        )
     if vms := [vm.name for vm in transaction.vms_on(node.id)]:
         return (
-            f"node {node.name!r} still has {named('VMs', vms)}, and would be switched off: drain "
+            f"node {node.name!r} still has {named('VMs', vms)}, and would be powered off: drain "
             f"it first (novacron node drain {node.name})"
         )
     if node.foreign_domains:
         return (
-            f"node {node.name!r} runs {named('domains', list(node.foreign_domains))} that are no "
-            "VMs of NovaCron: shut them down first"
+            f"node {node.name!r} runs {named('domains', list(node.foreign_domains))} that "
+            "NovaCron does not manage: shut them down first"
         )
     return ""
 
@@ -119,7 +124,7 @@ def left_off(why: str) -> Effect:
     """Record that the node could not be switched on again."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
-        note = f"it is still off, switch it on by hand: {why}"
+        note = f"it is still off; power it on manually: {why}"
         return replace(operation, notes=(*operation.notes, note))
 
     return effect

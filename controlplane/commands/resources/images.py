@@ -103,8 +103,8 @@ class StoreContent(Struct, frozen=True, kw_only=True, tag="store_content"):
         image = transaction.resource(Image, self.image_id)
         if image.sha256 and image.sha256 != self.sha256:
             raise ChecksumMismatch(
-                f"the content of {image.name!r} has the SHA-256 {self.sha256}, not {image.sha256} "
-                "as expected: check the file and the expected value"
+                f"the content of {image.name!r} has SHA-256 {self.sha256}, not {image.sha256} as "
+                "expected: check the file and the expected value"
             )
         if has_content(image) and image.state is not ImageState.FAILED:
             raise StateConflict(f"{image.name!r} already has its content")

@@ -22,10 +22,10 @@ from shared.records.networks import Network
 
 OVERLAY_NETWORKS = "overlay networks"
 NO_NODE_HAS_OVN = (
-    "no node has OVN, which overlay networks need: an administrator sets `agent_ovn: true` for "
-    "nodes in Ansible's inventory, and runs the playbook site. A cell of `novacron up` has no "
-    "OVN until the playbooks take it over; on its one machine, VMs reach each other in a network "
-    "with --nat"
+    "no node has OVN, which overlay networks need: an administrator must set `agent_ovn: true` "
+    "for the nodes in the Ansible inventory and run the site playbook. A cluster created by "
+    "`novacron up` has no OVN until the playbooks manage it; on its single machine, connect VMs "
+    "through a network with --nat"
 )
 # A new network gets the first free /24 of these, which the networks of few sites use.
 _DEFAULT_RANGES = (IPv4Network("10.200.0.0/13"), IPv4Network("172.28.0.0/14"))
@@ -87,7 +87,7 @@ def largest_mtu(nodes: Iterable[Node]) -> int | None:
 def mtu_faults(wanted: int | None, largest: int | None) -> Iterator[FieldError]:
     """Yield a fault for an MTU that does not fit through the tunnels of some node."""
     if wanted is not None and largest is not None and wanted > largest:
-        message = f"must be at most {largest}, which fits through the tunnels of all nodes"
+        message = f"must be at most {largest} to fit through the tunnels of all nodes"
         yield FieldError("/mtu", "too_large", message)
 
 
@@ -101,7 +101,7 @@ def _check_name_free(transaction: Transaction, tenant: str, name: str) -> None:
         name in inventory.networks for inventory in inventories
     )
     if is_configured:
-        raise NameTaken(f"the name {name!r} is taken by a network of the nodes' configuration")
+        raise NameTaken(f"the name {name!r} is taken by a network in the nodes' configuration")
     if usable(transaction, Network, name, tenant) is not None:
         raise NameTaken(f"the name {name!r} is taken by another network")
     users = [vm.name for vm in transaction.vms_in_network(name) if vm.tenant == tenant]

@@ -24,8 +24,8 @@ class AddPlacementRule(Struct, frozen=True, kw_only=True, tag="add_placement_rul
         require_level(transaction, HARDWARE_LEVEL, "placement rules")
         if sum(1 for _ in transaction.all_of(PlacementRule)) >= RULES_MAX:
             raise StateConflict(
-                f"there are {RULES_MAX} placement rules already, the most possible: delete one, or "
-                "join two by &&"
+                f"the limit of {RULES_MAX} placement rules is reached: delete one, or combine two "
+                "with &&"
             )
         return make_named(transaction, self.rule, self.by)
 

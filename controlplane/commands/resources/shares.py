@@ -66,8 +66,8 @@ def check_shareable(record: Record) -> None:
     """Raise StateConflict for an overlay network."""
     if isinstance(record, Network) and record.ovn is not None:
         raise StateConflict(
-            f"network {record.name!r} is an overlay network, which is for its tenant alone: "
-            "tenants can share a network with a bridge"
+            f"network {record.name!r} is an overlay network, which is private to its tenant: use "
+            "a bridged network to share between tenants"
         )
 
 

@@ -81,7 +81,7 @@ class DeleteVolume(Struct, frozen=True, kw_only=True, tag="delete_volume"):
             )
         if volume.restore:
             raise StateConflict(
-                f"{volume.restore} still restores volume {volume.name!r}: cancel that instead "
+                f"{volume.restore} is still restoring volume {volume.name!r}: cancel that instead "
                 f"(novacron op cancel {volume.restore})"
             )
         if volume.protected:

@@ -70,7 +70,7 @@ class AdoptDomain(Struct, frozen=True, kw_only=True, tag="adopt_domain"):
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
-        require_level(transaction, IMAGES_LEVEL, "the adoption of domains")
+        require_level(transaction, IMAGES_LEVEL, "adopting domains")
         node, domain = transaction.node(self.node_id), self.domain
         if domain.refused or domain.spec is None:
             raise StateConflict(f"domain {domain.name!r} cannot be adopted: {domain.refused}")
@@ -140,11 +140,12 @@ def plugged(
                 ties.append(f"its NIC {nic.mac} gets its address in {nic.network} from its node")
             continue
         if nic.bridge == INTEGRATION_BRIDGE:
-            ties.append(f"its NIC {nic.mac} is in a network of OVN, which no adopted VM can be in")
+            ties.append(f"its NIC {nic.mac} is in an OVN network, which adopted VMs cannot use")
             continue
         ties.append(
             f"its NIC {nic.mac} is on bridge {nic.bridge}, which has no network: create one "
-            f"(novacron network create NAME --bridge {nic.bridge}), release and adopt it again"
+            f"(novacron network create NAME --bridge {nic.bridge}), then release and adopt it "
+            "again"
         )
     return tuple(ports), tuple(ties)
 

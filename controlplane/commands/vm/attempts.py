@@ -73,7 +73,7 @@ class BindVm(Struct, frozen=True, kw_only=True):
         if vm.status.node is not None or vm.deleting or vm.spec.power is Power.STOPPED:
             raise StateConflict(f"{vm.name!r} is no longer waiting for a node")
         if may_run_elsewhere(vm):
-            raise StateConflict(f"{vm.name!r} may still run on another node")
+            raise StateConflict(f"{vm.name!r} may still be running on another node")
         check_recovered(transaction, vm)
         self.check(transaction, vm, self.node_id)
         node = transaction.node(self.node_id)
@@ -102,13 +102,13 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         if vm.status.node is None or vm.deleting or vm.spec.power is Power.STOPPED:
             raise StateConflict(f"{vm.name!r} is not waiting for a start")
         if vm.status.migration is not None or may_run_elsewhere(vm):
-            raise StateConflict(f"{vm.name!r} may still run on another node")
+            raise StateConflict(f"{vm.name!r} may still be running on another node")
         if is_watched(vm):
             raise StateConflict(f"{vm.name!r} is not managed by NovaCron")
         if attempt is not None and attempt.state is not AttemptState.ENDED:
             raise StateConflict(f"generation {attempt.generation} of {vm.name!r} has not ended yet")
         if vm.status.backup is not None and vm.status.backup.restores:
-            raise StateConflict(f"the disks of {vm.name!r} are not whole yet")
+            raise StateConflict(f"the disks of {vm.name!r} are not complete yet")
         if why := import_hold(vm):
             raise StateConflict(f"{vm.name!r} must not start: {why}")
         check_recovered(transaction, vm)

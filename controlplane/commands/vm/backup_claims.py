@@ -52,8 +52,8 @@ def deletable(transaction: Transaction, vm: Vm) -> Vm:
         disk = next(each for each in vm.spec.disks if each.name == move.disk)
         if disk.volume is not None:
             raise StateConflict(
-                f"volume {disk.volume} of {vm.name!r} is changing over to pool {move.pool!r}: wait "
-                "until its node has answered for that"
+                f"volume {disk.volume} of {vm.name!r} is switching to pool {move.pool!r}: wait "
+                "until its node confirms the switch"
             )
         return _without_claim(vm)
     claim = vm.status.backup
@@ -70,11 +70,11 @@ def reason_to_wait(vm: Vm) -> str:
     """Return what a VM's backup has to wait for; empty if it can begin."""
     status = vm.status
     if status.backup is not None:
-        return f"{status.backup.operation} works on the VM's disks"
+        return f"{status.backup.operation} is using the VM's disks"
     if status.migration is not None:
-        return f"{status.migration.operation} migrates the VM"
+        return f"{status.migration.operation} is migrating the VM"
     if disks_change(vm):
         return "the VM's disks are being changed"
     if status.node is None or may_run_elsewhere(vm):
-        return "the VM's node is not settled"
+        return "the VM's node is not determined yet"
     return ""

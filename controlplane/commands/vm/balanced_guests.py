@@ -23,7 +23,7 @@ def check_balancer_may_move(vm: Vm) -> None:
     if not vm.spec.migration.rebalance:
         raise StateConflict(f"{vm.name!r} is marked with --no-rebalance")
     if vm.spec.migration.strict:
-        raise StateConflict(f"{vm.name!r} migrates strictly, which would hold its guest")
+        raise StateConflict(f"{vm.name!r} uses strict migration, which would pause its guest")
 
 
 def after_failed_move(status: VmStatus, error: Problem | None, now: datetime) -> VmStatus:
@@ -31,8 +31,8 @@ def after_failed_move(status: VmStatus, error: Problem | None, now: datetime) ->
     if error is None or error.code not in _OUTRUN:
         return status
     message = (
-        "the guest wrote faster than it could be copied; it runs on, and rebalancing leaves it "
-        "alone for a week"
+        "the guest changed its memory faster than it could be copied; it keeps running, and load "
+        "balancing skips it for a week"
     )
     busy = Condition(type=TOO_BUSY, status=True, reason=error.code, message=message, since=now)
     return with_condition(status, busy)

@@ -100,7 +100,7 @@ def unknown_model(model: str, nodes: Iterable[NodeCpu], pointer: str) -> FieldEr
     if not offered:
         return None
     message = (
-        f"no node offers guests the CPU model {model!r}; some offer {', '.join(sorted(offered))}"
+        f"no node supports the CPU model {model!r}; available models: {', '.join(sorted(offered))}"
     )
     return FieldError(pointer, "unknown_cpu_model", message)
 

@@ -56,7 +56,7 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
-        require_level(transaction, STORAGE_LEVEL, "a move of a disk")
+        require_level(transaction, STORAGE_LEVEL, "moving a disk")
         vm = transaction.vm(self.vm_id)
         disk = disk_of(vm, self.disk)
         if reasons := (*self._against_pool(transaction, vm, disk), *_against_vm(transaction, vm)):
@@ -95,7 +95,7 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         self, transaction: Transaction, vm: Vm, disk: DiskSpec
     ) -> Iterator[FieldError]:
         if self.pool == disk.pool:
-            yield FieldError("/pool", "same_pool", f"disk {disk.name!r} is in this pool already")
+            yield FieldError("/pool", "same_pool", f"disk {disk.name!r} is already in this pool")
             return
         if not may_use_pool(transaction, self.pool, vm.tenant):
             why = f"the VM's tenant may not use pool {self.pool!r}: ask an administrator"
@@ -107,7 +107,7 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
             usable = {pool for each in nodes for pool in _pools(each)} - {disk.pool}
             others = sorted(each for each in usable if may_use_pool(transaction, each, vm.tenant))
             lacks = "no node has a" if node is None else "the VM's node has no"
-            choice = f"choose one of {', '.join(others)}" if others else "there is no other one"
+            choice = f"choose one of {', '.join(others)}" if others else "there is no other pool"
             yield FieldError("/pool", "missing_pool", f"{lacks} pool {self.pool!r}: {choice}")
         if not _has_files_or_no_node(transaction, vm, disk):
             yield FieldError("", "never_ran", f"{vm.name!r} has not run yet: start it first")
@@ -150,11 +150,11 @@ def why_overtaken(vm: Vm, operation: Operation) -> str:
     """Return why the copies of a move must not become the disk's any more; empty if they may."""
     move = move_of(vm, operation)
     if move is None or vm.deleting or vm.status.node != journal_of(operation).node:
-        return "the VM has left its node meanwhile"
+        return "the VM has left its node in the meantime"
     names = files_with_snapshots(vm.id, vm.spec, vm.disks, move.disk)
     is_same = names[-1:] == (move.files[-1].original,) and set(names) <= move.names.keys()
     if not is_same or vm.disks.change >= move.change or vm.disks_before is not None:
-        return "the VM's disks have changed meanwhile"
+        return "the VM's disks have changed in the meantime"
     return ""
 
 
@@ -214,7 +214,9 @@ def _against_vm(transaction: Transaction, vm: Vm) -> Iterator[FieldError]:
         yield FieldError("", code, str(conflict))
     node = transaction.find(Node, vm.status.node or "")
     if vm.status.unproven is not None or (node is not None and node.is_off):
-        yield FieldError("", "node_unreachable", "the VM's node is away: wait until it is back")
+        yield FieldError(
+            "", "node_unreachable", "the VM's node is unreachable: wait until it is online"
+        )
 
 
 def _has_files_or_no_node(transaction: Transaction, vm: Vm, disk: DiskSpec) -> bool:

@@ -27,7 +27,7 @@ class RemoveDisk(Struct, frozen=True, kw_only=True, tag="remove_disk"):
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
-        require_level(transaction, TOPOLOGY_LEVEL, "the removal of a disk")
+        require_level(transaction, TOPOLOGY_LEVEL, "removing a disk")
         vm = changeable(transaction, self.vm_id)
         disk = disk_of(vm, self.disk)
         if reasons := _reasons_to_keep(vm, disk):
@@ -48,7 +48,7 @@ class RemoveDisk(Struct, frozen=True, kw_only=True, tag="remove_disk"):
 
 def _reasons_to_keep(vm: Vm, disk: DiskSpec) -> list[str]:
     if disk.volume is not None:
-        return ["it is a volume: detach it (novacron volume detach), then delete that"]
+        return ["it is a volume: detach it (novacron volume detach), then delete the volume"]
     if disk is vm.spec.disks[0]:
         return ["it is the first disk, from which the VM boots"]
     reasons = [
@@ -59,5 +59,5 @@ def _reasons_to_keep(vm: Vm, disk: DiskSpec) -> list[str]:
     if vm.protected:
         reasons.append(f"the VM is protected (novacron vm unprotect {vm.name})")
     if vm.status.node is None and may_have_disks(vm):
-        reasons.append("the VM is on no node that could delete the files: start it once")
+        reasons.append("the VM has no node that could delete the files: start it once")
     return reasons

@@ -64,7 +64,7 @@ class GrowDisk(Struct, frozen=True, kw_only=True, tag="grow_disk"):
         vm = changeable(transaction, self.vm_id)
         disk = disk_of(vm, self.disk)
         if self.size_gib <= disk.size_gib:
-            message = f"must be larger than the present {disk.size_gib} GiB: disks cannot shrink"
+            message = f"must be larger than the current {disk.size_gib} GiB: disks cannot shrink"
             raise ValidationFailed((FieldError("/size_gib", "too_small", message),))
         grown = replace(disk, size_gib=self.size_gib)
         disks = tuple(grown if each is disk else each for each in vm.spec.disks)
@@ -87,11 +87,11 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
             raise NotFound(f"there is no volume {self.volume_id}")
         if volume.restore:
             raise StateConflict(
-                f"{volume.restore} still restores volume {volume.name!r}: wait for that"
+                f"{volume.restore} is still restoring volume {volume.name!r}: wait for it to finish"
             )
         if volume.salvage is not None and volume.salvage.tops:
             raise StateConflict(
-                f"the node of volume {volume.name!r} was lost, and has not returned with it yet"
+                f"the node of volume {volume.name!r} was lost, and has not come back online yet"
             )
         if volume.vm is not None:
             holder = holder_name(transaction, volume.tenant, volume.vm)
@@ -176,8 +176,8 @@ class InsertCd(Struct, frozen=True, kw_only=True, tag="insert_cd"):
             raise StateConflict(f"{vm.name!r} has {CDROMS_MAX} CD drives, all full: eject a CD")
         elif is_running(vm):
             raise StateConflict(
-                f"{vm.name!r} has no empty CD drive, and can get one only while it is stopped: "
-                f"eject a CD, or stop the VM first (novacron vm shutdown {vm.name})"
+                f"{vm.name!r} has no empty CD drive, and must be stopped to add one: eject a CD, "
+                f"or stop the VM first (novacron vm shutdown {vm.name})"
             )
         else:
             drives.append(filled)
@@ -214,7 +214,7 @@ class EjectCd(Struct, frozen=True, kw_only=True, tag="eject_cd"):
 
 def changeable(transaction: Transaction, vm_id: str) -> Vm:
     """Return a VM after checking that its disks may be changed. Raises NotFound, StateConflict."""
-    require_level(transaction, IMAGES_LEVEL, "a change of a VM's disks")
+    require_level(transaction, IMAGES_LEVEL, "changing a VM's disks")
     vm = transaction.vm(vm_id)
     check_changeable(transaction, vm)
     return vm
@@ -232,16 +232,18 @@ def check_changeable(transaction: Transaction, vm: Vm) -> None:
     if why := data_elsewhere(vm):
         raise StateConflict(f"the disks of {vm.name!r} cannot be changed now: {why}")
     if migration_of(vm) is not None:
-        raise StateConflict(f"{vm.name!r} is being migrated: wait until the migration has ended")
+        raise StateConflict(f"{vm.name!r} is being migrated: wait until the migration has finished")
     # A node that is away for long may have nothing left but the VM's definition.
     if at := [left.node for left in vm.status.leftovers if left.disks or not left.empty]:
         names = ", ".join(sorted(transaction.node(node_id).name for node_id in at))
-        raise StateConflict(f"{vm.name!r} has left {names}, which has yet to clean up: wait for it")
+        raise StateConflict(
+            f"{vm.name!r} has left {names}, which has not cleaned up yet: wait for it"
+        )
     if tie := backup_tie(vm):
         raise StateConflict(f"the disks of {vm.name!r} cannot be changed now: {tie}")
     if disks_change(vm) and vm.status.node is not None:
         raise StateConflict(
-            f"the disks of {vm.name!r} are being changed: wait until that has ended"
+            f"the disks of {vm.name!r} are being changed: wait until the change has finished"
         )
 
 

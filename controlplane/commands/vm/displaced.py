@@ -107,23 +107,23 @@ class LocateVm(Struct, frozen=True, kw_only=True, tag="locate_vm"):
     def _check(self, transaction: Transaction, vm: Vm, node: Node) -> None:
         if not is_displaced(vm):
             raise StateConflict(
-                f"the node of {vm.name!r} is not in doubt: no other tool has migrated it"
+                f"the node of {vm.name!r} is already known: no other tool has migrated it"
             )
         if (claim := vm.status.migration) is not None:
             raise StateConflict(
-                f"{claim.operation} is to migrate {vm.name!r}: cancel it first (novacron op cancel "
-                f"{claim.operation})"
+                f"{claim.operation} is about to migrate {vm.name!r}: cancel it first (novacron op "
+                f"cancel {claim.operation})"
             )
         others = _other_nodes(transaction, vm)
         if node.id != vm.status.node and node.unreachable_since is not None and not node.is_off:
             raise StateConflict(
-                f"node {node.name!r} does not answer, so it is unknown whether {vm.name!r} runs "
-                "there: wait until it answers"
+                f"node {node.name!r} is unreachable, so it is unknown whether {vm.name!r} is "
+                "running there: wait until the node is online"
             )
         if vm.adoption is not None and node.id != vm.status.node and node not in others:
             raise StateConflict(
                 f"{vm.name!r} was adopted, and only its own node is known to have its definition: "
-                f"start its domain on {node.name!r} first (virsh start), or name its own node"
+                f"start its domain on {node.name!r} first (virsh start), or specify its own node"
             )
         active = [each.name for each in others if each.id != node.id]
         own = transaction.find(Node, vm.status.node or "")
@@ -132,9 +132,9 @@ class LocateVm(Struct, frozen=True, kw_only=True, tag="locate_vm"):
         if active:
             raise StateConflict(
                 f"the domain of {vm.name!r} was last seen running or paused on "
-                f"{' and '.join(active)}: wait until its migration has ended, then keep only the "
-                "guest with the newest data (virsh destroy, virsh resume); if a node there is off, "
-                "confirm that (novacron node confirm-off)"
+                f"{' and '.join(active)}: wait until its migration has finished, then keep only "
+                "the guest with the newest data (virsh destroy, virsh resume); if one of these "
+                "nodes is off, confirm that (novacron node confirm-off)"
             )
 
 

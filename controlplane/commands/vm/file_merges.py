@@ -48,8 +48,8 @@ def _check(transaction: Transaction, vm: Vm) -> None:
         )
     if not data_elsewhere(vm):
         raise StateConflict(
-            f"{refusal}: its disks are in NovaCron's own files. A file that another tool has just "
-            "made is noticed within 30 seconds"
+            f"{refusal}: its disks are in NovaCron's own files. A file just created by another "
+            "tool is detected within 30 seconds"
         )
     phase = vm_phase(vm)
     if phase not in (VmPhase.RUNNING, VmPhase.PAUSED):
@@ -61,7 +61,7 @@ def _check(transaction: Transaction, vm: Vm) -> None:
     if tie := backup_tie(vm):
         raise StateConflict(f"{refusal} now: {tie}")
     if vm.request is not None and vm.status.answered_request < vm.request.number:
-        raise StateConflict(f"{refusal} during its {vm.request.kind.value}: wait until that ends")
+        raise StateConflict(f"{refusal} during its {vm.request.kind.value}: wait for it to finish")
     node = transaction.node(vm.status.node or "")
     if node.inventory is None or not node.inventory.merges:
         raise StateConflict(f"{refusal}: upgrade the agent of its node {node.name} first")

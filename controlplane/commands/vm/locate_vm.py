@@ -81,7 +81,7 @@ def locate(seen: Sequence[ReportedDomain], recorded_generation: int) -> VmLocati
     if moving:
         return Undecided(f"it is being migrated, as reported by {_listed(moving)}")
     if len(running) > 1:
-        return Undecided(f"it runs more than once: on {_listed(running)}")
+        return Undecided(f"it is running on more than one node: {_listed(running)}")
     if running:
         return _running_one(running[0], paused, seen)
     if len(paused) > 1:
@@ -112,7 +112,7 @@ def _running_one(
         if each.sighting.end is not EndState.AWAY or each.generation > runs.generation
     ]
     if rivals:
-        return Undecided(f"it runs on {runs}, and is paused on {_listed(rivals)}")
+        return Undecided(f"it is running on {runs}, and is paused on {_listed(rivals)}")
     return Located(seen=runs, others=_others(runs, seen))
 
 

@@ -82,9 +82,9 @@ class MigrationQueue:
         if waiter is None:
             return ""
         if not self._answers(waiter.source):
-            return f"an answer of {self._name(waiter.source)}"
+            return f"a response from {self._name(waiter.source)}"
         if waiter.nodes == ():
-            return "an answer of a node"
+            return "a response from a node"
         if full := self.why_waits(waiter, None):
             return f"a slot: {full}"
         reasons = [self._describe_node(waiter, node) for node in waiter.nodes or ()]
@@ -92,7 +92,7 @@ class MigrationQueue:
 
     def _describe_node(self, waiter: Waiter, node_id: str) -> str:
         if not self._answers(node_id):
-            return f"an answer of {self._name(node_id)}"
+            return f"a response from {self._name(node_id)}"
         full = self.why_waits(waiter, node_id)
         return full and f"a slot on {self._name(node_id)}: {full}"
 

@@ -156,7 +156,7 @@ def _check_companion(transaction: Transaction, vm_id: str, vm: Vm) -> None:
         check_movable(transaction, companion)
     except StateConflict as conflict:
         raise StateConflict(
-            f"{vm.name!r} must run together with {companion.name!r}, and stays with it: {conflict}"
+            f"{vm.name!r} must run together with {companion.name!r}, so it cannot move: {conflict}"
         ) from conflict
 
 
@@ -184,7 +184,7 @@ def _check_free(transaction: Transaction, vm: Vm) -> StoppedMove | None:
         raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}")
     if not is_copied:
         return None
-    require_level(transaction, STORAGE_LEVEL, "the migration of a stopped VM with local disks")
+    require_level(transaction, STORAGE_LEVEL, "offline migration of a VM with local disks")
     return StoppedMove(
         generation=vm.status.generation,
         was_stopped=vm.spec.power is Power.STOPPED,
@@ -208,7 +208,7 @@ def check_movable(transaction: Transaction, vm: Vm) -> None:
         )
     if disks_change(vm):
         raise StateConflict(
-            f"the disks of {vm.name!r} are being changed: wait until that has ended"
+            f"the disks of {vm.name!r} are being changed: wait until the change has finished"
         )
     attempt = vm.status.attempt
     phase = vm_phase(vm)

@@ -355,7 +355,7 @@ def claimed(transaction: Transaction, operation: Operation) -> tuple[Vm, Migrati
     claim = vm.status.migration
     if claim is None or claim.operation != operation.id:
         raise StateConflict(
-            f"{operation.id} no longer migrates {vm.name!r}: another operation has claimed it"
+            f"{operation.id} is no longer migrating {vm.name!r}: another operation has claimed it"
         )
     return vm, claim
 

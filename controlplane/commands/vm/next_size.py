@@ -34,7 +34,7 @@ NodeCheck = Callable[[Transaction, Vm, str], None]
 
 
 class NextSizePatch(Struct, frozen=True, kw_only=True):
-    """A missing number comes from ``flavor``, else from the size that waits, else from the VM."""
+    """An omitted value comes from ``flavor``, then from the pending size, then from the VM."""
 
     vcpus: Vcpus | UnsetType = UNSET
     memory_mib: MemoryMib | UnsetType = UNSET

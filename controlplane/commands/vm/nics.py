@@ -111,7 +111,7 @@ def nic_index(vm: Vm, reference: str) -> int:
     if len(found) > 1:
         macs = ", ".join(ports[index].mac for index in found)
         raise StateConflict(
-            f"{vm.name!r} has {len(found)} NICs in {reference!r}: name one by its MAC ({macs})"
+            f"{vm.name!r} has {len(found)} NICs in {reference!r}: specify one by its MAC ({macs})"
         )
     return found[0]
 

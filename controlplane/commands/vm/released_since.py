@@ -35,9 +35,9 @@ def watch_released(
         status=False,
         reason="released",
         message=(
-            f"its domain on {place.node_name} was released after the backup from which the cluster "
-            f"was restored, and is libvirt's own: release the VM again (novacron vm release "
-            f"{vm.name}), or manage it (novacron vm manage {vm.name})"
+            f"its domain on {place.node_name} was released after the backup from which the "
+            "cluster was restored, and is no longer managed: release the VM again (novacron vm "
+            f"release {vm.name}), or manage it (novacron vm manage {vm.name})"
         ),
         since=transaction.now,
     )

@@ -113,15 +113,15 @@ def _blockers(transaction: Transaction, vm: Vm) -> Iterator[str]:
         yield tie
     if vm.old_self is not None:
         yield vm.old_self.why_held or (
-            "its import could still start its old guest: end that first (novacron import rm "
-            f"{vm.old_self.name})"
+            "its import could still start the source VM: remove the import first (novacron import "
+            f"rm {vm.old_self.name})"
         )
     if status.migration is not None:
-        yield f"{status.migration.operation} is migrating it: wait until that has ended"
+        yield f"{status.migration.operation} is migrating it: wait for it to finish"
     if status.leftovers:
         names = _listed(transaction.node(left.node).name for left in status.leftovers)
         yield (
-            f"files of it from before its migration are still on {names}: wait until they are "
+            f"its files from before a migration are still on {names}: wait until they are "
             "deleted, or remove a node that never returns (novacron node rm --lost)"
         )
     if vm.adoption is None:
@@ -138,11 +138,11 @@ def _blockers_of_created(transaction: Transaction, vm: Vm) -> Iterator[str]:
             f"NICs (novacron vm nic rm {vm.name} NETWORK), and start it again"
         )
     if phase in _IN_BETWEEN:
-        yield f"it is {phase.value}: wait until it runs or has stopped"
+        yield f"it is {phase.value}: wait until it is running or stopped"
     elif attempt is None or node is None or attempt.node != node.id:
         where = "it has never run" if node is None else f"it has not run on {node.name} yet"
         yield (
-            f"{where}, so no node has a domain of it: start it first (novacron vm start "
+            f"{where}, so no node has a domain for it: start it first (novacron vm start "
             f"{vm.name}), or delete it"
         )
     if node is not None and node.state is not NodeState.READY:
@@ -163,7 +163,7 @@ def _blockers_of_created(transaction: Transaction, vm: Vm) -> Iterator[str]:
         tied = (vm.status.backup, vm.status.migration)
         if all(claim is None or claim.operation != operation.id for claim in tied):
             yield (
-                f"{operation.id} ({operation.kind}) works on it: wait until that has ended "
+                f"{operation.id} ({operation.kind}) is in progress: wait for it to finish "
                 f"(novacron op wait {operation.id})"
             )
 
@@ -174,13 +174,13 @@ def _notes(records: Records, vm: Vm) -> Iterator[str]:
     starts = vm.adoption.autostart if vm.adoption is not None else _should_run(vm)
     yield (
         f"its domain {vm.domain_name} stays on {where} with its disks, and "
-        + ("libvirt starts it with its node" if starts else "nothing but virsh starts it")
+        + ("libvirt starts it with its node" if starts else "only virsh can start it")
     )
-    yield "NovaCron does not restart, migrate or back it up any more; its backups stay"
+    yield "NovaCron no longer restarts, migrates or backs it up; existing backups are kept"
     if vm.adoption is not None:
         return
     if vm.next_size is not None:
-        yield "it keeps its present size: its next size is dropped"
+        yield "it keeps its current size: the pending resize is discarded"
     if volumes := _listed(volume.name for volume in _volumes(records, vm)):
         yield f"its volumes ({volumes}) leave NovaCron with it, as disks of that domain"
     if snapshots := _listed(snapshot.name for snapshot in vm.disks.snapshots):
@@ -201,15 +201,18 @@ def _notes(records: Records, vm: Vm) -> Iterator[str]:
             yield f"the network {port.network} stays on {where}, and starts with it"
         if port.address is not None:
             address = bare_address(port.address)
-            yield f"it keeps {address} in network {port.network}, which no VM gets unasked"
+            yield (
+                f"it keeps {address} in network {port.network}, which is not assigned "
+                "automatically to other VMs"
+            )
     if vm.spec.devices:
         devices = _listed(device.name for device in vm.spec.devices)
-        yield f"it keeps its devices of {where} ({devices}): no VM can have them while it runs"
+        yield f"it keeps its devices on {where} ({devices}): no other VM can use them while it runs"
     changed = condition(vm, AS_RECORDED)
     if changed is not None:
         yield (
-            "its definition becomes as recorded, except for files that other tools have put over "
-            f"its disks: {changed.message}"
+            "its definition is reset to the recorded one, except for overlay files that other "
+            f"tools have added to its disks: {changed.message}"
         )
 
 

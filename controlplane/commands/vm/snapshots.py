@@ -107,14 +107,14 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
         attempt = vm.status.attempt
         if attempt is not None and attempt.state is not AttemptState.ENDED:
             raise StateConflict(
-                f"{vm.name!r} is running, or may be: stop it first (novacron vm stop {vm.name})"
+                f"{vm.name!r} is or may be running: stop it first (novacron vm stop {vm.name})"
             )
         now = files_of(vm.id, vm.spec, vm.disks)
         saved, present = ({file.disk for file in files} for files in (snapshot.files, now))
         if saved != present and not (snapshot.replaced and saved < present):
             raise StateConflict(
-                f"{vm.name!r} has other disks than when {snapshot.name!r} was taken: attach or "
-                "detach volumes until they match"
+                f"{vm.name!r} has different disks than when {snapshot.name!r} was taken: attach "
+                "or detach volumes until they match"
             )
         state = with_new_overlays(vm, with_invalid_bitmaps(vm.disks), snapshot.files)
         # A restore of some disks has left the others alone.

@@ -45,10 +45,10 @@ def why_superseded(vm: Vm, operation: Operation) -> str:
     """
     journal, move = journals_of(operation)
     if stopped_move_of(vm) != operation.id or vm.status.node != journal.source:
-        return "the VM has left its node meanwhile"
+        return "the VM has left its node in the meantime"
     starts = move.was_stopped and vm.spec.power is not Power.STOPPED
     if starts or vm.status.generation != move.generation or not is_stopped(vm):
-        return "the VM was started meanwhile, and stays where it was: migrate it again"
+        return "the VM was started in the meantime, so it was not moved: migrate it again"
     return ""
 
 

@@ -43,7 +43,7 @@ class RebindVm(Struct, frozen=True, kw_only=True):
     def decide(self, transaction: Transaction) -> None:
         vm, node = transaction.vm(self.vm_id), transaction.node(self.node_id)
         if vm.spec.power is Power.STOPPED:
-            raise StateConflict(f"{vm.name!r} no longer waits for {node.name!r}")
+            raise StateConflict(f"{vm.name!r} is no longer waiting for {node.name!r}")
         rebind(transaction, vm, node, self.new_node_id, self.why, self.by, self.check)
 
 
@@ -58,7 +58,7 @@ def rebind(
 ) -> None:
     """Bind a stopped VM to another node. Raises StateConflict as ``RebindVm``."""
     if vm.status.node != node.id or not is_stopped(vm):
-        raise StateConflict(f"{vm.name!r} is no longer at rest on {node.name!r}")
+        raise StateConflict(f"{vm.name!r} is no longer stopped on {node.name!r}")
     if why_not := reason_to_stay(vm, node, transaction.now):
         raise StateConflict(f"{vm.name!r} cannot leave {node.name!r}: {why_not}")
     check_recovered(transaction, vm)
@@ -97,7 +97,7 @@ def note_rebound(
 def reason_to_stay(vm: Vm, node: Node, now: datetime) -> str:
     """Return why a stopped VM cannot leave its node at present; empty if it can."""
     if may_run_elsewhere(vm):
-        return "an earlier node may still run it"
+        return "a previous node may still be running it"
     if tie := tie_to_node(vm, node, now):
         return tie
     if node.unreachable_since is None or node.is_off or is_proven_stopped(vm):
@@ -108,9 +108,9 @@ def reason_to_stay(vm: Vm, node: Node, now: datetime) -> str:
 def may_start_late(node: Node) -> str:
     """Return why a VM waits for a node that cannot be asked, and may not have let it go."""
     if node.libvirt_down_since is not None and node.state is NodeState.READY:
-        return f"libvirt may still start it there: look at {node.name} (systemctl status libvirtd)"
+        return f"libvirt may still start it there: check {node.name} (systemctl status libvirtd)"
     return (
-        f"{node.name} does not answer, and may still start it: if the machine is off, confirm that "
+        f"{node.name} is unreachable, and may still start it: if the machine is off, confirm that "
         f"(novacron node confirm-off {node.name})"
     )
 

@@ -124,7 +124,7 @@ def port_of(
         if nic.address is not None:
             message = (
                 f"network {nic.network!r} cannot assign addresses, because it has no record with "
-                "a subnet: an administrator creates one (novacron network create)"
+                "a subnet: an administrator can create one (novacron network create)"
             )
             faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
         return Port(network=nic.network, mac=mac)

@@ -63,8 +63,8 @@ class SpecPatch(Struct, frozen=True, kw_only=True):
 class VmPatch(Struct, frozen=True, kw_only=True):
     """Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted.
 
-    ``next_size`` holds from the VM's next start on, and may be set while it runs. Null takes it
-    back, and so does a size in ``spec``.
+    ``next_size`` applies at the VM's next start, and may be set while it runs. Null cancels it, and
+    so does a size in ``spec``.
     """
 
     name: Name | UnsetType = UNSET
@@ -92,7 +92,7 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         if vm.deleting:
             raise StateConflict(f"{vm.name!r} is being deleted")
         if self.patch.next_size:
-            require_level(transaction, STORAGE_LEVEL, "a size for the next start")
+            require_level(transaction, STORAGE_LEVEL, "resizing at the next start")
             _check_not_adopted(vm, "size")
         changed, faults = patched(transaction, vm, self.patch)
         if faults:
@@ -100,10 +100,10 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         if changed == vm:
             return vm.id
         if changed.name != vm.name:
-            require_level(transaction, HARDWARE_LEVEL, "another name of a VM")
+            require_level(transaction, HARDWARE_LEVEL, "renaming a VM")
             check_name_free(transaction, vm.tenant, changed.name)
         if is_resized(vm, merged(vm, VmPatch(spec=self.patch.spec))):
-            require_level(transaction, HARDWARE_LEVEL, "another size of a VM")
+            require_level(transaction, HARDWARE_LEVEL, "resizing a VM")
             _check_resizable(transaction, vm)
         if changed.spec.hardware != vm.spec.hardware:
             check_redefinable(transaction, vm, "hardware")
@@ -114,14 +114,14 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         if claim is not None and for_nodes != vm.spec.migration:
             raise StateConflict(
                 f"the migration settings of {vm.name!r} cannot be changed while {claim.operation} "
-                "migrates it: wait until it has ended, or cancel it (novacron op cancel "
+                "is migrating it: wait for it to finish, or cancel it (novacron op cancel "
                 f"{claim.operation})"
             )
         check_spec(transaction, changed.spec)
         if changed.protected:
-            require_level(transaction, IMAGES_LEVEL, "the protection of a VM")
+            require_level(transaction, IMAGES_LEVEL, "VM deletion protection")
         if changed.description:
-            require_level(transaction, HARDWARE_LEVEL, "the description of a VM")
+            require_level(transaction, HARDWARE_LEVEL, "a VM description")
         transaction.audit("vm.change", vm.id, self.by, vm.tenant)
         transaction.event(
             "vm.changed", vm.id, self.by, tenant=vm.tenant, changed=_parts(vm, changed)
@@ -178,7 +178,7 @@ def _check_resizable(transaction: Transaction, vm: Vm) -> None:
     except StateConflict as refusal:
         if not has_level(transaction, STORAGE_LEVEL):
             raise
-        later = "or give it the size from its next start on (novacron vm set --next-start)"
+        later = "or resize it at its next start (novacron vm set --next-start)"
         raise StateConflict(f"{refusal}, {later}") from None
 
 
@@ -198,7 +198,9 @@ def check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
     if vm.status.unproven is not None:
         raise StateConflict(f"{refusal}: {unknown_node(vm)}")
     if vm.status.migration is not None or may_run_elsewhere(vm):
-        raise StateConflict(f"{refusal} while it is being migrated: wait until that has ended")
+        raise StateConflict(
+            f"{refusal} while it is being migrated: wait until the migration has finished"
+        )
     phase = vm_phase(vm)
     if phase is VmPhase.STOPPING:
         raise StateConflict(f"{refusal} while it is stopping: wait until it has stopped")
@@ -210,7 +212,7 @@ def check_redefinable(transaction: Transaction, vm: Vm, what: str) -> None:
     if operations := transaction.operations_on(vm.id):
         first = operations[0]
         raise StateConflict(
-            f"{refusal} while {first.id} ({first.kind}) works on it: wait until that has ended "
+            f"{refusal} while {first.id} ({first.kind}) is in progress: wait for it to finish "
             f"(novacron op wait {first.id})"
         )
 
@@ -226,8 +228,8 @@ def uneven_sockets(spec: VmSpec, pointer: str = "/spec/sockets") -> Iterator[Fie
     """Yield an error unless every socket gets the same number of cores."""
     if spec.sockets and spec.vcpus % spec.sockets:
         message = (
-            f"{spec.vcpus} vCPUs cannot be divided evenly among {spec.sockets} sockets: choose a "
-            "multiple of the sockets as vCPUs, or fewer sockets"
+            f"{spec.vcpus} vCPUs cannot be divided evenly among {spec.sockets} sockets: make the "
+            "vCPU count a multiple of the socket count, or use fewer sockets"
         )
         yield FieldError(pointer, "not_allowed", message)
 

@@ -99,7 +99,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
         check_name_free(transaction, self.tenant, self.name)
         check_spec(transaction, self.spec)
         if self.description:
-            require_level(transaction, HARDWARE_LEVEL, "the description of a VM")
+            require_level(transaction, HARDWARE_LEVEL, "a VM description")
         flavor = _still_there(transaction, Flavor, self.flavor, "/flavor")
         _still_there(transaction, Template, self.template, "/template")
         vm_id = transaction.new_id("vm")
@@ -132,7 +132,7 @@ def check_name_free(transaction: Transaction, tenant: str, name: str) -> None:
     """Raise NameTaken if a VM of the tenant has the name."""
     existing = transaction.vm_by_name(tenant, name)
     if existing is not None:
-        gone = "a VM that is being deleted: try again when that has ended"
+        gone = "a VM that is being deleted: try again when the deletion has finished"
         holder = gone if existing.deleting else "another VM"
         raise NameTaken(f"the name {name!r} is taken by {holder}")
 
@@ -202,8 +202,8 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
         )
         if meant and vm.request is not None and not _replaces(kind, vm.request.kind):
             raise StateConflict(
-                f"a {vm.request.kind.value} of {vm.name!r} is already running: wait until it has "
-                "ended"
+                f"a {vm.request.kind.value} of {vm.name!r} is already in progress: wait for it to "
+                "finish"
             )
         return GuestRequest(
             number=vm.request_number + 1,
@@ -268,6 +268,6 @@ def _delete_copies(transaction: Transaction, vm: Vm, operation_id: str) -> None:
     series = transaction.standby_series_of(vm.id)
     operation = transaction.find(Operation, operation_id)
     if operation is not None and usable_copies(series):
-        note = "the copies of its standby are deleted with it"
+        note = "its standby copies are deleted with it"
         transaction.put(replace(operation, notes=(*operation.notes, note)))
     retire(transaction, series)

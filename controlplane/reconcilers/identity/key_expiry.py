@@ -11,7 +11,7 @@ LEADER = Author("leader")
 
 
 class WatchKeyEnds:
-    name = "ends of API keys"
+    name = "API key expiry"
     period_s = 60.0
 
     def __init__(self, term: TermParts) -> None:

@@ -18,7 +18,7 @@ AT_ONCE_MAX = 100
 
 
 class RecordKeyUses:
-    name = "uses of API keys"
+    name = "API key usage"
     period_s = 60.0
 
     def __init__(self, uses: KeyUses, state: ClusterState, execute: Execute) -> None:

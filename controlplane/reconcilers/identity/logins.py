@@ -31,7 +31,7 @@ class RotateSigningKeys:
 
 
 class ForgetOldLogins:
-    name = "sessions that are over"
+    name = "expired sessions"
     period_s = 60.0
 
     def __init__(self, term: TermParts) -> None:

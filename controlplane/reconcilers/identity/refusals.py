@@ -35,4 +35,4 @@ class WriteRefusals:
             await self._execute(RecordRefusals(refusals=refusals))
         except (Unavailable, StoreError) as error:
             self._refusals.put_back(refusals)
-            log.info("refused attempts are recorded a minute later: %s", error)
+            log.info("refused attempts will be recorded a minute later: %s", error)

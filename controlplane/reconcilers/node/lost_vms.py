@@ -153,7 +153,7 @@ class RestartLostVms:
             reasons = [refusal.why for (vm_id, _), refusal in refusals.items() if vm_id == vm.id]
             why = "; ".join((planned.placement.reason(), *reasons))
             self._unplaced[vm.id] = self._term.clock.now() + REFUSAL_TTL
-            await self._record_reason(vm, lost, f"no other node can run it at present: {why}")
+            await self._record_reason(vm, lost, f"no other node can run it right now: {why}")
             return
         if needs_standby(vm, lost):
             await self._start_from_standby(vm)

@@ -9,7 +9,7 @@ from controlplane.reconcilers.term_parts import TermParts
 class EndCooldowns:
     """Runs on a timer only, and seldom: the balancer reads the condition's age by itself."""
 
-    name = "rests of busy guests"
+    name = "cooldowns of busy guests"
     period_s = 600.0
 
     def __init__(self, term: TermParts) -> None:

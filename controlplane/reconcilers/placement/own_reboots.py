@@ -28,7 +28,7 @@ TRIALS_AT_ONCE_MAX = 50
 class ArmReboots:
     """Rechecks a VM as soon as it changes; each pass picks up node, capacity and etcd changes."""
 
-    name = "own reboots"
+    name = "guest reboots"
     period_s = 1.0
 
     def __init__(self, term: TermParts, capacity: Capacity) -> None:

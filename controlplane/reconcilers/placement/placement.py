@@ -199,7 +199,7 @@ class PlaceVms:
         """Return the command that records why a VM waits, and log a new reason."""
         note, known = _note_of(vm, placement), condition(vm, PLACED)
         if known is None or known.message != note.message:
-            log.info("%s waits for a node: %s", vm.name, note.message, extra=self._about(vm))
+            log.info("%s is waiting for a node: %s", vm.name, note.message, extra=self._about(vm))
         return note
 
     def _about(self, vm: Vm) -> dict[str, str]:

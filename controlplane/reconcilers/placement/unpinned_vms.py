@@ -140,7 +140,7 @@ class SeekOtherNodes:
     def _why_not_here(self, vm: Vm, node: Node, now: datetime) -> str:
         """Return why a VM should start elsewhere if it can, although it fits on its node."""
         if node.state is not NodeState.READY:
-            return f"{node.name} does not answer"
+            return f"{node.name} is unreachable"
         if node.faults:
             return f"{node.name} cannot run guests ({'; '.join(one.why for one in node.faults)})"
         if node.id in nodes_that_failed(vm, now):
@@ -157,7 +157,7 @@ class SeekOtherNodes:
             self._term.state, vm, cold_request(vm, node, stays=True), node
         ).rules
         message = None if ruled is None else ruled.messages.get(node.id)
-        return f"a rule keeps it from {node.name} ({message})" if message else ""
+        return f"a rule excludes {node.name} ({message})" if message else ""
 
     async def _seek(self, wanted: list[_Wanted], now: datetime) -> None:
         """Plan other nodes for VMs, ask all of them at once, and bind the VMs."""
@@ -183,7 +183,7 @@ class SeekOtherNodes:
         if new_node is None:
             whys = [why for (vm_id, _), (why, _) in self._refusals.items() if vm_id == vm.id]
             why = "; ".join((found.placement.reason(), *whys))
-            why = f"no other node can run it at present: {why}"
+            why = f"no other node can run it right now: {why}"
             await self._give_up(wanted, why, is_stuck=is_stuck)
             return
         if why := await refusal_of(
@@ -260,7 +260,7 @@ def _why_it_waits(wanted: _Wanted, now: datetime) -> str:
     if node.unreachable_since is None:
         return ""
     if vm.spec.ha.on_node_loss is not NodeLoss.RESTART:
-        return "it is to wait for its node (ha.on_node_loss)"
+        return "it is set to wait for its node (ha.on_node_loss)"
     return "" if is_proven_stopped(vm) else may_start_late(node)
 
 
@@ -274,7 +274,7 @@ def _plan(
         if not why:
             own = ruled(each.vm, cold_request(each.vm, each.node, stays=True))
             reasons = reasons_against(planner.snapshot, own, each.node.id)
-            why = f"{each.node.name} cannot take it ({'; '.join(one.lasting for one in reasons)})"
+            why = f"{each.node.name} cannot host it ({'; '.join(one.lasting for one in reasons)})"
             if not reasons:
                 _put_back(planner, loads, held)
                 found.append(_Found(Placement(None, {}), stays=True))

@@ -15,7 +15,7 @@ class ImageTask(enum.Enum):
     IMPORT = "fetch it from its source"
     COPY = "fetch it from another replica"
     REPORT_PRESENT = "report that it is here"
-    REPORT_ABSENT = "report that it is not here any more"
+    REPORT_ABSENT = "report that it is no longer here"
     CLEAR = "delete its other content"
 
 

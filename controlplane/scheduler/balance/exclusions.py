@@ -31,63 +31,64 @@ _UNEVEN = frozenset({PlacementPolicy.PACK, PlacementPolicy.FIT, PlacementPolicy.
 
 # Each sentence fits one VM and many.
 WORDS: dict[StayReason, str] = {
-    StayReason.NOT_WORTH_IT: "a move would bring too little",
+    StayReason.NOT_WORTH_IT: "a move would not improve the balance enough",
     StayReason.OPTED_OUT: (
-        "marked with --no-rebalance (novacron vm set NAME --rebalance takes that back)"
+        "marked with --no-rebalance (novacron vm set NAME --rebalance reverts this)"
     ),
     StayReason.STRICT: (
-        "spec.migration.strict holds the guest for more than a second in a move, so only novacron "
-        "vm migrate and drains move it"
+        "spec.migration.strict pauses the guest for more than a second during a migration, so "
+        "only novacron vm migrate and drains move it"
     ),
     StayReason.NOT_RUNNING: "not running; only running and paused guests are moved",
     StayReason.DEVICES: (
-        "a device of the node is in use, whose state cannot be copied; such a VM moves only while "
-        "it is stopped (novacron vm migrate NAME)"
+        "uses a passthrough device, whose state cannot be copied; such a VM moves only while it "
+        "is stopped (novacron vm migrate NAME)"
     ),
     StayReason.TIED: (
-        "only watched, or tied to the node by an adopted domain (novacron vm show NAME says how)"
+        "only watched, or tied to the node by an adopted domain (novacron vm show NAME has the "
+        "details)"
     ),
     StayReason.TOGETHER: (
-        "must run together with another VM of the node (novacron vm migrate NAME moves them all)"
+        "must run together with another VM on the node (novacron vm migrate NAME moves them all)"
     ),
     StayReason.AT_WORK: (
-        "a backup, a migration or a change is under way: try again when it has ended "
+        "a backup, a migration or a change is in progress: try again when it has finished "
         "(novacron op ls)"
     ),
     StayReason.LOCAL_DISKS: "local disks would have to be copied (--copy-disks allows that)",
     StayReason.POLICY: (
         "placed under the policy pack, fit or keep-empty, which fills some nodes on purpose; "
-        "spread and load allow moves that even out"
+        "spread and load allow load balancing"
     ),
     StayReason.TOO_BUSY: (
-        "the guest wrote to its memory too fast to be moved, and rests for a week (novacron vm "
-        "migrate NAME tries sooner)"
+        "the guest wrote to its memory too fast to be moved, and is skipped for a week (novacron "
+        "vm migrate NAME tries sooner)"
     ),
     StayReason.RESTING: (
-        "started or moved within a day; only a run on request moves such a VM (novacron cluster "
+        "started or moved in the last day; only a manual run moves such a VM (novacron cluster "
         "rebalance)"
     ),
     StayReason.EMULATED: (
-        "emulated, and QEMU now and then loses memory of such a guest in a move; only a run on "
-        "request moves it (novacron cluster rebalance)"
+        "emulated, and QEMU occasionally corrupts the memory of such a guest during migration; "
+        "only a manual run moves it (novacron cluster rebalance)"
     ),
     StayReason.NO_FIGURES: (
-        "the use of CPUs is not known: the VM is too new, or the replica with its figures is away"
+        "CPU usage is unknown: the VM is too new, or the replica with its metrics is unreachable"
     ),
     StayReason.NODE_AWAY: (
-        "on a node that is silent, cordoned or cannot run guests (novacron node ls); novacron node "
-        "drain empties a cordoned one"
+        "on a node that is unreachable, cordoned or cannot run guests (novacron node ls); "
+        "novacron node drain empties a cordoned one"
     ),
     StayReason.NO_OTHER_NODE: (
-        "no other node has the room and meets the rules, except perhaps that of the standby copies "
-        "(novacron vm migrate NAME --dry-run says why)"
+        "no other node has the capacity and meets the rules, except perhaps the one with its "
+        "standby copies (novacron vm migrate NAME --dry-run shows why)"
     ),
     StayReason.SPARE_CAPACITY: (
-        "a move would use capacity that the VMs of a failed node need (novacron cluster rebalance "
+        "a move would use capacity needed for HA failover (novacron cluster rebalance "
         "--use-spare-capacity allows that)"
     ),
-    StayReason.LEFT_OUT: f"a run makes at most {MOVES_MAX} moves: rebalance again after it",
-    StayReason.NOT_ASKED: "no move is needed for what this run was asked to do",
+    StayReason.LEFT_OUT: f"a run makes at most {MOVES_MAX} moves: rebalance again afterwards",
+    StayReason.NOT_ASKED: "no move is needed for the goal of this run",
 }
 
 

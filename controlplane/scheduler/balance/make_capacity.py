@@ -85,7 +85,7 @@ def plan_capacity(situation: Situation) -> CapacityPlan:
     """
     vm = next((each for each in situation.vms if each.id == situation.order.for_vm), None)
     if vm is None or not waits_for_capacity(vm, situation.nodes.get(vm.status.node or "")):
-        return CapacityPlan(why_not="the VM does not wait for room")
+        return CapacityPlan(why_not="the VM is not waiting for capacity")
     return _Search(situation, vm).best()
 
 
@@ -109,7 +109,9 @@ class _Search:
     def best(self) -> CapacityPlan:
         targets = sorted(self._targets(), key=lambda each: (each.lacks, self._row_of[each.node]))
         if not targets:
-            return CapacityPlan(why_not="no node would take the VM if other VMs left it")
+            return CapacityPlan(
+                why_not="no node could host the VM, even after moving other VMs away"
+            )
         plans = self._plans(targets)
         if not plans:
             return CapacityPlan(why_not=_no_moves(self._situation))
@@ -257,7 +259,7 @@ class _Search:
                 self._cannot_lose = self._count_losses(self._planner, situation.vms)
             if after > self._cannot_lose:
                 return (
-                    "after the moves that make room, fewer nodes could be lost than now; "
+                    "the moves that free capacity would reduce failover capacity; "
                     "--use-spare-capacity allows that"
                 )
         if self._own is not None or planner.snapshot.settings.spare_nodes is not SpareNodes.REFUSE:
@@ -275,7 +277,10 @@ class _Search:
 
 
 def _no_moves(situation: Situation) -> str:
-    why = "no moves were found that make room: too few VMs may move, or they fit on no other node"
+    why = (
+        "no moves were found that free enough capacity: too few VMs may move, or they fit on no "
+        "other node"
+    )
     hint = "; --copy-disks lets VMs with local disks move"
     return why if situation.order.copy_disks else why + hint
 

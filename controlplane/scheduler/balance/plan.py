@@ -19,16 +19,14 @@ from controlplane.scheduler.balance.spare_capacity import SpareCheck
 from shared.journals.rebalancing import MOVES_MAX, MovePurpose
 from shared.model import Vm
 
-ONLY_MEMORY = "Only memory counts: there is less than a day of figures on the use of CPUs."
+ONLY_MEMORY = "Only memory is considered: there is less than a day of CPU usage data."
 KEEPS_SPARE_CAPACITY = (
-    "Some moves are not made, since fewer nodes could be lost after them (novacron capacity show)."
+    "Some moves are skipped because they would reduce failover capacity (novacron capacity show)."
 )
 REPAIRS_COST_SPARE_CAPACITY = (
-    "After the repairs, fewer nodes can be lost than now (novacron capacity show)."
+    "Fixing the rule violations reduces failover capacity (novacron capacity show)."
 )
-USES_SPARE_CAPACITY = (
-    "After these moves, fewer nodes can be lost than now (novacron capacity show)."
-)
+USES_SPARE_CAPACITY = "These moves reduce failover capacity (novacron capacity show)."
 # The notes that say what a plan costs; a run repeats them.
 WARNINGS = (REPAIRS_COST_SPARE_CAPACITY, USES_SPARE_CAPACITY)
 
@@ -188,11 +186,11 @@ def _notes_on_figures(draft: Draft, purpose: MovePurpose) -> Iterator[str]:
     moments = draft.situation.moments
     if moments.unanswered:
         names = ", ".join(moments.unanswered)
-        yield f"Figures on the use of CPUs are missing, since these replicas are away: {names}."
+        yield f"CPU usage data is missing because these replicas are unreachable: {names}."
     if not has_cpu_figures(draft.situation):
-        yield "Only memory counts." if moments.unanswered else ONLY_MEMORY
+        yield "Only memory is considered." if moments.unanswered else ONLY_MEMORY
     elif unknown := sum(vm.id not in moments.cpus for vm in draft.vms):
         yield (
-            f"VMs without figures on their use of CPUs ({unknown}) stay, and are taken to be as "
-            "busy as the others."
+            f"VMs without CPU usage data ({unknown}) are not moved, and are assumed to be as busy "
+            "as the others."
         )

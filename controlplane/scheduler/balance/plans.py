@@ -72,7 +72,9 @@ class StayReason(enum.StrEnum):
 
 
 class Staying(Struct, frozen=True, kw_only=True):
-    """``count`` VMs stay for one reason; ``message`` says it in words, and ``vms`` names a few."""
+    """``count`` VMs are not moved for the same reason; ``message`` explains it, and ``vms`` names a
+    few.
+    """
 
     reason: StayReason
     message: str
@@ -81,9 +83,10 @@ class Staying(Struct, frozen=True, kw_only=True):
 
 
 class NodeBalance(Struct, frozen=True, kw_only=True):
-    """A node's promised memory, and its CPUs at their busiest, as parts of what it has.
+    """A node's allocated memory and peak CPU usage, as fractions of its capacity.
 
-    The CPUs are None without figures. ``takes_part`` is False for a silent or cordoned node.
+    CPU values are null without metrics. ``takes_part`` is false for an unreachable or cordoned
+    node.
     """
 
     node: str

@@ -40,14 +40,14 @@ def why_dropped(situation: Situation, move: PlannedMove) -> str:
     if why := why_excluded(situation, vm, move.purpose):
         return WORDS[why]
     if destination is None or not takes_part(destination):
-        return "its destination was removed, is silent or cordoned, or cannot run guests"
+        return "its destination was removed, is unreachable or cordoned, or cannot run guests"
     if destination.id in situation.copies_on.get(vm.id, ()):
         return "its destination stores the VM's standby copies"
     request = situation.ruled(vm, situation.move_request(vm))
     if not_tolerated(destination.taints, request.tolerations, avoid=True):
-        return "its destination has a taint by which the VM should avoid it"
+        return "its destination has a taint that the VM should avoid"
     if move.purpose is MovePurpose.REPAIR and not broken_rule(situation.planner, vm, request):
-        return "the VM breaks no rule any more"
+        return "the VM no longer violates a rule"
     return _why_unfit(situation, vm, request, move) or _why_useless(situation, vm, move)
 
 
@@ -74,7 +74,7 @@ def _why_unfit(situation: Situation, vm: Vm, request: PlacementRequest, move: Pl
             nodes, soft = planner.nodes(request), move.purpose is not MovePurpose.REPAIR
             allowed = GroupRules(situation.vms).allowed_nodes(planner, vm, nodes, soft=soft)
             is_allowed = (allowed & nodes.are((move.destination,))).any()
-            return "" if is_allowed else "the rules about its groups would be followed less"
+            return "" if is_allowed else "it would satisfy its affinity rules less well"
     finally:
         for loads in admitted:
             planner.take_away(loads)
@@ -82,7 +82,7 @@ def _why_unfit(situation: Situation, vm: Vm, request: PlacementRequest, move: Pl
 
 def _why_useless(situation: Situation, vm: Vm, move: PlannedMove) -> str:
     if move.purpose is MovePurpose.EVEN and _least_gain(situation, move) <= TINY:
-        return "it would no longer make the cluster more even"
+        return "it would no longer improve the balance"
     if move.purpose is MovePurpose.RELIEF:
         known, most = recent_use(situation)
         views = situation.planner.snapshot.nodes

@@ -20,7 +20,7 @@ def bound_elsewhere(
     where = request.bound_to if holder is None else f"node {holder.name}"
     shared = frozenset[str]() if holder is None else holder.shared_pools
     has_files = any(pool not in shared for pool in request.disks_in)
-    what = "the VM's disks are on" if has_files else "the VM starts again on"
+    what = "the VM's disks are on" if has_files else "the VM restarts on"
     return Reason(ReasonCode.BOUND_ELSEWHERE, f"{what} {where}")
 
 
@@ -39,8 +39,8 @@ def left_behind(
         return None
     return Reason(
         ReasonCode.LEFT_BEHIND,
-        "the node still has files of the VM from an earlier stay: wait until it has deleted them, "
-        "or delete the volumes that were salvaged there",
+        "the node still has leftover files of the VM: wait until it has deleted them, or delete "
+        "the volumes that were salvaged there",
     )
 
 
@@ -82,8 +82,8 @@ def cpu(request: PlacementRequest, node: NodeView, context: PlacementContext) ->
     return Reason(
         ReasonCode.INSUFFICIENT_CPU,
         f"the VM needs {request.vcpus} vCPUs, but only {max(node.free_vcpus, 0)} of "
-        f"{node.vcpus_limit} are free ({node.cpus} CPUs, {overcommit:g} vCPUs for each)"
-        f"{_held_note(node, context)}",
+        f"{node.vcpus_limit} are free ({node.cpus} CPUs, {overcommit:g} vCPUs per "
+        f"CPU){_held_note(node, context)}",
         request.vcpus,
         node.free_vcpus,
         "vCPUs",
@@ -92,7 +92,7 @@ def cpu(request: PlacementRequest, node: NodeView, context: PlacementContext) ->
 
 def _held_note(node: NodeView, context: PlacementContext) -> str:
     is_held = node.id in context.snapshot.held_loads()
-    return ", while a rebalancing holds room there for another VM" if is_held else ""
+    return ", while a rebalancing reserves capacity there for another VM" if is_held else ""
 
 
 def disk_space(
@@ -109,8 +109,10 @@ def disk_space(
         return Reason(
             ReasonCode.INSUFFICIENT_DISK,
             node.pools[name].fault
-            or f"the VM needs {needed_gib} GiB in {which} {name}, but only {free_gib:.1f} of "
-            f"{node.pools[name].capacity_gib:.1f} GiB are not promised to other VMs",
+            or (
+                f"the VM needs {needed_gib} GiB in {which} {name}, but only {free_gib:.1f} of "
+                f"{node.pools[name].capacity_gib:.1f} GiB are unallocated"
+            ),
             needed_gib,
             free_gib,
             "GiB",

@@ -23,7 +23,7 @@ def devices(request: PlacementRequest, node: NodeView, context: PlacementContext
             else f"only {free:g} of {found.capacity / DEVICE:g} are free"
         )
         if found is not None and found.faults:
-            has += f"; guests cannot have {'; '.join(found.faults)}"
+            has += f"; guests cannot use {'; '.join(found.faults)}"
         return Reason(
             ReasonCode.INSUFFICIENT_DEVICES,
             f"the VM needs {needed:g} of device {name}, but {has}",

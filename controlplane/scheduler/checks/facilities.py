@@ -36,8 +36,8 @@ def subnets(request: PlacementRequest, node: NodeView, context: PlacementContext
         used = clashing(subnet, node.subnets, is_there=is_there)
         if used is not None:
             message = (
-                f"network {network} ({subnet}) overlaps with {used.subnet}, which the node uses "
-                f"already ({used.user})"
+                f"network {network} ({subnet}) overlaps with {used.subnet}, which the node "
+                f"already uses ({used.user})"
             )
             return Reason(ReasonCode.SUBNET_IN_USE, message)
     return None
@@ -61,7 +61,7 @@ def overlay_networks(
     elif node.ovn.fault:
         message = f"the node cannot connect guests to overlay networks: {node.ovn.fault}"
     elif node.is_ovn_behind:
-        message = "the node does not take in changes of overlay networks"
+        message = "the node is not applying overlay network changes"
     else:
         return None
     return Reason(ReasonCode.MISSING_NETWORK, message)
@@ -97,4 +97,4 @@ def cpu_model(
         wanted = context.snapshot.cpu.model_on(node.labels)
     if offers(wanted, node.virtualization, node.cpu.models):
         return None
-    return Reason(ReasonCode.CPU_MODEL, f"the node cannot offer the CPU model {wanted}")
+    return Reason(ReasonCode.CPU_MODEL, f"the node does not support the CPU model {wanted}")

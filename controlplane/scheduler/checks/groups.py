@@ -21,11 +21,11 @@ def affinity(request: PlacementRequest, node: NodeView, context: PlacementContex
             continue
         elsewhere = context.snapshot.group_members.get(group, 0)
         if elsewhere:
-            where = "nodes" if rule.label is None else f"nodes, with another {rule.label}"
+            where = "nodes" if rule.label is None else f"nodes, with a different {rule.label}"
             vms = "VM is" if elsewhere == 1 else f"{elsewhere} VMs are"
             return Reason(
                 ReasonCode.AFFINITY,
-                f"the VM must run beside group {rule.group}, whose {vms} on other {where}",
+                f"the VM must run together with group {rule.group}, whose {vms} on other {where}",
             )
     return None
 
@@ -96,5 +96,5 @@ def _uneven(rule: GroupRule, members: int, least: int, node: NodeView) -> Reason
     return Reason(
         ReasonCode.MAX_SKEW,
         f"{where} would have {members + 1} VMs of group {rule.group}, {members + 1 - least} more "
-        f"than the emptiest place that could take the VM; at most {rule.max_skew} are allowed",
+        f"than the emptiest location that could host the VM; at most {rule.max_skew} are allowed",
     )

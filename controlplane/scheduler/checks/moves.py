@@ -19,14 +19,14 @@ def can_migrate(
     if not move.able:
         return Reason(
             ReasonCode.CANNOT_MIGRATE,
-            "the VM's present node has an agent too old for migrations: upgrade it",
+            "the agent on the VM's current node is too old for migrations: upgrade it",
         )
     if node.migration is None:
         return Reason(
-            ReasonCode.CANNOT_MIGRATE, "the node has an agent too old for migrations: upgrade it"
+            ReasonCode.CANNOT_MIGRATE, "the node's agent is too old for migrations: upgrade it"
         )
     if node.migration.tls is not move.tls:
-        which = "this node's" if move.tls else "the VM's present node's"
+        which = "this node's" if move.tls else "the source node's"
         return Reason(
             ReasonCode.CANNOT_MIGRATE, f"{which} QEMU has no certificates to encrypt migrations"
         )
@@ -55,18 +55,21 @@ def same_cpu(request: PlacementRequest, node: NodeView, context: PlacementContex
         return None
     if ours.vendor and theirs.vendor and ours.vendor != theirs.vendor:
         return Reason(
-            ReasonCode.OTHER_CPU, f"the VM runs on a CPU of {ours.vendor}, not of {theirs.vendor}"
+            ReasonCode.OTHER_CPU, f"the VM runs on a CPU from {ours.vendor}, not {theirs.vendor}"
         )
     if move.cpu == PASSTHROUGH:
         if (ours.model, set(ours.flags)) == (theirs.model, set(theirs.flags)):
             return None
         return Reason(
             ReasonCode.OTHER_CPU,
-            "the VM uses its node's exact CPU (host-passthrough), and this node has another one",
+            "the VM uses its node's exact CPU (host-passthrough), and this node has a different "
+            "one",
         )
     if offers(move.cpu, node.virtualization, theirs.models):
         return None
-    return Reason(ReasonCode.CPU_MODEL, f"the VM's CPU is {move.cpu}, which the node cannot offer")
+    return Reason(
+        ReasonCode.CPU_MODEL, f"the VM's CPU is {move.cpu}, which the node does not support"
+    )
 
 
 def qemu_version(

@@ -103,7 +103,7 @@ def node_labels(
     refusals = (refusal(rule, node.labels) for rule in request.node_rules)
     faults += [each for each in refusals if each is not None]
     faults += [
-        f"the node has no label {label}, by which an affinity rule of the VM tells nodes apart"
+        f"the node has no label {label}, which an affinity rule of the VM uses to group nodes"
         for label in domain_labels(request)
         if label not in node.labels
     ]

@@ -16,8 +16,8 @@ CERTIFICATE_WARNING = timedelta(days=30)
 _ALARM_CODES = {"NOSPACE": FindingCode.ETCD_FULL, "CORRUPT": FindingCode.ETCD_CORRUPT}
 _REPAIR = "novacron cluster repair-store"
 _COMPARE = (
-    "the members' data differ: find the odd one (etcdctl endpoint hashkv --cluster), stop etcd "
-    "there, run the playbook replace_etcd_member, then etcdctl alarm disarm"
+    "the members' data differs: find the inconsistent member (etcdctl endpoint hashkv --cluster), "
+    "stop etcd there, run the playbook replace_etcd_member, then etcdctl alarm disarm"
 )
 
 
@@ -27,12 +27,12 @@ def check_control_plane(cluster: ClusterView) -> Iterator[Issue]:
         yield Issue(
             code=FindingCode.NO_LEADER,
             name="leader",
-            detail="no replica leads",
+            detail="there is no leader",
             remedy="check the replicas' logs and etcd's members",
             verdict=FindingVerdict.FAILED,
         )
     else:
-        detail = f"{cluster.leader.replica} leads"
+        detail = f"{cluster.leader.replica} is the leader"
         yield Issue(
             code=FindingCode.LEADER, name="leader", detail=detail, verdict=FindingVerdict.WELL
         )
@@ -59,12 +59,15 @@ def _releases(cluster: ClusterView) -> Issue:
             name="releases",
             detail="; ".join(("the upgrade is not finalized", *blockers[:NAMES_MAX])),
             remedy=(
-                "upgrade what novacron cluster status names"
+                "upgrade the components that novacron cluster status lists"
                 if blockers
-                else "novacron cluster finalize-upgrade, once you are sure to keep the new release"
+                else (
+                    "novacron cluster finalize-upgrade, once you have decided to keep the new "
+                    "release"
+                )
             ),
         )
-    running = f"{counted(len(cluster.replicas), 'replica')} of {', '.join(versions)}"
+    running = f"{counted(len(cluster.replicas), 'replica')} running {', '.join(versions)}"
     return Issue(
         code=FindingCode.RELEASES, name="releases", detail=running, verdict=FindingVerdict.WELL
     )
@@ -76,7 +79,7 @@ def _etcd(cluster: ClusterView) -> Iterator[Issue]:
         yield Issue(
             code=FindingCode.ETCD_UNREACHABLE,
             name="etcd",
-            detail="no member answers this replica",
+            detail="no member responds to this replica",
             remedy="see its log (journalctl -u novacron-controlplane), and those of etcd",
             verdict=FindingVerdict.FAILED,
         )
@@ -88,7 +91,7 @@ def _etcd(cluster: ClusterView) -> Iterator[Issue]:
                 code=FindingCode.ETCD_MEMBER_UNREACHABLE,
                 id=member.id,
                 name=name,
-                detail=member.problem or "does not answer",
+                detail=member.problem or "does not respond",
                 remedy="restart it",
                 verdict=FindingVerdict.FAILED,
             )
@@ -107,11 +110,11 @@ def _etcd(cluster: ClusterView) -> Iterator[Issue]:
             code=FindingCode.ETCD_SHORT_OF_ROOM,
             name="etcd",
             detail=f"{cluster.store.detail}: no VM can be created",
-            remedy=f"{_REPAIR}; if that does not suffice, give etcd a larger quota",
+            remedy=f"{_REPAIR}; if that is not enough, give etcd a larger quota",
         )
     elif is_well:
         reached = counted(sum(member.reachable for member in cluster.members), "member")
-        detail = f"{reached} reached; {cluster.store.detail}"
+        detail = f"{reached} reachable; {cluster.store.detail}"
         yield Issue(code=FindingCode.ETCD, name="etcd", detail=detail, verdict=FindingVerdict.WELL)
 
 
@@ -123,12 +126,12 @@ def _restore(cluster: ClusterView) -> Iterator[Issue]:
         code=FindingCode.RESTORE_WAITS,
         name="restore",
         detail=(
-            f"no VM is started, placed or moved until {some(restore.waits_for) or 'all nodes'} "
-            "reported their VMs"
+            "no VM is started, placed or moved until VM reports arrive from "
+            f"{some(restore.waits_for) or 'all nodes'}"
         ),
         remedy=(
-            "start these nodes; if one never returns: novacron node confirm-off NODE, once it is "
-            "certain that it is off"
+            "start these nodes; if one never returns: novacron node confirm-off NODE, once you "
+            "are sure that it is off"
         ),
         verdict=FindingVerdict.FAILED,
         since=restore.at,

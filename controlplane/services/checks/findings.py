@@ -106,7 +106,7 @@ def _check_vms(vms: Iterable[VmAndNode], now: datetime, *, sees_nodes: bool) -> 
         count += 1
         well += not found and is_as_wanted(vm, node)
     if well:
-        detail = f"{well} of {count} {'is' if well == 1 else 'are'} as wanted"
+        detail = f"{well} of {count} {'is' if well == 1 else 'are'} in the desired state"
         yield Issue(code=FindingCode.VMS, name="VMs", detail=detail, verdict=FindingVerdict.WELL)
 
 
@@ -174,8 +174,8 @@ async def _losses(context: Context, principal: Principal) -> list[Issue]:
             kind="node",
             id=loss.node.id,
             name=loss.node.name,
-            detail="the other nodes have no room for all VMs of it",
-            own=f": {counted(count, 'VM')} would have no place",
+            detail="the other nodes lack the capacity to restart all of its VMs",
+            own=f": {counted(count, 'VM')} could not restart",
             remedy="add a node, or stop VMs: see novacron capacity show",
         )
         for loss, count in lacking

@@ -12,7 +12,7 @@ from controlplane.services.issue import Issue, minute
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.records.identity import ServiceAccount
 
-_REPLACE = "give it to the programs, then delete the old one (novacron api-key ls, then rm ID)"
+_REPLACE = "update your clients, then delete the old one (novacron api-key ls, then rm ID)"
 
 
 def check_key_ends(
@@ -36,19 +36,22 @@ def check_key_ends(
 
 def _problem(end: KeyEnd, now: datetime) -> tuple[FindingCode, str]:
     if not end.stops and end.at > now:
-        return FindingCode.API_KEY_ENDS, "is in use, and ends within a week"
+        return FindingCode.API_KEY_ENDS, "is in use, and expires within a week"
     if not end.stops:
-        return FindingCode.API_KEY_ENDED, "was in use, and has ended"
+        return FindingCode.API_KEY_ENDED, "was in use, and has expired"
     if end.at > now:
-        return FindingCode.API_KEY_STOPS, "is in use, and stops within a week without a sign-on"
-    cause = "its provider was deleted" if end.known_at is None else "the last sign-on is too old"
-    return FindingCode.API_KEY_STOPPED, f"was in use, and has stopped: {cause}"
+        return (
+            FindingCode.API_KEY_STOPS,
+            "is in use, and will be suspended within a week without an SSO login",
+        )
+    cause = "its provider was deleted" if end.known_at is None else "the last SSO login is too old"
+    return FindingCode.API_KEY_STOPPED, f"was in use, and is suspended: {cause}"
 
 
 def _remedy(end: KeyEnd, *, is_own: bool) -> str:
     """Return what to do. A caller's own keys have their own text, and so their own finding."""
     if end.owner is None:
-        return f"make another token (novacron init --new-admin-token), {_REPLACE}"
+        return f"create another token (novacron init --new-admin-token), {_REPLACE}"
     if isinstance(end.owner, ServiceAccount):
         create = "novacron api-key create NAME --service-account ACCOUNT"
         return f"create another key ({create}), {_REPLACE}"
@@ -56,9 +59,9 @@ def _remedy(end: KeyEnd, *, is_own: bool) -> str:
         who = "create" if is_own else "have its owner create"
         return f"{who} another key (novacron api-key create NAME), {_REPLACE}"
     if end.known_at is None:
-        return f"create a key of a service account, {_REPLACE}"
-    who = "sign on" if is_own else "have its owner sign on"
+        return f"create a key for a service account, {_REPLACE}"
+    who = "log in" if is_own else "have its owner log in"
     return (
-        f"{who} again, in the console or with novacron login --provider PROVIDER; keys of service "
-        "accounts need no sign-on"
+        f"{who} again through SSO, in the console or with novacron login --provider PROVIDER; "
+        "service account keys need no SSO login"
     )

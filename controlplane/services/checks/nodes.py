@@ -56,21 +56,21 @@ def _connection(state: ClusterState, node: Node) -> Iterator[Issue]:
             node,
             FindingCode.NODE_OFF,
             "is off",
-            f"switch it on again, or remove it for good: novacron node rm --lost {NAME}",
+            f"power it on again, or remove it permanently: novacron node rm --lost {NAME}",
             since=node.off.at,
         )
         return
     hold = hold_on(state, node)
     vms = len(state.vm_ids_on(node.id))
     own = (
-        "" if node.left_at is None else "; its agent was stopped in order",
-        f"; {counted(vms, 'VM')} there may run on" if vms else "",
-        "" if hold is None else f"; it is not switched off: {hold.why}",
+        "" if node.left_at is None else "; its agent was stopped cleanly",
+        f"; {counted(vms, 'VM')} there may still be running" if vms else "",
+        "" if hold is None else f"; it is not fenced: {hold.why}",
     )
     yield _issue(
         node,
         FindingCode.NODE_SILENT,
-        "is silent",
+        "is unreachable",
         f"run novacron-agent doctor and journalctl -u novacron-agent on {NAME}",
         own="".join(own),
         verdict=FindingVerdict.FAILED,
@@ -85,13 +85,13 @@ def _faults(state: ClusterState, node: Node) -> Iterator[Issue]:
         code = FindingCode.NODE_STARTS_NO_GUESTS
         if fault.kind is NodeFaultKind.LIBVIRT_SILENT:
             code = FindingCode.NODE_LIBVIRT_SILENT
-            remedy = f"systemctl restart libvirtd on {NAME}: guests run on meanwhile"
+            remedy = f"systemctl restart libvirtd on {NAME}: guests keep running"
             if vms := len(state.vm_ids_on(node.id)):
-                own = f"; {counted(vms, 'VM')} there may run on"
+                own = f"; {counted(vms, 'VM')} there may still be running"
         yield _issue(
             node,
             code,
-            f"gets no new VMs: {fault.why}",
+            f"accepts no new VMs: {fault.why}",
             remedy,
             own=own,
             verdict=FindingVerdict.FAILED,
@@ -117,7 +117,8 @@ def _guests(node: Node, versions: Collection[str]) -> Iterator[Issue]:
             node,
             FindingCode.POOL_UNUSABLE,
             fault,
-            f"VMs that need it wait; check df and mount on {NAME}, and the server's export",
+            f"VMs that need the pool cannot start; check df and mount on {NAME}, and the server's "
+            "export",
             verdict=FindingVerdict.FAILED,
         )
     version = inventory.versions.agent
@@ -144,13 +145,15 @@ def _copies(node: Node) -> Iterator[Issue]:
     if inventory is None or not loses_writes(inventory.versions.qemu):
         return
     has_own = any(not pool.shared for pool in inventory.pools)
-    harm = ", but cannot when a VM with local disks migrates from there" if has_own else ""
+    harm = (
+        ", but cannot do so when a VM with local disks migrates from this node" if has_own else ""
+    )
     yield _issue(
         node,
         FindingCode.QEMU_LOSES_WRITES,
-        f"has QEMU {inventory.versions.qemu}, whose copies of disks may lack what the guest writes "
-        f"in the first moment. NovaCron pauses a guest for that moment when its disk moves{harm}",
-        f"update QEMU there to {FIXED_RELEASES}; VMs that run already need a stop and a start",
+        f"has QEMU {inventory.versions.qemu}, which can lose guest writes at the start of a disk "
+        f"copy. NovaCron briefly pauses the guest to prevent this when a disk moves{harm}",
+        f"update QEMU there to {FIXED_RELEASES}; then stop and start the running VMs",
     )
 
 
@@ -160,7 +163,8 @@ def _fencing(node: Node) -> Iterator[Issue]:
         yield _issue(
             node,
             FindingCode.NODE_WITHOUT_POWER,
-            "cannot be fenced without power devices: after a failure, VMs there wait for a person",
+            "cannot be fenced without power devices: after a failure, HA restart needs manual "
+            "confirmation",
             f"novacron node power set {NAME} (see docs/node-loss.md)",
         )
         return
@@ -176,8 +180,8 @@ def _fencing(node: Node) -> Iterator[Issue]:
         yield _issue(
             node,
             FindingCode.POWER_OF_ANOTHER,
-            "cannot be fenced: a power device says that it is off, but its agent is connected, so "
-            "the device's address or plug is wrong, or the node does not need it",
+            "cannot be fenced: a power device reports it as off, but its agent is connected, so "
+            "the device's address or plug is wrong, or the node does not depend on it",
             f"novacron node power set {NAME}, with the right address and plug",
             own=f": {wrong}",
             since=min(answer.since for answer in power.answers if not answer.is_on),
@@ -186,7 +190,7 @@ def _fencing(node: Node) -> Iterator[Issue]:
         yield _issue(
             node,
             FindingCode.POWER_UNPROVEN,
-            "no test has shown that the power devices switch this node and no other",
+            "the power devices are untested, so they might control the wrong machine",
             f"novacron node power test --off {NAME}, once it is empty",
         )
 
@@ -227,7 +231,7 @@ def check_admissions(
         if not admission.approved:
             yield issue(
                 code=FindingCode.NODE_WAITS_FOR_APPROVAL,
-                detail="waits for approval",
+                detail="is pending approval",
                 remedy=f"novacron node approve {NAME}",
                 since=admission.created_at,
             )
@@ -255,7 +259,7 @@ def check_admissions(
     if fine:
         yield Issue(
             code=FindingCode.NODE_CERTIFICATES,
-            name="nodes' certificates",
+            name="node certificates",
             detail=f"{fine} {'is' if fine == 1 else 'are'} valid and renewed in time",
             verdict=FindingVerdict.WELL,
         )
@@ -313,7 +317,7 @@ def check_cpu_models(settings: SettingsView) -> Iterator[Issue]:
             code=FindingCode.CPU_MODEL_LACKING,
             name="CPU model",
             detail=(
-                f"{some(settings.cpu_lacking)} cannot provide {model}: no VM is placed there or "
+                f"{some(settings.cpu_lacking)} cannot provide {model}: no VM can be placed or "
                 "migrated there"
             ),
             remedy=(
@@ -331,7 +335,7 @@ def check_cpu_models(settings: SettingsView) -> Iterator[Issue]:
                 f"{settings.cpu_baseline_without} to {best}"
             ),
             remedy=(
-                "give a VM that needs more its own model (--cpu MODEL), or a group of nodes "
+                "set a newer model for a single VM (--cpu MODEL) or for a group of nodes "
                 "(novacron cluster settings --cpu-group LABEL=VALUE:MODEL)"
             ),
         )

@@ -33,7 +33,7 @@ def check_operation(state: ClusterState, operation: Operation) -> Issue | None:
         kind=kind,
         id=operation.target,
         name=name,
-        detail=f"{operation.kind} has not succeeded{why}",
+        detail=f"{operation.kind} did not succeed{why}",
         remedy=f"novacron op ls --state failed --target {NAME}, then try again",
         since=operation.updated_at,
     )

@@ -18,13 +18,13 @@ def check_placement_rules(rules: PlacementRules, vms: Iterable[Vm]) -> Iterator[
     for blocking in rules.blocking_rules(vm for vm in vms if not is_deleted(vm)):
         names = some(vm.name for vm in blocking.vms)
         why = blocking.message.removeprefix(f"placement rule {blocking.rule.name}: ")
-        whose = f" to {counted(len(blocking.vms), 'VM')} ({names})" if blocking.vms else ""
+        whose = f" for {counted(len(blocking.vms), 'VM')} ({names})" if blocking.vms else ""
         yield Issue(
             code=FindingCode.PLACEMENT_RULE_BARS_ALL,
             kind="placement-rule",
             id=blocking.rule.id,
             name=blocking.rule.name,
-            detail=f"refuses every node{whose}: {why}",
+            detail=f"rejects every node{whose}: {why}",
             remedy=f"novacron placement-rule show {NAME}; try another expression with novacron "
             "placement-rule check, and replace the rule",
         )

@@ -26,9 +26,11 @@ def check_untrusted_proxies(context: Context) -> Iterator[Issue]:
     yield Issue(
         code=FindingCode.PROXY_NOT_TRUSTED,
         name="proxies",
-        detail=f"replica {context.replica} got requests with X-Forwarded-For from {some(missing)}, "
-        "and ignores the header: all clients of such a proxy have its address, for audit records, "
-        "API keys and limits",
+        detail=(
+            f"replica {context.replica} received requests with X-Forwarded-For from "
+            f"{some(missing)}, and ignores the header: audit records, API keys and rate limits "
+            "see the proxy's address instead of the client's"
+        ),
         remedy=f"if it is your proxy: novacron cluster settings{options} (docs/proxy.md)",
     )
 
@@ -53,7 +55,10 @@ def check_keys_at_proxies(context: Context, principal: Principal) -> Iterator[Is
                 kind="api-key",
                 id=key.id,
                 name=f"{key.name or key.id} of {owner_name(context, key)}",
-                detail="allows the address of a trusted proxy, whose clients have their own",
+                detail=(
+                    "allows the address of a trusted proxy, but requests through the proxy use "
+                    "the client's address"
+                ),
                 own=f": {some(bound)}",
                 remedy="create a key with the client's own address (novacron api-key create), "
                 "then delete the old one",

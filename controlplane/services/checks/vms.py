@@ -40,9 +40,9 @@ _CODES = {
     ON_ITS_NODE: FindingCode.VM_DISPLACED,
     AS_RECORDED: FindingCode.VM_CHANGED_OUTSIDE,
 }
-_DETAILS = {RECOVERED: "nobody knows yet on which node it runs, since the cluster was restored"}
+_DETAILS = {RECOVERED: "its node is not known yet after the cluster restore"}
 _REMEDIES = {
-    CONNECTED: "it is connected by itself once that is mended; see docs/networks.md",
+    CONNECTED: "it is connected automatically once the cause is fixed; see docs/networks.md",
     PLACED: f"novacron vm explain {NAME} shows what each node lacks",
     LOCATED: f"novacron vm show {NAME}",
     RECOVERED: f"novacron vm show {NAME}; see docs/backup.md",
@@ -90,7 +90,7 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         )
     elif not sees_nodes and (loss := node_loss(vm, node)):
         since = None if node is None else node.unreachable_since
-        remedy = "ask those who run the cluster"
+        remedy = "ask a cluster administrator"
         yield _issue(vm, FindingCode.VM_NODE_SILENT, loss, remedy, FindingVerdict.WARNING, since)
 
 
@@ -194,7 +194,7 @@ def _crash(vm: Vm, now: datetime) -> Issue | None:
     ):
         return None
     times = f" {status.crashes} times in a row" if status.crashes > 1 else ""
-    end = ", and is not to be restarted" if stays_down else ""
+    end = ", and automatic restart is disabled" if stays_down else ""
     why = "" if status.fault is None else f": {status.fault.detail or status.fault.title}"
     return _issue(
         vm,

@@ -40,8 +40,8 @@ NAMES_SHOWN_MAX = 100
 
 
 class Check(Struct, frozen=True, kw_only=True):
-    """One condition of readiness. ``needed``: without it the replica is not ready; other checks
-    only inform.
+    """One condition of readiness. ``needed``: without it the replica is not ready; other checks are
+    informational.
     """
 
     name: str
@@ -169,7 +169,7 @@ def readiness(context: Context) -> Readiness:
             name="leader",
             ok=bool(leadership.term),
             detail=(
-                f"{leadership.replica} leads"
+                f"{leadership.replica} is the leader"
                 if leadership.term
                 else leadership.problem or "no leader is known"
             ),

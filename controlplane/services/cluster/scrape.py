@@ -30,7 +30,7 @@ _recent: WeakKeyDictionary[ClusterState, TtlCache[tuple[bytes, ...]]] = WeakKeyD
 
 
 class TargetGroup(Struct, frozen=True, kw_only=True):
-    """Targets as Prometheus' HTTP service discovery wants them; ``labels`` are added to them."""
+    """Targets in Prometheus' HTTP service discovery format; ``labels`` are added to them."""
 
     targets: tuple[str, ...]
     labels: dict[str, str]

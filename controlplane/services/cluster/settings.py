@@ -46,10 +46,10 @@ class RestartView(Struct, frozen=True, kw_only=True):
 
 
 class LimitView(Struct, frozen=True, kw_only=True):
-    """One limit: ``name`` is its path in a change, ``reason`` says what it is for.
+    """One setting: ``name`` is its path in a patch, and ``reason`` describes it.
 
-    ``choices``: the values of one that has only a few. ``is_list``: a change gives it as a list of
-    texts, which ``value`` and ``default`` join with commas.
+    ``choices``: the allowed values of an enumeration. ``is_list``: a patch sets it as a list of
+    strings, which ``value`` and ``default`` join with commas.
     """
 
     name: str
@@ -63,12 +63,13 @@ class LimitView(Struct, frozen=True, kw_only=True):
 class SettingsView(Struct, frozen=True, kw_only=True):
     """``cpu_model`` is the CPU model of guests from their next start; empty means qemu64.
 
-    ``cpu_baseline`` is the best model that all nodes have at present. Without the nodes in
+    ``cpu_baseline`` is the best model that all nodes currently support. Without the nodes in
     ``cpu_lowered_by`` it would be ``cpu_baseline_without``; ``cpu_lacking`` are the nodes that
     cannot offer ``cpu_model``. ``restarts`` lists the first of ``restart_count`` VMs.
-    ``limit_groups``: other limits of ``scheduler`` on some nodes, where the first that fits counts.
-    ``public_url`` is the cell's one name, or empty. ``X-Forwarded-For`` counts from the addresses
-    and subnets in ``trusted_proxies``. Tenants' webhooks may lead to ``webhook_hosts``.
+    ``limit_groups``: other limits of ``scheduler`` on some nodes, where the first match applies.
+    ``public_url`` is the cluster's public URL, or empty. ``X-Forwarded-For`` is trusted from the
+    addresses and subnets in ``trusted_proxies``. Tenants' webhooks may connect to
+    ``webhook_hosts``.
     """
 
     cpu_model: str

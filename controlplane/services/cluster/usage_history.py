@@ -60,7 +60,7 @@ def begin_of(since: str, now: datetime, retention: timedelta = RETENTION) -> dat
         message = "must be a time span such as 90m, 1h or 7d, or a date such as 2026-12-01T08:00Z"
         raise ValidationFailed((FieldError("/since", "bad_format", message),)) from None
     if begin >= now:
-        message = f"must be before now, which is {now:%Y-%m-%dT%H:%M:%SZ}"
+        message = f"must be in the past; the current time is {now:%Y-%m-%dT%H:%M:%SZ}"
         raise ValidationFailed((FieldError("/since", "too_large", message),))
     return max(begin, now - retention)
 

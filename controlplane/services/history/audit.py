@@ -42,8 +42,8 @@ class AuditFault(Struct, frozen=True):
 class AuditVerification(Struct, frozen=True, kw_only=True):
     """The result of a check of this replica's audit records, in the ``seq`` range that they cover.
 
-    ``complete``: no fault was found in ``checked`` records. ``chain`` is the last link: whoever has
-    noted it can later prove that nothing before it has changed.
+    ``complete``: no problem was found in ``checked`` records. ``chain`` is the last hash: record it
+    to prove later that nothing before it has changed.
     """
 
     complete: bool
@@ -229,7 +229,7 @@ class _Verification:
         for record in page.records:
             if record.seq > self._last:
                 if record.seq > self._context.state.last_seq:
-                    self._check.fault(record.seq, "it was added: etcd has never held it")
+                    self._check.fault(record.seq, "it was inserted: it never existed in etcd")
                 continue
             cached = self._recent.pop(record.seq, record)
             if cached != record:
@@ -247,5 +247,5 @@ class _Verification:
                 self._check.fault(
                     restart.previous,
                     f"the restore at {restart.seq} continued after it, but it is missing or was "
-                    "changed",
+                    "modified",
                 )

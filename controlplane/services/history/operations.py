@@ -218,7 +218,7 @@ def narrowed_operation(principal: Principal, view: OperationView) -> OperationVi
         return view
     others = (error for error in view.error.errors if not error.pointer.startswith(_NODES))
     counted = (
-        FieldError("/nodes", code, f"is the reason of {count} node{'s' if count > 1 else ''}")
+        FieldError("/nodes", code, f"applies to {count} node{'s' if count > 1 else ''}")
         for code, count in counts.items()
     )
     return replace(view, error=replace(view.error, errors=(*others, *counted)))

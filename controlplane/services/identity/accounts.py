@@ -51,7 +51,7 @@ from shared.text.names import Name, OneLine, Reference
 
 
 class LoginOrder(Struct, frozen=True, kw_only=True):
-    """Who somebody is at an identity provider; a sign-on without a role names the ``subject``."""
+    """A user's identity at a provider; an SSO login without a role reports the ``subject``."""
 
     provider: Reference
     subject: Text
@@ -75,8 +75,8 @@ class NewServiceAccount(Struct, frozen=True, kw_only=True):
 
 
 class AccountPatch(Struct, frozen=True, kw_only=True):
-    """``disabled``: the account's sessions end, and its API keys and trusts stop until it is
-    enabled again.
+    """``disabled``: the account's sessions end, and its API keys and trusts are suspended until it
+    is enabled again.
     """
 
     description: OneLine | None = None
@@ -98,7 +98,7 @@ class RoleOrder(Struct, frozen=True, kw_only=True):
 
 
 class RoleEnd(Struct, frozen=True, kw_only=True):
-    """The end of an account's role in a ``tenant`` or, without one, in the whole cluster."""
+    """Revokes an account's role in a ``tenant`` or, without one, in the whole cluster."""
 
     tenant: Reference | None = None
 
@@ -114,8 +114,8 @@ class RoleView(Struct, frozen=True, kw_only=True):
 class UserView(Struct, frozen=True, kw_only=True):
     """``second_factor``: a one-time password is needed besides the password.
 
-    ``roles`` were given by hand, ``group_roles`` follow from the groups of the last sign-ons. Where
-    there are several, the strongest counts.
+    ``roles`` were granted directly, ``group_roles`` follow from the groups of the last SSO logins.
+    Where there are several, the strongest applies.
     """
 
     id: str
@@ -160,7 +160,7 @@ class ServiceAccountList(Struct, frozen=True, kw_only=True):
 class TenantMemberView(Struct, frozen=True, kw_only=True):
     """An account with a role in a tenant; ``kind`` is ``user`` or ``service-account``.
 
-    ``by_group``: the role is that of a provider's group, and was not given by hand.
+    ``by_group``: the role comes from a provider's group, and was not granted directly.
     """
 
     id: str
@@ -299,7 +299,7 @@ async def list_members(
     """
     tenant = find_seen(context, principal, TENANTS, reference).record.id
     if not principal.sees_cell and principal.scope.tenant != tenant:
-        raise Forbidden(f"{principal.name} administers another tenant: name it with --tenant")
+        raise Forbidden(f"{principal.name} administers another tenant: specify it with --tenant")
     here = walk(context.state, query.cursor, "tenant-members", tenant)
     found = [
         TenantMemberView(
@@ -365,7 +365,7 @@ def _login_of(context: Context, principal: Principal, order: LoginOrder) -> Prov
     require_sign_on(context.state)
     provider = find_named(context, IdentityProvider, "identity provider", order.provider).record
     if provider.kind is ProviderKind.PROGRAMS:
-        fault = FieldError("/login/provider", "not_allowed", "serves programs only")
+        fault = FieldError("/login/provider", "not_allowed", "is only for service accounts")
         raise ValidationFailed((fault,))
     # Whoever sets this user's password has the roles of their groups after the first sign-on.
     check_not_above(principal, strongest({}, provider.rules))
@@ -388,7 +388,7 @@ def tenant_to_change(context: Context, principal: Principal, reference: str | No
     if Permission.CLUSTER_WRITE in principal.permissions:
         return tenant
     if principal.scope.tenant != tenant:
-        raise Forbidden(f"{principal.name} administers another tenant: name it with --tenant")
+        raise Forbidden(f"{principal.name} administers another tenant: specify it with --tenant")
     return tenant
 
 
@@ -464,6 +464,6 @@ SERVICE_ACCOUNTS = ResourceKind(
     delete=lambda program_id, by: DeleteAccount(account_id=program_id, by=by),
     deletes="Delete a service account; its API keys stop working",
     create=create_service_account,
-    creates="Create a service account: a program that uses the API",
+    creates="Create a service account for scripts and other API clients",
     narrowed=_narrowed,
 )

@@ -56,7 +56,7 @@ async def create_api_key(context: Context, principal: Principal, new: NewApiKey)
     Raises Forbidden for a key that could do more than the caller, NotFound, ValidationFailed,
     NameTaken, Conflict, UpgradeUnfinished.
     """
-    require_level(context.state, HARDWARE_LEVEL, "API keys of accounts")
+    require_level(context.state, HARDWARE_LEVEL, "account API keys")
     check_name(new.name)
     account = _account(context, principal, new.service_account)
     addresses, faults = _subnets(new.addresses)
@@ -152,7 +152,7 @@ def _account(context: Context, principal: Principal, service_account: str | None
         return find_item(context, principal, SERVICE_ACCOUNTS, service_account).record
     own = account_of(context.state, principal.account)
     if own is None:
-        message = "is required: a token of novacron init has no account of its own"
+        message = "is required: a token from novacron init has no account of its own"
         raise ValidationFailed((FieldError("/service_account", "missing", message),))
     return own
 
@@ -172,7 +172,7 @@ def _tenant(
         found = context.state.named(Tenant, wanted)
         if found is None or not {found.id, WHOLE_CLUSTER} & roles.keys():
             # The same for a tenant of others and for none.
-            raise NotFound(f"{account.name} has no role in a tenant {shown(wanted)}")
+            raise NotFound(f"{account.name} has no role in tenant {shown(wanted)}")
         return found.id
     if WHOLE_CLUSTER in roles:
         return ""
@@ -182,7 +182,7 @@ def _tenant(
         return next(iter(roles))
     if not roles and isinstance(account, ServiceAccount):
         return account.tenant
-    message = "is required: name a tenant in which you have a role"
+    message = "is required: specify a tenant in which you have a role"
     raise ValidationFailed((FieldError("/tenant", "missing", message),))
 
 
@@ -216,8 +216,8 @@ def _check_grant(
         if excess:
             place = "the whole cluster" if where == WHOLE_CLUSTER else "a tenant"
             raise Forbidden(
-                f"the key could do more than {principal.name} in {place}, such as "
-                f"{min(excess)}: name fewer scopes, or use an account with a lesser role"
+                f"the key would have more permissions than {principal.name} in {place}, such as "
+                f"{min(excess)}: specify fewer scopes, or use an account with a lower role"
             )
 
 
@@ -229,9 +229,13 @@ def _unknown_scopes(
     errors = []
     for place, scope in enumerate(scopes or ()):
         if scope not in of_account:
-            message = "is no permission of the account: give it a role that includes it"
+            message = (
+                "is not a permission of the account: grant the account a role that includes it"
+            )
         elif role is not None and scope not in IN_TENANT[role]:
-            message = f"is no permission of the role {role.value} in this tenant: name no tenant"
+            message = (
+                f"is not a permission of the role {role.value} in this tenant: omit the tenant"
+            )
         else:
             continue
         errors.append(FieldError(f"/scopes/{place}", "not_allowed", message))

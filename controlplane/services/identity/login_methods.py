@@ -65,7 +65,7 @@ def check_fields(
         FieldError(f"/{each}", "missing", "is required") for each in needed if each not in given
     ]
     faults += (
-        FieldError(f"/{each}", "not_allowed", "belongs to another way to log in")
+        FieldError(f"/{each}", "not_allowed", "belongs to a different login method")
         for each in given
         if each not in (*needed, *allowed)
     )

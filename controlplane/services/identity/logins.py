@@ -106,7 +106,7 @@ async def open_own_session(context: Context, principal: Principal, new: NewSessi
     user = context.state.named(User, name)
     passwords = context.passwords
     if not await passwords.check(user, name, principal.address, new.password) or user is None:
-        raise Unauthenticated("the name or the password is wrong")
+        raise Unauthenticated("the user name or password is incorrect")
     if user.disabled:
         raise Unauthenticated("the account is disabled: ask an administrator")
     principal = replace(principal, name=user.name, account=user.id)
@@ -139,12 +139,12 @@ async def create_terminal_code(context: Context, principal: Principal) -> Termin
 
     Raises Forbidden, StateConflict, UpgradeUnfinished.
     """
-    require_level(context.state, STORAGE_LEVEL, "codes for terminals")
+    require_level(context.state, STORAGE_LEVEL, "terminal login codes")
     session = context.state.find(Session, principal.credential)
     if session is None or context.state.find(User, session.user) is None:
         raise StateConflict(
-            "only a person's login goes on in a terminal: log in there with the token itself "
-            "(novacron login --token-file FILE)"
+            "only a user's session can be transferred to a terminal: log in there with the token "
+            "itself (novacron login --token-file FILE)"
         )
     code = str(await _new_link(context, principal, for_terminal=True))
     endpoints = "".join(f" --endpoint {url}" for url in public_urls(context))
@@ -157,7 +157,7 @@ async def create_terminal_code(context: Context, principal: Principal) -> Termin
 
 async def open_with_terminal_code(context: Context, principal: Principal, code: str) -> Login:
     """Open a terminal's session. Raises Unauthenticated, NotFound, UpgradeUnfinished."""
-    require_level(context.state, STORAGE_LEVEL, "codes for terminals")
+    require_level(context.state, STORAGE_LEVEL, "terminal login codes")
     return await _use_link(context, principal, code, signer(context))
 
 
@@ -207,8 +207,8 @@ async def renew_session(
     salt = await context.execute(command)
     if not salt:
         raise Unauthenticated(
-            "the refresh token had been used before, so somebody may have copied it: the session "
-            "was ended; log in again"
+            "the refresh token was already used, so it may have been stolen: the session was "
+            "ended; log in again"
         )
     renewed = Token(token.id, family + next_secret(token.secret, salt))
     return login_of(context, renewed, signs).tokens
@@ -241,7 +241,7 @@ async def end_session(context: Context, principal: Principal, reference: str) ->
     """
     if reference == CURRENT:
         if not principal.credential.startswith(SESSION_ID_PREFIX):
-            raise StateConflict("this request has an API key and no session, so none can end")
+            raise StateConflict("this request uses an API key, so there is no session to end")
         reference = principal.credential
     if reference != principal.credential:
         authorize(principal, Permission.ME_WRITE)
@@ -261,12 +261,12 @@ async def _open_with_token(
 ) -> Login:
     """Open a browser's session that acts as a token of ``novacron init``."""
     if not new.browser or new.user is not None or new.password is not None:
-        message = "goes with browser: true alone; other clients send it with each request"
+        message = "can only be combined with browser: true; other clients send it with each request"
         raise ValidationFailed((FieldError("/token", "not_allowed", message),))
     key = find_api_key(context.state, parse_token(text))
     if key.owner:
         raise Unauthenticated(
-            "the key of an account opens no session: log in with a user's name and password"
+            "an account's API key cannot open a session: log in with a user name and password"
         )
     rights = rights_of(context.state, key.id)
     rights.check(context.clock.now(), principal.address)
@@ -282,7 +282,7 @@ async def _open_with_link(
 ) -> Login:
     """Open a browser's session with the rights of whoever asked for a login link."""
     if not new.browser or any((new.user, new.password, new.code, new.token)):
-        message = "goes with browser: true alone"
+        message = "can only be combined with browser: true"
         raise ValidationFailed((FieldError("/link", "not_allowed", message),))
     return await _use_link(context, principal, text, None)
 
@@ -317,9 +317,7 @@ def _find_link(state: ClusterState, text: str, *, for_terminal: bool) -> LoginLi
     try:
         given = parse_token(text)
     except Unauthenticated as error:
-        raise Unauthenticated(
-            f"the {what} is not complete: copy all of it, or {another}"
-        ) from error
+        raise Unauthenticated(f"the {what} is incomplete: copy all of it, or {another}") from error
     link = state.find(LoginLink, given.id)
     if link is None or not matches(given.secret, link.secret) or link.for_terminal != for_terminal:
         raise NotFound(f"there is no such {what}, or it has expired: {another}")

@@ -126,11 +126,11 @@ async def confirm_second_factor(
     user = own_user(context, principal)
     totp = user.totp
     if totp is None or totp.confirmed:
-        raise StateConflict("no second factor waits for its first code: begin with one first")
+        raise StateConflict("no two-factor setup is in progress: start the setup first")
     secret = secret_of(context.encryptor, user.id, totp)
     proof = proof_of(secret, totp, first.code, context.clock.now())
     if proof is None:
-        message = "is not the app's present code: compare the clocks, and try the next one"
+        message = "is not the app's current code: check the clocks, and try the next code"
         raise ValidationFailed((FieldError("/code", "not_allowed", message),))
     codes = new_recovery_codes()
     command = ConfirmSecondFactor(
@@ -161,10 +161,10 @@ async def proven_user(context: Context, principal: Principal, password: str) -> 
     user = own_user(context, principal)
     if needs_provider(user):
         raise Forbidden(
-            f"{user.name} has no password here, only at an identity provider: ask an administrator"
+            f"{user.name} has no local password, only single sign-on (SSO): ask an administrator"
         )
     if not await context.passwords.check(user, user.name, principal.address, password):
-        raise Forbidden("the present password is wrong")
+        raise Forbidden("the current password is incorrect")
     return user
 
 
@@ -172,7 +172,7 @@ def own_user(context: Context, principal: Principal) -> User:
     """Return the caller. Raises Forbidden for a program, or a token of ``novacron init``."""
     found = context.state.get(User, principal.account)
     if found is None:
-        raise Forbidden(f"{principal.name} is no user: only users have a password")
+        raise Forbidden(f"{principal.name} is not a user: only users have a password")
     return found.record
 
 

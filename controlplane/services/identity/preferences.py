@@ -64,9 +64,7 @@ def _checked(content: bytes) -> str:
     ValidationFailed.
     """
     if len(content) > BYTES_MAX:
-        raise PayloadTooLarge(
-            f"the preferences have {len(content)} bytes; {BYTES_MAX} are the most"
-        )
+        raise PayloadTooLarge(f"the preferences are {len(content)} bytes; the limit is {BYTES_MAX}")
     try:
         text = decode_text(content, "the body")
         value = parse_json(text, "the body")

@@ -28,8 +28,7 @@ def check_own_page(*, browser: bool, is_own_page: bool) -> None:
     """Raise Forbidden for a browser's login that another site's page may have sent."""
     if browser and not is_own_page:
         raise Forbidden(
-            "a browser can log in only from a page of this address, with the header "
-            "X-Novacron-Console"
+            "a browser can log in only from the same origin, with the header X-Novacron-Console"
         )
 
 
@@ -44,7 +43,7 @@ async def second_factor_proof(
     if totp is None:
         return None
     if code is None:
-        raise SecondFactorNeeded("a one-time password of your app is needed, too")
+        raise SecondFactorNeeded("a one-time password from your authenticator app is also required")
     now = context.clock.now()
     check_unlocked(totp, now)
     proof = proof_of(secret_of(context.encryptor, user.id, totp), totp, code, now)
@@ -52,8 +51,8 @@ async def second_factor_proof(
         by = replace(principal.author, principal=user.name, account=user.id)
         await context.execute(NoteWrongCode(user_id=user.id, by=by))
         raise Unauthenticated(
-            "the one-time password is wrong; if it is the app's present one, check the clocks of "
-            f"the device with the app, and of the replicas: here it is {now:%H:%M:%S} UTC"
+            "the one-time password is incorrect; if it is the app's current code, check the "
+            f"clocks of your device and the replicas: the server time is {now:%H:%M:%S} UTC"
         )
     return proof
 

@@ -25,8 +25,9 @@ TENANTS_MAX = 1000
 
 
 class ShareOrder(Struct, frozen=True, kw_only=True):
-    """``tenants`` are names or ids. Null: networks, pools, nodes and flavors are for all tenants,
-    and so are images and templates of the tenant ``default``; those of others are their own.
+    """``tenants`` are names or ids. Null: networks, pools, nodes and flavors are available to all
+    tenants, and so are images and templates of the tenant ``default``; those of other tenants are
+    private.
     """
 
     tenants: Annotated[tuple[Reference, ...], Meta(max_length=TENANTS_MAX)] | None

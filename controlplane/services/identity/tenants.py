@@ -41,7 +41,7 @@ from shared.text.names import Name, OneLine
 class NewTenant(Struct, frozen=True, kw_only=True):
     """A tenant to create; without a ``quota`` it has no limits.
 
-    ``placement_policy`` counts for its VMs without one of their own, instead of the cluster's.
+    ``placement_policy`` applies to its VMs without one of their own, instead of the cluster's.
     """
 
     name: Name
@@ -51,10 +51,10 @@ class NewTenant(Struct, frozen=True, kw_only=True):
 
 
 class TenantPatch(Struct, frozen=True, kw_only=True):
-    """``quota`` replaces all limits: one that is left out, or null, no longer exists.
+    """``quota`` replaces all limits: an omitted or null limit is removed.
 
-    ``placement_policy``: null removes it, so that the cluster's counts. ``budget`` is what a month
-    should cost at most, in the currency of its price list; it only warns, and null removes it.
+    ``placement_policy``: null removes it, so that the cluster's applies. ``budget`` is the monthly
+    cost limit, in the currency of its price list; it only warns, and null removes it.
     """
 
     description: OneLine | None = None
@@ -110,7 +110,7 @@ async def change_tenant(
     check_quota_level(context.state, patch.quota)
     check_budget_level(context.state, patch.budget)
     if isinstance(patch.budget, str) and not Fraction(patch.budget):
-        message = "must be more than 0; for no warnings, remove the budget"
+        message = "must be greater than 0; to disable warnings, remove the budget"
         raise ValidationFailed((FieldError("/budget", "too_small", message),))
     decimals = context.ports[Pricing].decimals(context.state, context.clock.now().date())
     if isinstance(patch.budget, str) and (why_ambiguous := ambiguity(patch.budget, decimals)):
@@ -151,6 +151,6 @@ TENANTS = ResourceKind(
     delete=lambda tenant_id, by: DeleteTenant(tenant_id=tenant_id, by=by),
     deletes="Delete a tenant that owns nothing",
     create=create_tenant,
-    creates="Create a tenant: a team with VMs and quotas of its own",
+    creates="Create a tenant, which has its own VMs and quotas",
     seen=_seen,
 )

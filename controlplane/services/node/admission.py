@@ -217,9 +217,11 @@ def _check_for_vault(order: NewJoinToken) -> None:
     """Raise ValidationFailed for what only tokens of nodes have."""
     faults = [*name_faults(order.vault or "", "/vault")]
     if order.nodes:
-        faults.append(FieldError("/nodes", "not_allowed", "a token is for a vault or for nodes"))
+        faults.append(
+            FieldError("/nodes", "not_allowed", "a token is either for a vault or for nodes")
+        )
     if order.needs_approval:
-        message = "a token for a vault names it, which is its approval"
+        message = "a vault token names its vault, so it needs no approval"
         faults.append(FieldError("/needs_approval", "not_allowed", message))
     if faults:
         raise ValidationFailed(tuple(faults))

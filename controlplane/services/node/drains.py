@@ -25,7 +25,7 @@ from controlplane.services.scope import find_node, find_vm, needs
 from shared.derived.standby_rules import copy_nodes
 from shared.model import Node, Vm
 
-SKIPPED = "it is to be skipped"
+SKIPPED = "it will be skipped"
 
 
 @needs(Permission.NODES_WRITE)

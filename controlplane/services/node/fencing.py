@@ -56,8 +56,8 @@ def hold_on(state: ClusterState, node: Node) -> Hold | None:
         return Hold(
             code="no_devices",
             why=(
-                "it has no power devices. Make sure that it is off, then say so: novacron node "
-                f"confirm-off {node.name}"
+                "it has no power devices. Make sure that it is off, then confirm it: novacron "
+                f"node confirm-off {node.name}"
             ),
             for_person=True,
         )

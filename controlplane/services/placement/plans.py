@@ -110,11 +110,11 @@ async def plan_change(
     changed, _ = patched(context.state, vm, patch)
     notes = []
     if is_resized(vm, changed):
-        notes.append(f"it gets {_size_of(changed)}")
+        notes.append(f"it is resized to {_size_of(changed)}")
     if changed.next_size is not None:
-        notes.append(f"it gets {_size_of(at_next_start(changed))} at its next start")
+        notes.append(f"it is resized to {_size_of(at_next_start(changed))} at its next start")
     elif vm.next_size is not None:
-        notes.append(f"it no longer gets {_size_of(at_next_start(vm))} at its next start")
+        notes.append(f"its pending resize to {_size_of(at_next_start(vm))} is cancelled")
     planned_one = replace(planned_vm(context, vm, "change", None), notes=tuple(notes))
     return plan_view("vm.change", (planned_one,), revision)
 
@@ -126,9 +126,9 @@ async def _planned_start(context: Context, principal: Principal, vm: Vm) -> Plan
         resized = at_next_start(vm)
         placement = await planned(context, principal, resized)
         if placement.node is not None and placement.node == vm.status.node:
-            notes = (f"it starts with its next size, {_size_of(resized)}",)
+            notes = (f"it starts with its pending size, {_size_of(resized)}",)
             return replace(planned_vm(context, vm, VmAction.START, placement), notes=notes)
-        notes = (f"where it is now, there is no room for its next size, {_size_of(resized)}",)
+        notes = (f"its current node lacks the capacity for its pending size, {_size_of(resized)}",)
     placement = await planned(context, principal, vm)
     return replace(planned_vm(context, vm, VmAction.START, placement), notes=notes)
 
@@ -145,7 +145,7 @@ async def plan_delete(context: Context, principal: Principal, reference: str) ->
     await dry_run(context, DeleteVm(vm_id=vm.id, by=principal.author))
     planned_one = planned_vm(context, vm, VmAction.DELETE, None)
     if usable_copies(context.state.standby_series_of(vm.id)):
-        planned_one = replace(planned_one, notes=("the copies of its standby are deleted with it",))
+        planned_one = replace(planned_one, notes=("its standby copies are deleted with it",))
     return plan_view("vm.delete", (planned_one,), revision)
 
 
@@ -179,9 +179,9 @@ def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -
     if not loses_writes(qemu) or is_stopped(vm) or not copied_disks(vm, source, target.record):
         return planned
     message = (
-        "the copy of its local disks may lack what the guest writes in the first moment, by a "
-        f"fault of its node's QEMU. Safe: update that to {FIXED_RELEASES}, then stop and start "
-        "the VM before it migrates"
+        "a bug in its node's QEMU can lose guest writes at the start of the copy of its local "
+        f"disks. To be safe, update QEMU to {FIXED_RELEASES}, then stop and start the VM before "
+        "migrating it"
     )
     return replace(planned, notes=(*planned.notes, message))
 

@@ -183,7 +183,7 @@ def find_item(
             raise Forbidden(f"{kind.word} {name_of(record)[2]!r} belongs to another tenant")
         if reference != record.id:
             raise Forbidden(
-                f"{kind.word} {reference!r} belongs to another tenant: name it by its id, "
+                f"{kind.word} {reference!r} belongs to another tenant: specify its id, "
                 f"{record.id}, to change it"
             )
         return versioned

@@ -64,9 +64,9 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
     configuration names the bridge. ``nat``: each node creates its own bridge, and translates
     addresses to the outside. With ``subnet``, NovaCron assigns addresses from ``first`` to
     ``last``, by default all but the gateway. Without it, guests get addresses by DHCP, and with
-    ``dhcp6`` also by DHCPv6. ``guarded``: guests cannot use addresses of others.
+    ``dhcp6`` also by DHCPv6. ``guarded``: guests cannot spoof addresses.
 
-    ``overlay``: a private network of the tenant over all nodes with OVN. It takes only ``subnet``
+    ``overlay``: a private network of the tenant across all nodes with OVN. It takes only ``subnet``
     (IPv4; by default a free one), ``dns``, ``guarded`` and ``mtu`` (by default the largest that
     fits through the tunnels of all nodes).
     """
@@ -162,7 +162,7 @@ def _overlay_faults(new: NewNetwork) -> Iterator[FieldError]:
             yield FieldError(f"/{name}", "not_allowed", "cannot be combined with overlay")
     for name in ("gateway", "first", "last"):
         if getattr(new, name) is not None:
-            message = "cannot be combined with overlay: it follows from the subnet"
+            message = "cannot be combined with overlay: it is derived from the subnet"
             yield FieldError(f"/{name}", "not_allowed", message)
     for index, text in enumerate(new.dns):
         if not isinstance(_address(text), ipaddress.IPv4Address):
@@ -176,7 +176,7 @@ def _overlay_subnet_fault(text: str) -> tuple[str, str] | None:
     try:
         subnet = ipaddress.ip_network(text)
     except ValueError as error:
-        return "bad_format", f"{error}: give a subnet such as 10.0.4.0/24"
+        return "bad_format", f"{error}: specify a subnet such as 10.0.4.0/24"
     if subnet.version != 4:
         return "not_allowed", "must be an IPv4 subnet, because overlay is set"
     if not _OVERLAY_PREFIX_MIN <= subnet.prefixlen <= _OVERLAY_PREFIX_MAX:
@@ -184,7 +184,7 @@ def _overlay_subnet_fault(text: str) -> tuple[str, str] | None:
         return code, f"must have a prefix from /{_OVERLAY_PREFIX_MIN} to /{_OVERLAY_PREFIX_MAX}"
     for special, kind in _SPECIAL_SUBNETS.items():
         if subnet.overlaps(ipaddress.IPv4Network(special)):
-            return "not_allowed", f"has {kind} addresses ({special}), which no guest can have"
+            return "not_allowed", f"has {kind} addresses ({special}), which guests cannot use"
     return None
 
 
@@ -256,7 +256,10 @@ def _nodes_own(state: ClusterState, new: NewNetwork) -> Iterator[FieldError]:
         return
     names = [state.vms[vm_id].record.name for vm_id in sorted(state.vm_ids_in_network(new.name))]
     if names:
-        message = f"is a network of the nodes' own, which {named('VMs', names)} use: choose another"
+        message = (
+            f"is a network in the nodes' configuration, used by {named('VMs', names)}: choose "
+            "another name"
+        )
         yield FieldError("/name", "in_use", message)
 
 
@@ -318,7 +321,7 @@ def _used_by_nodes(state: ClusterState, new: NewNetwork, subnet: Subnet) -> Iter
             clashes.setdefault((used.subnet, used.user), []).append(node)
     for (theirs, user), nodes in clashes.items():
         others = f" and {len(nodes) - 1} more" if len(nodes) > 1 else ""
-        message = f"overlaps with {theirs}, which node {nodes[0]}{others} uses already ({user})"
+        message = f"overlaps with {theirs}, which node {nodes[0]}{others} already uses ({user})"
         yield FieldError("/subnet", "duplicate", message)
 
 
@@ -340,7 +343,7 @@ def _overlaps(state: ClusterState, new: NewNetwork, subnet: Subnet) -> Iterator[
             continue
         theirs = ipaddress.ip_network(other.subnet)
         if theirs.version == subnet.version and theirs.overlaps(subnet):
-            where = "behind the nodes" if new.nat else "on the same bridge"
+            where = "behind the nodes' NAT" if new.nat else "on the same bridge"
             message = f"overlaps with network {other.name!r} ({other.subnet}) {where}"
             yield FieldError("/subnet", "duplicate", message)
 
@@ -398,7 +401,7 @@ NETWORKS = ResourceKind(
     delete=lambda network_id, by: DeleteNetwork(network_id=network_id, by=by),
     deletes="Delete a network without VMs",
     create=create_network,
-    creates="Create a network: an existing bridge, NAT behind each node, or a tenant's overlay",
+    creates="Create a network: an existing bridge, NAT on each node, or a tenant's overlay",
     is_shared=True,
     narrowed=_narrowed,
     writes_own=Permission.TENANT_NETWORKS_WRITE,

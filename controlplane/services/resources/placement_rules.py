@@ -26,7 +26,7 @@ ExpressionText = Annotated[str, Meta(min_length=1, max_length=EXPRESSION_MAX, pa
 
 
 class NewPlacementRule(Struct, frozen=True, kw_only=True):
-    """A rule to add: a node can take a VM only if ``expression``, in CEL, is true of the two.
+    """A rule to add: a node can host a VM only if ``expression``, in CEL, is true for the pair.
 
     ``message`` tells users why a node was refused.
     """
@@ -37,7 +37,7 @@ class NewPlacementRule(Struct, frozen=True, kw_only=True):
 
 
 class PlacementRuleView(Struct, frozen=True, kw_only=True):
-    """A node can take a VM only if ``expression``, in CEL, is true of the two."""
+    """A node can host a VM only if ``expression``, in CEL, is true for the pair."""
 
     id: str
     name: str
@@ -53,14 +53,14 @@ class PlacementRuleList(Struct, frozen=True, kw_only=True):
 
 
 class ExpressionCheck(Struct, frozen=True, kw_only=True):
-    """An expression to try out on a VM, by id or name."""
+    """An expression to test against a VM, by id or name."""
 
     expression: ExpressionText
     vm: Reference
 
 
 class NodeAnswer(Struct, frozen=True, kw_only=True):
-    """Whether an expression is true for a node. One that fails has an ``error``, and refuses."""
+    """Whether an expression is true for a node. An evaluation ``error`` rejects the node."""
 
     node: str
     node_name: str
@@ -69,7 +69,7 @@ class NodeAnswer(Struct, frozen=True, kw_only=True):
 
 
 class PlacementRuleAnswers(Struct, frozen=True, kw_only=True):
-    """What an expression gives for a VM on each node, by the nodes' names."""
+    """The result of an expression for a VM on each node, by node name."""
 
     vm: str
     vm_name: str
@@ -152,5 +152,5 @@ PLACEMENT_RULES = ResourceKind(
     delete=lambda rule_id, by: DeletePlacementRule(rule_id=rule_id, by=by),
     deletes="Delete a placement rule",
     create=add_placement_rule,
-    creates="Add a placement rule: a condition on which nodes can take which VMs",
+    creates="Add a placement rule: a condition on which nodes can host which VMs",
 )

@@ -16,9 +16,9 @@ class AuditView(Struct, frozen=True, kw_only=True):
     """``id`` is the position to continue from (``since``); ``action`` is the requested change.
 
     ``account`` is the id of the user or service account, ``address`` the client's. ``refused`` is
-    the reason of ``count`` refused attempts, by the code of the answer; empty for a change.
-    ``link`` is the record's link in the chain; empty for records from before schema level 4.
-    ``object_name`` is the object's name at that time; a refused attempt has a route as its object.
+    the error code of ``count`` refused attempts; empty for a change. ``link`` is the record's hash
+    in the chain; empty for records from before schema level 4. ``object_name`` is the object's name
+    at that time; a refused attempt has a route as its object.
     """
 
     id: str

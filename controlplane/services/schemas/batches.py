@@ -48,7 +48,7 @@ class BatchOrder(Struct, frozen=True, kw_only=True):
 
 
 class BatchItem(Struct, frozen=True, kw_only=True):
-    """What became of one VM: an operation, a problem, or neither for a change that happens at once.
+    """The result for one VM: an operation, a problem, or neither for an immediate change.
 
     ``vm`` is null if there is no such VM; ``vm_name`` is then what the request called it. ``plan``
     is set in a dry run, without the result for each node.

@@ -15,7 +15,7 @@ from shared.text.names import Name
 
 
 class StrandedVmView(Struct, frozen=True, kw_only=True):
-    """A VM that could not start elsewhere. ``lacks_room``: another node with more room could."""
+    """A VM that could not restart elsewhere. ``lacks_room``: the cause is a lack of capacity."""
 
     vm: str
     name: str
@@ -25,7 +25,7 @@ class StrandedVmView(Struct, frozen=True, kw_only=True):
 
 
 class NodeLossView(Struct, frozen=True, kw_only=True):
-    """A node that the cluster cannot lose.
+    """A node whose failure the cluster could not absorb.
 
     ``vm_count`` of its VMs could not start elsewhere; ``vms`` has the first of those that the
     caller sees, the most important and oldest first.
@@ -38,7 +38,7 @@ class NodeLossView(Struct, frozen=True, kw_only=True):
 
 
 class WaitingVmView(Struct, frozen=True, kw_only=True):
-    """``fits_after`` is worked out for the first five at most, each as if it alone waited."""
+    """``fits_after`` is computed for at most the first five VMs, each independently."""
 
     vm: str
     name: str
@@ -52,11 +52,11 @@ class WaitingVmView(Struct, frozen=True, kw_only=True):
 
 
 class CapacityView(Struct, frozen=True, kw_only=True):
-    """The room on all nodes, and the VMs that wait for some.
+    """The capacity of all nodes, and the VMs waiting for capacity.
 
-    ``largest_vm`` and ``cannot_lose`` are as of ``at``: planning them is costly in large cells that
-    are nearly full. ``waiting`` has the VMs in the order in which they get room. The lists have the
-    first entries, and the counts are of all.
+    ``largest_vm`` and ``cannot_lose`` are as of ``at``, since they are expensive to compute in
+    large, nearly full clusters. ``waiting`` is in scheduling order. Lists are truncated; counts are
+    totals.
     """
 
     at: datetime
@@ -81,7 +81,7 @@ class FitOrder(VmOrder, frozen=True, kw_only=True):
 
 
 class LossKind(enum.StrEnum):
-    """The nodes that are lost: any one, all with the same label, or the fullest ones."""
+    """The nodes assumed to fail: any one, all with the same label, or the fullest ones."""
 
     NODE = "node"
     LABEL = "label"
@@ -89,10 +89,10 @@ class LossKind(enum.StrEnum):
 
 
 class LossFitView(Struct, frozen=True, kw_only=True):
-    """How many more VMs fit after a loss, once the VMs of the lost nodes have their places.
+    """How many more VMs fit after a failure, once the failed nodes' VMs have restarted.
 
-    It is the worst of its kind: ``nodes`` names the first of ``node_count`` lost nodes, and
-    ``label`` is what they have in common. ``without_place`` of their VMs do not fit themselves.
+    This is the worst case of its kind: ``nodes`` names the first of ``node_count`` failed nodes,
+    and ``label`` is what they have in common. ``without_place`` counts their VMs that do not fit.
     """
 
     kind: LossKind
@@ -105,7 +105,7 @@ class LossFitView(Struct, frozen=True, kw_only=True):
 
 
 class FitView(Struct, frozen=True, kw_only=True):
-    """How many more VMs fit now. ``at_least``: there may be room for more, which is not counted.
+    """How many more VMs fit now. ``at_least``: the count is a lower bound.
 
     ``reason`` says why none fits; empty if some do.
     """

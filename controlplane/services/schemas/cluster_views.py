@@ -30,9 +30,9 @@ class ReplicaView(Struct, frozen=True, kw_only=True):
 
 
 class MemberView(Struct, frozen=True, kw_only=True):
-    """A member of etcd. ``raft_term`` and ``revision`` show its progress, to compare with the other
+    """An etcd member. ``raft_term`` and ``revision`` show its progress, to compare with the other
     members. ``db_in_use_bytes`` excludes space that compaction has freed; defragmentation returns
-    it to the disk. ``problem`` describes the member's fault, if it has one.
+    it to the disk. ``problem`` describes the member's error, if it has one.
     """
 
     id: str
@@ -79,7 +79,7 @@ class RestoreView(Struct, frozen=True, kw_only=True):
 
 
 class HeldNode(Struct, frozen=True, kw_only=True):
-    """A silent node that is not switched off, and the reason."""
+    """An unreachable node that is not being fenced, and the reason."""
 
     node: str
     code: str
@@ -89,11 +89,11 @@ class HeldNode(Struct, frozen=True, kw_only=True):
 class ClusterView(Struct, frozen=True, kw_only=True):
     """``vms`` counts the VMs of the caller's tenant; ``leader`` is null while the cluster has none.
 
-    ``not_switched_off`` are silent nodes whose VMs wait for a person.
+    ``not_switched_off`` are unreachable nodes whose VMs wait for an administrator.
 
     ``upgrade_pending``: the new features of this release wait until the upgrade is finalized;
     ``upgrade_blockers`` are the replicas and nodes that still run an older one. ``backed_up_at``:
-    the moment of the last backup that was downloaded whole. ``ovn`` is null without overlay
+    the time of the last backup that was downloaded completely. ``ovn`` is null without overlay
     networks.
     """
 

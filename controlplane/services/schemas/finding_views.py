@@ -9,7 +9,7 @@ from msgspec import Struct
 
 
 class FindingVerdict(enum.StrEnum):
-    """The worst comes first, here as in the answer."""
+    """The severity of a finding. Responses list the most severe first."""
 
     FAILED = "failed"
     WARNING = "warning"
@@ -133,7 +133,7 @@ class FindingView(Struct, frozen=True, kw_only=True):
 
     ``subject`` names the object or part, ``subject_kind`` and ``subject_id`` are for clients. One
     finding can stand for ``count`` objects with the same problem: then ``subject_id`` is empty, and
-    ``detail`` names some of them. ``remedy`` is empty if all is well.
+    ``detail`` names some of them. ``remedy`` is empty if the check passed.
     """
 
     verdict: FindingVerdict

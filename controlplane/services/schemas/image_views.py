@@ -14,8 +14,8 @@ from shared.records.images import Image, ImageFormat, ImageState
 
 
 class ImageView(Struct, frozen=True, kw_only=True):
-    """A disk image. ``received_bytes``: the part of an upload that has arrived at the replica that
-    answers. ``vms``: the number of VMs with a disk created from the image.
+    """A disk image. ``received_bytes``: the part of an upload that has arrived at the responding
+    replica. ``vms``: the number of VMs with a disk created from the image.
     """
 
     id: str

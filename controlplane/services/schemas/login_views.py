@@ -24,7 +24,7 @@ ADDRESSES_MAX = 32
 
 
 class SignOnAnswer(Struct, frozen=True, kw_only=True):
-    """The ``handle`` of a sign-on and, in a browser, what the provider has put into the URL."""
+    """The ``handle`` of an SSO login and, in a browser, what the provider has put into the URL."""
 
     handle: ForeignText
     code: ForeignText | None = None
@@ -36,14 +36,14 @@ class SignOnAnswer(Struct, frozen=True, kw_only=True):
 
 
 class NewSession(Struct, frozen=True, kw_only=True):
-    """A login with a user's name and password, and a ``code`` of the second factor if there is one.
+    """A login with a user's name and password, and a two-factor ``code`` if that is enabled.
 
     A ``browser`` gets a cookie; it may also log in with the ``token`` of ``novacron init``, or with
     the secret of a login ``link``, the part of its URL after ``#link=``.
 
-    With a ``provider``, name and password are those of this directory. ``sign_on`` ends what
+    With a ``provider``, name and password are those of this directory. ``sign_on`` completes what
     ``POST /sign-ons`` has begun, and ``terminal_code`` comes from ``POST /terminal-codes``. A
-    program gives a ``service_account``, its ``tenant`` if that is needed, and an ``id_token``.
+    script sends a ``service_account``, its ``tenant`` if that is needed, and an ``id_token``.
     """
 
     user: Reference | None = None
@@ -64,7 +64,7 @@ class NewSession(Struct, frozen=True, kw_only=True):
 
 
 class LoginLinkView(Struct, frozen=True, kw_only=True):
-    """A link that logs a browser in once, as whoever asked for it."""
+    """A single-use link that logs a browser in as the requester."""
 
     url: str
     expires_at: datetime
@@ -74,7 +74,7 @@ class LoginLinkView(Struct, frozen=True, kw_only=True):
 
 
 class TerminalCodeView(Struct, frozen=True, kw_only=True):
-    """A code that logs a terminal in once, as whoever asked for it; ``command`` does that."""
+    """A single-use code that logs a terminal in as the requester; ``command`` uses it."""
 
     code: str
     command: str
@@ -92,7 +92,9 @@ class RefreshToken(Struct, frozen=True, kw_only=True):
 
 
 class SessionTokens(Struct, frozen=True, kw_only=True):
-    """A new or renewed login. A browser has a cookie for tokens, a program no refresh token."""
+    """A new or renewed session. Browsers get a cookie instead of tokens; service accounts get no
+    refresh token.
+    """
 
     id: str
     user: str | None
@@ -108,7 +110,7 @@ class SessionTokens(Struct, frozen=True, kw_only=True):
 
 
 class SessionView(Struct, frozen=True, kw_only=True):
-    """A login of the caller; ``current`` is the one of this request."""
+    """A session of the caller; ``current`` marks the one that made this request."""
 
     id: str
     created_at: datetime
@@ -132,7 +134,7 @@ class TenantRole(Struct, frozen=True, kw_only=True):
 
 
 class ProviderLoginView(Struct, frozen=True, kw_only=True):
-    """Who a user is at an identity provider; ``provider_name`` is null once that is deleted."""
+    """A user's identity at an identity provider; ``provider_name`` is null once that is deleted."""
 
     provider: str
     provider_name: str | None
@@ -177,7 +179,7 @@ class NewPassword(Struct, frozen=True, kw_only=True):
 
 
 class PasswordCheck(Struct, frozen=True, kw_only=True):
-    """The caller's present password, for a change that a stolen session must not make."""
+    """The caller's current password, for a change that a stolen session must not make."""
 
     password: Password
 
@@ -190,7 +192,7 @@ class FirstCode(Struct, frozen=True, kw_only=True):
 
 
 class SecondFactorSecret(Struct, frozen=True, kw_only=True):
-    """The secret for an app; ``uri`` is the same as the text of a QR code."""
+    """The secret for an authenticator app; ``uri`` is the text for its QR code."""
 
     secret: str
     uri: str
@@ -200,7 +202,7 @@ class SecondFactorSecret(Struct, frozen=True, kw_only=True):
 
 
 class RecoveryCodes(Struct, frozen=True, kw_only=True):
-    """Codes for a login without the app, once each."""
+    """Single-use codes for logging in without the authenticator app."""
 
     recovery_codes: tuple[str, ...]
 
@@ -211,8 +213,8 @@ class RecoveryCodes(Struct, frozen=True, kw_only=True):
 class NewApiKey(Struct, frozen=True, kw_only=True):
     """A key of the caller's own account, or of a ``service_account``.
 
-    It holds in one ``tenant``, by default the request's; that of an account with a role in the
-    whole cluster holds in all of them. ``scopes`` are the permissions that it is limited to,
+    It is valid in one ``tenant``, by default the request's; the key of an account with a
+    cluster-wide role is valid in all tenants. ``scopes`` are the permissions that it is limited to,
     ``addresses`` where it can be used from, and ``lifetime_s`` how long. Without them it has no
     such limit.
     """
@@ -228,7 +230,7 @@ class NewApiKey(Struct, frozen=True, kw_only=True):
 class ApiKeyView(Struct, frozen=True, kw_only=True):
     """An API key without its secret; ``owner`` is null for a key of ``novacron init``.
 
-    From ``stops_at`` on it works only after another sign-on of its owner at an identity provider.
+    After ``stops_at``, it is suspended until its owner's next SSO login.
     """
 
     id: str

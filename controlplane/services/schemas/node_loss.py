@@ -13,9 +13,9 @@ def node_loss(vm: Vm, node: Node | None) -> str:
     """Return a message about a VM's unreachable node; empty while the node reports the VM."""
     if node is not None and node.state is NodeState.READY and node.libvirt_down_since is not None:
         return (
-            f"libvirt on its node {node.name} has not answered since "
-            f"{_minute(node.libvirt_down_since)}; "
-            f"if the VM ran, it runs on. Look there: systemctl status libvirtd"
+            f"libvirt on its node {node.name} has not responded since "
+            f"{_minute(node.libvirt_down_since)}; a running VM keeps running. Check on the node: "
+            "systemctl status libvirtd"
         )
     if node is None or node.state is not NodeState.SILENT:
         return ""
@@ -24,17 +24,17 @@ def node_loss(vm: Vm, node: Node | None) -> str:
         recorded = "" if placed is None or placed.status else placed.message
         waits = recorded if vm.spec.power is not Power.STOPPED else ""
         return waits or f"its node {node.name} has been off since {_minute(node.off.at)}"
-    since = f"its node {node.name} has been silent since {_minute(node.state_since)}"
+    since = f"its node {node.name} has been unreachable since {_minute(node.state_since)}"
     if is_proven_stopped(vm) and not tie_to_node(vm, node, node.state_since):
         return f"{since}; the VM is stopped, and can start on another node"
-    unreachable = f"{since}; nobody can prove that it is off"
+    unreachable = f"{since}; it is not confirmed to be off"
     if node.power is not None and node.power.devices:
         return (
-            f"{unreachable}. Its power devices are to do that: see novacron node show {node.name}"
+            f"{unreachable}. Its power devices should fence it: see novacron node show {node.name}"
         )
     return (
-        f"{unreachable}. Look at the machine, and if it is off, confirm that: "
-        f"novacron node confirm-off {node.name}"
+        f"{unreachable}. Check the machine, and if it is off, confirm that: novacron node "
+        f"confirm-off {node.name}"
     )
 
 

@@ -22,7 +22,7 @@ from shared.text.names import Labels
 class Allocated(Struct, frozen=True, kw_only=True):
     """The resources that a node's VMs and other domains use, with QEMU's memory overhead.
 
-    ``vms`` counts all VMs that are bound to the node, also stopped ones, which use nothing.
+    ``vms`` counts all VMs that are bound to the node, including stopped ones, which use nothing.
     """
 
     vcpus: int
@@ -33,8 +33,8 @@ class Allocated(Struct, frozen=True, kw_only=True):
 class PowerDeviceView(Struct, frozen=True, kw_only=True):
     """A power device; its password is never shown.
 
-    ``says_on`` is the power that it has reported while the node was connected: false if it belongs
-    to another machine, null before it has answered.
+    ``says_on`` is the power state that it reported while the node was connected: false if it
+    belongs to another machine, null before it has responded.
     """
 
     agent: str
@@ -49,10 +49,11 @@ class PowerDeviceView(Struct, frozen=True, kw_only=True):
 
 
 class PowerView(Struct, frozen=True, kw_only=True):
-    """A node's power devices. ``on_again``: the node is switched on after its VMs were let go.
+    """A node's power devices. ``on_again``: the node is powered on after its VMs are released for
+    HA restart.
 
-    ``proven_at``: a test has shown that the devices switch this node and no other. ``faults`` are
-    the replicas that could not ask the devices at their last check.
+    ``proven_at``: a test has shown that the devices control this node and no other. ``faults`` are
+    the replicas that could not query the devices at their last check.
     """
 
     devices: tuple[PowerDeviceView, ...] = ()
@@ -64,7 +65,7 @@ class PowerView(Struct, frozen=True, kw_only=True):
 class NodeOvnView(Struct, frozen=True, kw_only=True):
     """``vms`` counts those in overlay networks that the node has or is getting, running or not.
 
-    ``behind_since``: it does not take in the changes of these networks.
+    ``behind_since``: since when it has not applied changes to these networks.
     """
 
     vms: int
@@ -74,12 +75,12 @@ class NodeOvnView(Struct, frozen=True, kw_only=True):
 class NodeView(Struct, frozen=True, kw_only=True):
     """A node. ``must_tell``: after a restore, it gets no new VMs before it has reported its own.
 
-    ``left_at``: its agent was stopped in order then, as before a reboot, and has not returned.
-    ``gone``: an operator has declared it gone. ``off``: it is proven off, and its VMs may start on
-    other nodes; ``not_switched_off`` is the reason why a silent one is not. ``power`` is null if no
-    power device can switch it off. ``unrecorded_vms`` are VMs on the node that have no record.
-    ``faults`` keep a connected node from running guests: it gets no new VMs. ``ovn`` is null if it
-    has nothing to do with overlay networks.
+    ``left_at``: its agent was stopped cleanly at that time, as for a reboot, and has not returned.
+    ``gone``: an operator has declared it gone. ``off``: it is confirmed off, and its VMs may start
+    on other nodes; ``not_switched_off`` is the reason why an unreachable node is not fenced.
+    ``power`` is null if no power device can fence it. ``unrecorded_vms`` are VMs on the node that
+    have no record. ``faults`` keep a connected node from running guests: it gets no new VMs.
+    ``ovn`` is null if it does not use overlay networks.
     """
 
     id: str
@@ -112,7 +113,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
 
 class JoinTokenView(Struct, frozen=True, kw_only=True):
     """``nodes`` are those that may use the token, any if empty; one with a ``vault`` is for the
-    vault of this name, and for no node. ``used_by`` is the machine that did.
+    vault of this name, and not for nodes. ``used_by`` is the machine that used it.
     """
 
     id: str
@@ -138,7 +139,8 @@ class JoinTokenList(Struct, frozen=True, kw_only=True):
 
 
 class AdmissionView(Struct, frozen=True, kw_only=True):
-    """A node's admission. ``expires_at`` is the end of its newest certificate; it is renewed early.
+    """A node's admission. ``expires_at`` is the expiry of its newest certificate; it is renewed
+    early.
 
     Until the node has joined, its name is its only id.
     """

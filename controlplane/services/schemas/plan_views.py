@@ -31,7 +31,7 @@ class RoomMovesView(Struct, frozen=True, kw_only=True):
     """A waiting VM fits on ``node`` after ``moves`` of other VMs, which copy ``copy_gib``.
 
     A rebalancing with ``for_vm`` makes them; with ``copy_disks`` it needs that option as well.
-    ``under_way``: one holds the room already, and nothing is counted.
+    ``under_way``: a rebalancing has already reserved the capacity, and nothing is counted.
     """
 
     node: str
@@ -43,11 +43,11 @@ class RoomMovesView(Struct, frozen=True, kw_only=True):
 
 
 class PlacementView(Struct, frozen=True, kw_only=True):
-    """The node that would be chosen at present, and the result for every node, best first.
+    """The node that would be chosen now, and the result for every node, best first.
 
     ``refusals`` counts the nodes that cannot run the VM, by reason. ``policy`` chose among the
-    others. ``at_odds``: the rules that forbid the VM's present place, where it stays all the same.
-    ``fits_after`` is only in the explanation of a VM that waits, for those who may see nodes.
+    others. ``at_odds``: the rules that the VM violates on its current node. ``fits_after`` is only
+    in the explanation of a pending VM, for callers who may see nodes.
     """
 
     node: str | None
@@ -74,7 +74,7 @@ class PlannedSpec(Struct, frozen=True, kw_only=True):
 
 
 class PlannedDiskMove(Struct, frozen=True, kw_only=True):
-    """``size_bytes`` are to be copied, in about ``duration_s``; null if the node does not answer.
+    """``size_bytes`` will be copied, in about ``duration_s``; null if the node does not respond.
 
     ``outlives_node``: afterwards its disks allow the VM to restart elsewhere if its node is lost.
     """
@@ -91,10 +91,10 @@ class PlannedDiskMove(Struct, frozen=True, kw_only=True):
 class PlannedVm(Struct, frozen=True, kw_only=True):
     """The effect of a planned write on one VM; ``reasons`` lists what prevents it.
 
-    ``node`` is the VM's present node, ``target`` the planned one. ``vm`` is null for a VM that does
+    ``node`` is the VM's current node, ``target`` the planned one. ``vm`` is null for a VM that does
     not exist yet, and ``made_as`` for all others. ``notes`` say what else the write changes.
-    ``missing_s`` is how much of the guest's work a start from a copy would lose. ``price`` is
-    that of a new VM, and null while no price list counts.
+    ``missing_s`` is how much of the guest's work a start from a copy would lose. ``price`` is that
+    of a new VM, and null while no price list applies.
     """
 
     vm: str | None

@@ -8,7 +8,7 @@ from msgspec import Struct
 class MonthPriceView(Struct, frozen=True, kw_only=True):
     """What a VM costs in the whole of this ``month``, if it is always ``running`` or ``stopped``.
 
-    ``unpriced`` names what it has that the list has no price for. Volumes have costs of their own.
+    ``unpriced`` names its resources that have no price. Volumes are billed separately.
     """
 
     month: str

@@ -25,7 +25,7 @@ class GroupRoleView(Struct, frozen=True, kw_only=True):
 
 
 class TrustView(Struct, frozen=True, kw_only=True):
-    """``tenant`` is null for a trust that holds in all of them.
+    """``tenant`` is null for a trust that applies to all tenants.
 
     ``warning`` says how others could match its claims; null if no such way is known.
     """

@@ -168,7 +168,7 @@ class MigrateOrder(Struct, frozen=True, kw_only=True):
     """``destination``: a node's id or name; by default the best node is chosen.
 
     ``with_group``: VMs that must run together with this one move, too, as far as that is needed.
-    Their migrations have the answer's operation as their parent.
+    Their migrations have the returned operation as their parent.
     """
 
     destination: Reference | None = None
@@ -190,7 +190,7 @@ class AdoptOrder(Struct, frozen=True, kw_only=True):
 
 
 class CordonOrder(Struct, frozen=True, kw_only=True):
-    """``hands_off``: the node is not switched off either while it is silent."""
+    """``hands_off``: also prevents fencing while the node is unreachable."""
 
     reason: OneLine = ""
     hands_off: bool = False
@@ -203,7 +203,7 @@ class TaintKey(Struct, frozen=True, kw_only=True):
 
 
 class NewPowerDevice(Struct, frozen=True, kw_only=True):
-    """A device that can switch a node off, with a fence agent of Debian.
+    """A device that can power off a node through one of Debian's fence agents.
 
     All devices of a ``group`` are switched together; the next group is tried after a failure.
     ``password`` null keeps the stored one, if agent, address, port and user are the same.
@@ -223,7 +223,7 @@ class NewPowerDevice(Struct, frozen=True, kw_only=True):
 
 
 class PowerOrder(Struct, frozen=True, kw_only=True):
-    """``on_again``: switch the node on again once its VMs were let go."""
+    """``on_again``: power the node on again once its VMs are released for HA restart."""
 
     devices: Annotated[tuple[NewPowerDevice, ...], Meta(min_length=1, max_length=POWER_DEVICES_MAX)]
     on_again: bool = True
@@ -370,7 +370,7 @@ class PageQuery(Struct, frozen=True, kw_only=True):
 
 
 class ListView(enum.StrEnum):
-    """``row``: objects in short, for tables."""
+    """``row``: object summaries, for tables."""
 
     FULL = "full"
     ROW = "row"

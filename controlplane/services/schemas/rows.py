@@ -13,6 +13,7 @@ from controlplane.services.schemas.node_views import Allocated
 from controlplane.services.schemas.plan_views import ReasonView
 from controlplane.state import Versioned
 from shared.derived.states import vm_phase
+from shared.derived.uptime import started_at
 from shared.derived.vm_properties import (
     LOCATED,
     ON_ITS_NODE,
@@ -35,11 +36,12 @@ _HOLDING = frozenset({PLACED, LOCATED, RECOVERED, ON_ITS_NODE})
 
 
 class VmRow(Struct, frozen=True, kw_only=True, gc=False):
-    """A VM in short. ``power`` is the desired state, ``disk_gib`` the size of all its disks.
+    """A VM summary. ``power`` is the desired state, ``disk_gib`` the size of all its disks.
 
-    ``waits`` is the first reason why the VM is not as wanted: its fault, a missing place, or the
-    loss of its node. ``migration`` is the id of the operation that migrates it. ``adoption`` is
-    ``managed`` or ``watched`` for a VM whose domain others have made.
+    ``waits`` is the first reason why the VM is not in its desired state: an error, no suitable
+    node, or a node failure. ``migration`` is the id of the operation that migrates it. ``adoption``
+    is ``managed`` or ``watched`` for an adopted VM. ``started_at`` is when a running VM was started
+    or adopted; a live migration does not change it.
     """
 
     id: str
@@ -67,6 +69,7 @@ class VmRow(Struct, frozen=True, kw_only=True, gc=False):
     node_off_since: datetime | None
     adoption: str | None
     on_node_loss: NodeLoss
+    started_at: datetime | None = None
 
 
 class VmRowList(Struct, frozen=True, kw_only=True):
@@ -95,14 +98,14 @@ class MachineSize(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class NodeRow(Struct, frozen=True, kw_only=True, gc=False):
-    """A node in short. ``vcpus`` and ``memory_mib`` are what all its VMs together can get, after
+    """A node summary. ``vcpus`` and ``memory_mib`` are what all its VMs together can get, after
     overcommit and reserve; null, like ``machine``, before its first report.
 
-    ``off_at``: it is proven off since then; ``not_switched_off`` is the reason why a silent one is
-    not. ``has_power``: power devices can switch it off; ``power_proven``: a test has shown that.
-    ``power_says_on``: they say that the connected node is on; false if one belongs to another
-    machine, null before they have answered. ``power_faults`` counts the replicas that could not ask
-    them at their last check. ``faults`` keep the node from running guests.
+    ``off_at``: when it was confirmed off; ``not_switched_off`` is the reason why an unreachable
+    node is not fenced. ``has_power``: power devices can fence it; ``power_proven``: a test has
+    shown that. ``power_says_on``: they report that the connected node is on; false if one belongs
+    to another machine, null before they have responded. ``power_faults`` counts the replicas that
+    could not query them at their last check. ``faults`` keep the node from running guests.
     """
 
     id: str
@@ -172,6 +175,7 @@ def vm_row(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmRow:
         node_off_since=None if node is None or node.off is None else node.off.at,
         adoption=_adoption(vm),
         on_node_loss=spec.ha.on_node_loss,
+        started_at=started_at(vm),
     )
 
 

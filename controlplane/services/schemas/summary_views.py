@@ -6,7 +6,7 @@ from msgspec import Struct
 
 
 class VmCounts(Struct, frozen=True, kw_only=True):
-    """``by_phase`` has the phases in lower case. ``waiting`` VMs are not as their users want."""
+    """``by_phase`` has the phases in lower case. ``waiting`` VMs are not in their desired state."""
 
     total: int
     by_phase: dict[str, int]
@@ -14,7 +14,7 @@ class VmCounts(Struct, frozen=True, kw_only=True):
 
 
 class NodeStates(Struct, frozen=True, kw_only=True):
-    """``off`` nodes are proven off, and not among the ``silent`` ones."""
+    """``off`` nodes are confirmed off, and not among the ``silent`` ones."""
 
     total: int
     ready: int
@@ -47,7 +47,7 @@ class PoolRoom(Struct, frozen=True, kw_only=True):
 
 
 class RoomView(Struct, frozen=True, kw_only=True):
-    """The resources for VMs on all nodes that are not proven off."""
+    """The resources for VMs on all nodes that are not confirmed off."""
 
     vcpus: AmountView
     memory_mib: AmountView
@@ -62,11 +62,11 @@ class LargestVmView(Struct, frozen=True, kw_only=True):
 
 
 class SummaryView(Struct, frozen=True, kw_only=True):
-    """The VMs and operations of the caller's tenant, and the whole cluster's nodes and room.
+    """The VMs and operations of the caller's tenant, and the whole cluster's nodes and capacity.
 
     ``largest_vm`` is the VM with the most memory that could start now, null if none fits.
     ``can_lose_any_node``: whichever node fails, all its VMs could start elsewhere. ``cannot_lose``
-    names nodes whose VMs could not. These three are up to 15 s old, or older in large cells that
+    names nodes whose VMs could not. These three are up to 15 s old, or older in large clusters that
     are nearly full. All parts about nodes are null for callers who may not see them.
     """
 

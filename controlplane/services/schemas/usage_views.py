@@ -27,10 +27,10 @@ class Figures(Struct, frozen=True, kw_only=True):
 
 
 class SeriesView(Struct, frozen=True, kw_only=True):
-    """The last ten minutes; ``series`` has a list per figure, one value for each time in ``at``.
+    """The last ten minutes; ``series`` has a list per metric, one value for each time in ``at``.
 
     With ``since``, each value is the mean of the ``period_s`` seconds before its time, and
-    ``peaks`` has the highest value of some figures. Periods without samples are left out.
+    ``peaks`` has the highest value of some metrics. Periods without samples are left out.
     """
 
     object: str

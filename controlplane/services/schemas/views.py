@@ -52,14 +52,14 @@ class NicStatusView(Struct, frozen=True, kw_only=True):
 
 class VmStatusView(Struct, frozen=True, kw_only=True):
     """The observed state of a VM. ``migration`` is the id of the operation that migrates it;
-    ``left_on`` are nodes that must still delete files of it. ``addresses`` are those of its
-    ``nics``, then others that its guest reports.
+    ``left_on`` are nodes that must still delete its files. ``addresses`` are those of its ``nics``,
+    then others that its guest reports.
 
-    ``node_silent_since``: since then the node's agent is not connected, or libvirt does not answer
-    it, so the other fields are its last report. ``node_off_since``: the node is proven off since
-    then. ``node_loss`` says what that means for the VM, and which command helps. ``virtualization``
-    and ``cpu`` are those with which the guest was started; empty if unknown. ``failed_on`` are the
-    nodes that have failed to start it since it ran last. ``standby_start`` is its last start from a
+    ``node_silent_since``: when the node's agent disconnected or libvirt stopped responding; the
+    other fields are its last report. ``node_off_since``: when the node was confirmed off.
+    ``node_loss`` says what that means for the VM, and which command helps. ``virtualization`` and
+    ``cpu`` are those with which the guest was started; empty if unknown. ``failed_on`` are the
+    nodes that have failed to start it since it last ran. ``standby_start`` is its last start from a
     copy, and ``salvaged`` are the volumes with the disks that it has left behind by such starts.
     """
 
@@ -87,7 +87,7 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
 class VmView(Struct, frozen=True, kw_only=True):
     """A VM. ``flavor`` is the name of its flavor, ``domain_name`` that of its libvirt domain.
 
-    ``next_size`` is the size that it gets at its next start, if that is another one.
+    ``next_size`` is the size that it gets at its next start, if a resize is pending.
     """
 
     id: str
@@ -119,8 +119,9 @@ class OperationView(Struct, frozen=True, kw_only=True):
     ``target_name`` is the object's name at the start, also after it was deleted or renamed.
     ``details`` are those of a migration, drain or fencing; ``parent`` is the drain that requested a
     migration. ``notes`` describe what was left on purpose, such as a file that others need.
-    ``trace`` is the trace id that all log lines about the operation have. ``waits``: the silent
-    node that holds an open operation up, or one whose libvirt does not answer; empty if none does.
+    ``trace`` is the trace id that all log lines about the operation have. ``waits``: the
+    unreachable node that blocks a running operation, or one whose libvirt does not respond; empty
+    if none does.
     """
 
     id: str

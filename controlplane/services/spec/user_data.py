@@ -129,7 +129,7 @@ def _why_ignored(text: str, lines_before: int) -> str:
     at = f"line {lines_before + first + 1}"
     ignored = "otherwise cloud-init ignores the whole text"
     if lines[first].startswith(FENCE):
-        return f"{at} is Markdown's {FENCE}: delete it, and the last line: {ignored}"
+        return f"{at} is a Markdown fence ({FENCE}): delete it and the last line: {ignored}"
     if _MISSPELT.match(lines[first].strip()):
         return f"{at} must be {_CLOUD_CONFIG}, without spaces: {ignored}"
     if re.match(r"content-type:\s*multipart", lines[first], re.IGNORECASE):
@@ -139,9 +139,9 @@ def _why_ignored(text: str, lines_before: int) -> str:
     for number, line in enumerate(lines[first + 1 :], start=lines_before + first + 2):
         if line.startswith((_CLOUD_CONFIG, "#!")):
             start = line.split()[0]
-            return f"{at} stands before {start} in line {number}, which must come first: {ignored}"
+            return f"{at} comes before {start} in line {number}, which must come first: {ignored}"
     return (
-        f"{at} does not name the text's type: begin with {_CLOUD_CONFIG}, or #! and a shell: "
+        f"{at} does not declare the format: begin with {_CLOUD_CONFIG}, or #! and a shell: "
         f"{ignored}"
     )
 

@@ -120,7 +120,7 @@ def _duplicates(spec: VmSpec) -> Iterator[FieldError]:
     disks = ((f"/spec/disks/{i}/name", disk.name) for i, disk in enumerate(spec.disks))
     yield from _repeated(disks, "is already the name of another disk of this VM")
     devices = ((f"/spec/devices/{i}/name", each.name) for i, each in enumerate(spec.devices))
-    yield from _repeated(devices, "is named already: ask for all of them in one entry (amount)")
+    yield from _repeated(devices, "is already listed: request all of them in one entry (amount)")
     slots = ((f"/spec/nics/{i}/slot", str(nic.slot)) for i, nic in enumerate(spec.nics) if nic.slot)
     yield from _repeated(slots, "is already the slot of another NIC of this VM")
     macs = [(f"/spec/nics/{i}/mac", nic.mac) for i, nic in enumerate(spec.nics) if nic.mac]

@@ -56,7 +56,7 @@ def _size_faults(
     remedy = "migrate it to a larger node first"
     if vm_phase(vm) is VmPhase.STOPPED:
         remedy = "start the VM, migrate it to a larger node, and stop it there first"
-    hidden = f"is more than the VM's node can ever give it: {remedy}"
+    hidden = f"is more than the VM's node can provide: {remedy}"
     if after.vcpus != before.vcpus and after.vcpus > node.cpus:
         message = f"the VM is on node {node.name}, which has only {node.cpus} CPUs: {remedy}"
         yield FieldError(
@@ -68,7 +68,7 @@ def _size_faults(
     if after.memory_mib != before.memory_mib and needed_mib > node.memory_limit_mib:
         message = (
             f"the VM is on node {node.name}, which has only {node.memory_limit_mib} MiB for VMs, "
-            f"and this takes {needed_mib} with the overhead: {remedy}"
+            f"and this needs {needed_mib} with the overhead: {remedy}"
         )
         yield FieldError(
             f"{pointer}/memory_mib", "too_large", message if principal.sees_cell else hidden

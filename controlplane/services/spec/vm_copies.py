@@ -59,7 +59,7 @@ def exposed_nics(state: ClusterState, tenant: str, vm: Vm) -> Iterator[FieldErro
     for index, (nic, port) in enumerate(zip(vm.spec.nics, vm.ports, strict=False)):
         if port.ovn is not None and state.named(Network, nic.network, tenant) is None:
             message = (
-                f"there is no overlay network {port.network!r} any more: create it again "
+                f"the overlay network {port.network!r} no longer exists: create it again "
                 f"(novacron network create {port.network} --overlay)"
             )
             yield FieldError(f"/spec/nics/{index}/network", "not_found", message)

@@ -92,7 +92,7 @@ class _Reading:
         is_alias = isinstance(event, yaml.AliasEvent)
         if is_alias and event.anchor not in self._anchors:
             raise _fault(
-                event, f"names *{event.anchor}, which no &{event.anchor} before it defines"
+                event, f"refers to *{event.anchor}, but no &{event.anchor} is defined before it"
             )
         if event.anchor is not None:
             self._anchors.add(event.anchor)
@@ -156,7 +156,10 @@ def _reason(text: str, error: Any) -> str:
         what = "a tab" if indent[0] == "\t" else f"U+{ord(indent[0]):04X}, which looks like a space"
         return f"line {mark.line + 1} is indented by {what}: YAML allows only spaces"
     start = error.context_mark
-    since = f" ({error.context} from line {start.line + 1} on)" if start and error.context else ""
+    since = (
+        f" ({error.context} starting at line {start.line + 1})" if start and error.context else ""
+    )
     return (
-        f"line {mark.line + 1} is not YAML: {error.problem}{since}{lookalike(line, mark.line + 1)}"
+        f"line {mark.line + 1} is not valid YAML: "
+        f"{error.problem}{since}{lookalike(line, mark.line + 1)}"
     )

@@ -35,7 +35,7 @@ class ForeignDomainView(Struct, frozen=True, kw_only=True):
     ``ties`` are reasons why it could not leave its node, ``no_backup`` those of them that also keep
     it from being backed up, and ``no_deletion`` from being deleted with its data. ``refused`` is
     the reason why it cannot be adopted. ``notes`` describe where ``spec`` exceeds what the domain
-    has at present.
+    currently has.
     """
 
     name: str

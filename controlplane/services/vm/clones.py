@@ -44,28 +44,28 @@ from shared.records.cloud_init import SealedSeed
 from shared.text.names import Name, Reference
 
 _SAME_WITH_CLOUD_INIT = (
-    "cloud-init gives the clone its own host name, SSH host keys and addresses at its first start, "
-    "and does not run the original's user data again. All else inside stays the same: "
-    "/etc/machine-id (by which some DHCP servers give out addresses), certificates, passwords. A "
-    "guest without cloud-init also keeps its host name, host keys and fixed addresses"
+    "cloud-init gives the clone its own host name, SSH host keys and addresses at its first "
+    "start, and does not run the source VM's user data again. Everything else in the guest stays "
+    "the same: /etc/machine-id (which some DHCP servers use to assign addresses), certificates, "
+    "passwords. A guest without cloud-init also keeps its host name, host keys and fixed addresses"
 )
 _SAME_WITHOUT_CLOUD_INIT = (
-    "the original has no cloud-init data, so all inside stays the same: host name, SSH host keys, "
-    "fixed addresses, /etc/machine-id, certificates, passwords. Only the clone's MACs are new: "
-    "change the rest at its console, or the two may collide in their network"
+    "the source VM has no cloud-init data, so everything in the guest stays the same: host name, "
+    "SSH host keys, fixed addresses, /etc/machine-id, certificates, passwords. Only the clone's "
+    "MACs are new: change the rest at its console, or the two may conflict on the network"
 )
 _RUNS = (
-    "the original runs, so the clone finds its disks as after a power loss; for frozen file "
+    "the source VM is running, so the clone's disks are crash-consistent; for frozen file "
     "systems, clone a snapshot that was taken with --quiesced"
 )
 
 
 class CloneOrder(Struct, frozen=True, kw_only=True):
-    """A new VM ``name`` with copies of all disks of a VM, as they are at one moment.
+    """A new VM ``name`` with copies of all disks of a VM, taken at a single point in time.
 
-    ``snapshot``: the disks as they were in this one, by id or name. ``destination``: a node's id or
-    name; by default the best node is chosen. ``pool``: the storage pool for all disks; by default
-    each has that of its original. With ``start`` false, the clone stays stopped.
+    ``snapshot``: the disks as they were in this snapshot, by id or name. ``destination``: a node's
+    id or name; by default the best node is chosen. ``pool``: the storage pool for all disks; by
+    default each uses the pool of its source disk. With ``start`` false, the clone stays stopped.
     """
 
     name: Name
@@ -100,8 +100,8 @@ async def clone_vm(
     clone = _checked(context, principal, reference, order)
     if reasons := (await _planned_clone(context, principal, clone, order)).reasons:
         raise StateConflict(
-            f"cannot place {order.name!r}: {'; '.join(reason.message for reason in reasons)}. Free "
-            "resources, or name another pool or node"
+            f"cannot place {order.name!r}: {'; '.join(reason.message for reason in reasons)}. "
+            "Free resources, or choose another pool or node"
         )
     # Its user data has run long ago; a new instance gets its own name, keys and addresses.
     seeded = replace(clone.new, cloud_init=CloudInit())
@@ -177,7 +177,7 @@ def _faults(context: Context, new: NewVm, vm: Vm, order: CloneOrder) -> Iterator
     """Yield the faults of a clone, with pointers into the order where that can correct them."""
     for fault in new_vm_faults(context.state, vm.tenant, new):
         if fault.pointer.startswith("/spec/disks/"):
-            remedy = "" if order.pool else ", which the original uses: name another one"
+            remedy = "" if order.pool else ", which the source VM uses: choose another one"
             yield replace(fault, pointer="/pool", message=fault.message + remedy)
         elif fault.code not in NO_FAULTS:
             yield fault
@@ -236,4 +236,7 @@ def _notes(clone: _Clone) -> Iterator[str]:
         if disk.name not in cloned:
             yield f"the clone lacks disk {disk.name!r}, which was attached after the snapshot"
         elif disk.volume is not None:
-            yield f"disk {disk.name!r} is no volume in the clone, and is deleted with it"
+            yield (
+                f"disk {disk.name!r} becomes a regular disk of the clone, not a volume, and is "
+                "deleted with it"
+            )

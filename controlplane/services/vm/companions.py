@@ -43,7 +43,11 @@ async def with_companions(context: Context, vm: Vm, request: RequestMigration) -
     if not places:
         names = ", ".join(sorted(each.name for each in company if each.id != vm.id))
         cannot = ", ".join(sorted(each.name for each in company if each.id in fixed))
-        why = f"{cannot} cannot migrate now" if cannot else "no other place has room for all"
+        why = (
+            f"{cannot} cannot migrate now"
+            if cannot
+            else ("no other location has capacity for all of them")
+        )
         raise StateConflict(f"{vm.name!r} must run together with {names}, and {why}")
     if len(places) == 1:
         return request

@@ -97,7 +97,7 @@ def why_over(context: Context, allowed: ConsolePass) -> tuple[ConsoleClose, str]
     if not still_allows(context, allowed.credential, allowed.tenant, Permission.VMS_CONSOLE):
         return (
             ConsoleClose.ACCESS_ENDED,
-            "the login that opened it has ended or lost its permission, or cannot be checked",
+            "the session that opened it has ended or lost its permission, or cannot be verified",
         )
     stored = context.state.vms.get(allowed.vm_id)
     vm = None if stored is None else stored.record
@@ -108,7 +108,7 @@ def why_over(context: Context, allowed: ConsolePass) -> tuple[ConsoleClose, str]
     attempt = vm.status.attempt
     runs = attempt is not None and vm.status.power_seen in RUNNING_POWERS
     if not runs or attempt is None or attempt.generation != allowed.generation:
-        return ConsoleClose.GUEST_ENDED, "the guest has ended"
+        return ConsoleClose.GUEST_ENDED, "the guest has stopped"
     return None
 
 
@@ -118,7 +118,7 @@ def after_its_end(context: Context, allowed: ConsolePass) -> tuple[ConsoleClose,
     stored = context.state.vms.get(allowed.vm_id)
     if over is None and stored is not None and is_moving(stored.record):
         return ConsoleClose.MOVED, "the VM is migrating to another node: open it again"
-    return over or (ConsoleClose.GUEST_ENDED, "the guest or its node's agent has ended")
+    return over or (ConsoleClose.GUEST_ENDED, "the guest or its node's agent has stopped")
 
 
 @needs(Permission.VMS_CONSOLE)
@@ -138,7 +138,7 @@ async def take_screenshot(open_line: OpenConsole, vm: Vm) -> bytes:
     """Return a running VM's screen as a PNG. Raises NodeUnreachable, PayloadTooLarge."""
     attempt = vm.status.attempt
     if vm.status.node is None or attempt is None:
-        raise NodeUnreachable(f"{vm.name!r} does not run any more")
+        raise NodeUnreachable(f"{vm.name!r} is no longer running")
     line = await open_line(vm, vm.status.node, ConsoleKind.SCREENSHOT, attempt.generation)
     png = bytearray()
     try:

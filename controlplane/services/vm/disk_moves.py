@@ -37,7 +37,9 @@ ASSUMED_MIB_PER_S = 100
 
 
 class DiskMoveOrder(Struct, frozen=True, kw_only=True):
-    """``pool``: another one of the VM's node. ``mib_per_s`` limits the copying; 0 for no limit."""
+    """``pool``: another pool on the VM's node. ``mib_per_s`` limits the copy rate; 0 for
+    no limit.
+    """
 
     pool: Name
     mib_per_s: Annotated[int, Meta(ge=0, le=100_000)] = 0
@@ -75,7 +77,7 @@ async def plan_disk_move(
         size_bytes = 0 if node is None else await _size(context, principal, vm, moving, node)
     except NovacronError as error:
         if all(reason.code != error.code for reason in reasons):
-            why = str(error) if principal.sees_cell else "the VM's node does not answer: try again"
+            why = str(error) if principal.sees_cell else "the VM's node does not respond: try again"
             reasons += (FieldError("", error.code, why),)
     speed = min(order.mib_per_s or ASSUMED_MIB_PER_S, ASSUMED_MIB_PER_S)
     moved = replace(vm, spec=in_pool(vm.spec, disk, order.pool))
@@ -130,10 +132,10 @@ async def _lack_of_space(
     free_gib = max(0.0, snapshot.free_gib(node, pool))
     if needed_gib <= free_gib:
         return ()
-    free = f"only {free_gib:.1f} GiB are" if principal.sees_cell else "not so much is"
+    free = f"only {free_gib:.1f} GiB are" if principal.sees_cell else "less is"
     why = (
         f"disk {disk.name!r} needs {needed_gib} GiB in pool {pool!r}, where {free} free and not "
-        "promised to others: make room there, or choose another pool"
+        "allocated: free up space there, or choose another pool"
     )
     return (FieldError("/pool", "no_room", why),)
 
@@ -161,9 +163,11 @@ def _notes(move: PlannedDiskMove, mib_per_s: int) -> tuple[str, ...]:
         size = f"{gib:.1f} GiB" if gib >= 1 else f"{move.size_bytes / MIB:.0f} MiB"
         what += f": {size} to copy, about {time} at {mib_per_s} MiB/s"
     outlives = {
-        (True, True): "its disks still allow a restart elsewhere if its node is lost",
-        (False, True): "from then on its disks allow a restart elsewhere if its node is lost",
-        (True, False): "from then on the VM no longer starts on another node if its own is lost",
-        (False, False): "as before, the VM waits for its node if that is lost",
+        (True, True): "its disks still allow an HA restart if its node fails",
+        (False, True): "after the move, its disks allow an HA restart if its node fails",
+        (True, False): (
+            "after the move, the VM can no longer restart on another node if its node fails"
+        ),
+        (False, False): "as before, the VM cannot restart on another node if its node fails",
     }
     return what, outlives[move.outlives_node_before, move.outlives_node]

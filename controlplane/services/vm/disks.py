@@ -163,12 +163,13 @@ def check_capacity(
     free_gib = snapshot.free_gib(node, pool)
     if more_gib > free_gib and not principal.sees_cell:
         raise StateConflict(
-            f"needs {more_gib} GiB more in pool {pool}, but its node has not so much free space"
+            f"needs {more_gib} GiB more in pool {pool}, but its node does not have enough free "
+            "space"
         )
     if more_gib > free_gib:
         raise StateConflict(
             f"needs {more_gib} GiB more in pool {pool} of {node.name}, where only {free_gib:.1f} "
-            "GiB are not promised to other VMs"
+            "GiB are unallocated"
         )
 
 

@@ -18,10 +18,10 @@ async def guest_facts(context: Context, principal: Principal, reference: str) ->
     Raises Forbidden, NotFound, StateConflict, GuestSilent, NodeUnreachable.
     """
     vm = find_vm(context, principal, reference).record
-    check_managed(vm, f"cannot ask the guest of {vm.name!r}")
+    check_managed(vm, f"cannot query the guest of {vm.name!r}")
     if vm.status.node is None or vm.status.power_seen not in RUNNING_POWERS:
         raise StateConflict(
-            f"{vm.name!r} is not running, so its guest cannot answer: start it first"
+            f"{vm.name!r} is not running, so its guest cannot respond: start it first"
         )
     question = Query(
         id=f"{principal.request_id}-guest",
@@ -31,5 +31,5 @@ async def guest_facts(context: Context, principal: Principal, reference: str) ->
     )
     answer: GuestAnswer = unpack(await context.ask(vm.status.node, question), GuestAnswer)
     if answer.facts is None:
-        raise GuestSilent(f"the guest of {vm.name!r} does not answer: {answer.silence}")
+        raise GuestSilent(f"the guest of {vm.name!r} does not respond: {answer.silence}")
     return answer.facts

@@ -203,15 +203,13 @@ async def _ask_nodes(
                 context.ask, principal.request_id, vm, source, destination
             )
             size = f"{found.size_bytes / GIB:.1f} GiB of its files are copied"
-            notes = (
-                () if blockers else (f"{size}; a start ends that, and the VM stays where it is",)
-            )
+            notes = () if blockers else (f"{size}; starting the VM cancels the migration",)
         elif may_have_run(vm):
             blockers = await arrival_blockers(context.ask, principal.request_id, vm, destination)
         else:
             blockers = ()
     except NovacronError as error:
-        message = str(error) if principal.sees_cell else "a node does not answer: try again"
+        message = str(error) if principal.sees_cell else "a node does not respond: try again"
         return (ReasonView(code=error.code, message=message),), ()
     return _reasons(principal, blockers), notes
 

@@ -162,7 +162,10 @@ def _check_reach(context: Context, principal: Principal, vm: Vm, volume: Volume)
         return
     remedy = f"migrate the VM there first (novacron vm migrate {vm.name} --to {there.name})"
     if any(each.node == there.id for each in vm.status.salvaged):
-        remedy = "attach it to another VM there, since this one's salvaged disks keep it away"
+        remedy = (
+            "attach it to another VM there, since this VM cannot move to a node that has its "
+            "salvaged disks"
+        )
     raise StateConflict(
         f"{vm.name!r} is on node {here.name}, but volume {volume.name!r} is on {there.name}: "
         f"{remedy}"

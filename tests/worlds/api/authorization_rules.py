@@ -166,6 +166,7 @@ RULES: dict[str, Needs] = {
     "GET /vaults/{vault}": SEE_CELL,
     "DELETE /vaults/{vault}": RULE_CELL,
     "GET /backup-summary": READ,
+    "GET /last-backups": READ,
     "GET /backup-targets": READ,
     "POST /backup-targets": RULE_CELL,
     "GET /backup-targets/{backup_target}": READ,
