@@ -16,7 +16,8 @@ from shared.model import Operation, Problem
 FAILURES_MAX = 3
 OPEN = frozenset({MoveState.WAITING, MoveState.MOVING})
 # The outcome of a move whose migration the run cancels in order to ask for it again.
-WITHDRAWN = "waiting for other migrations to go first"
+# Stored in journals and compared, also by other releases: the text must not change.
+WITHDRAWN = "it lets other migrations go first"
 # With 200 moves the journal stays far below etcd's limit for a record.
 OUTCOME_CHARS_MAX = 300
 # A migration that ends with one of these no longer fits, or is no longer wanted.
