@@ -166,7 +166,7 @@ def require_level(records: KnowsCluster, level: int, what: str) -> None:
     if has_level(records, level):
         return
     raise UpgradeUnfinished(
-        f"{what} can be used only after the upgrade: when every replica and agent runs {VERSION}, "
+        f"{what} will be available after the upgrade: when every replica and agent runs {VERSION}, "
         "run `novacron cluster finalize-upgrade`"
     )
 

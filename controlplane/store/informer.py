@@ -274,7 +274,7 @@ class Informer:
                 self.replicas[item.key.removeprefix(keys.REPLICAS)] = unpack(item.value, Replica)
         except RecordUnreadable as error:
             self.unreadable.add(item.key)
-            log.error("%s is ignored because it cannot be read: %s", item.key, error)
+            log.error("%s is set aside, because it cannot be read: %s", item.key, error)
             return False
         self.unreadable.discard(item.key)
         return True

@@ -12,7 +12,7 @@ from controlplane.services.issue import Issue, minute
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.records.identity import ServiceAccount
 
-_REPLACE = "update your clients, then delete the old one (novacron api-key ls, then rm ID)"
+_REPLACE = "update your clients, then delete the old key (novacron api-key ls, then rm ID)"
 
 
 def check_key_ends(

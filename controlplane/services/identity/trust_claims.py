@@ -60,7 +60,7 @@ def trust_warning(issuer: str, claims: Mapping[str, str]) -> str | None:
     """Return how others could match the claims of a trust; None if no such way is known."""
     if not names_an_owner(issuer, claims):
         return (
-            "every project of this provider can match the trust: replace it with one with a claim "
+            "every project of this provider can match the trust: recreate it with a claim "
             f"such as {owner_claims(issuer)}"
         )
     ids = [id_claim for name, id_claim in _ID_OF_NAME.items() if name in claims]

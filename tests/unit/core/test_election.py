@@ -326,7 +326,7 @@ def test_failing_campaigns_leave_no_leader_and_are_logged_once(
             assert other.leads
 
     run_virtual(main())
-    logged = [each for each in caplog.records if "the campaign failed" in each.message]
+    logged = [each for each in caplog.records if "the leader election failed" in each.message]
     assert len(logged) == 1
 
 

@@ -156,7 +156,7 @@ async def test_cluster_admin_lists_objects_of_one_tenant_or_of_all() -> None:
     async with here.client("viewer") as client:
         answer = await client.get(f"{BASE}/vms", headers={"X-Novacron-Tenant": "*"})
         assert answer.status_code == 404
-        assert "a role in the whole cluster, such as viewer" in answer.json()["detail"]
+        assert "a cluster-wide role, such as viewer" in answer.json()["detail"]
 
 
 @pytest.mark.parametrize(
@@ -303,7 +303,7 @@ async def test_a_failed_operation_names_nodes_only_to_who_sees_the_cell() -> Non
                 assert reason == {
                     "pointer": "/nodes",
                     "code": "insufficient_memory",
-                    "message": "is the reason of 2 nodes",
+                    "message": "applies to 2 nodes",
                 }
         async with here.client("cell-viewer") as client:
             errors = (await client.get(path)).json()["error"]["errors"]

@@ -109,7 +109,7 @@ async def test_creating_an_api_key_with_more_permissions_than_ones_own_is_refuse
         world.state, world.clock, lambda: True, world.context.key_uses
     ).authenticate(Shown(lead), "127.0.0.1", "", Permission.ME_READ)
     person = replace(principal, permissions=principal.permissions | {Permission.ME_WRITE})
-    with pytest.raises(Forbidden, match="more than lead"):
+    with pytest.raises(Forbidden, match="more permissions than lead"):
         await create_api_key(world.context, person, NewApiKey(name="x", service_account="root"))
     made = await create_api_key(world.context, person, NewApiKey(name="x", service_account="ci"))
     assert made.owner_name == "ci"
@@ -131,7 +131,10 @@ async def test_a_limited_key_makes_no_stronger_account(world: Keys) -> None:
             ("users/ada/actions/end-second-factor", {}),
         ):
             refused = await client.post(f"{API}/{path}", json=body)
-            assert (refused.status_code, "may do more" in refused.json()["detail"]) == (403, True)
+            assert (refused.status_code, "has more permissions" in refused.json()["detail"]) == (
+                403,
+                True,
+            )
         path = f"{API}/users/eve/actions/set-password"
         assert (await client.post(path, json={"password": "a new one"})).status_code == 200
 
@@ -141,7 +144,7 @@ async def test_deleting_the_last_administrators_key_is_refused(world: Keys) -> N
     async with world.client() as admin:
         refused = await admin.delete(f"{KEYS}/{root}")
         assert refused.status_code == 409
-        assert "nobody could administer" in refused.json()["detail"]
+        assert "without an administrator" in refused.json()["detail"]
         await admin.post(f"{API}/users", json={"name": "ada", "password": "correct horse"})
         await admin.post(f"{API}/users/ada/actions/grant", json={"role": "cluster-admin"})
         assert (await admin.delete(f"{KEYS}/{root}")).status_code == 200

@@ -134,7 +134,7 @@ async def test_a_plan_tells_that_a_copy_may_lack_writes(cell: Cell, qemu: str, c
         assert plan["blocked"] == 0
         notes = plan["vms"][0]["notes"]
         assert len(notes) == count
-        assert all("may lack what the guest writes" in each for each in notes)
+        assert all("can lose guest writes" in each for each in notes)
 
 
 async def test_a_plan_says_why_nothing_can_be_done(cell: Cell) -> None:

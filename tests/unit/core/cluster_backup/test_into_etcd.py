@@ -273,7 +273,7 @@ async def test_restore_writes_nothing_while_a_replica_leads() -> None:
         header, found = await backup_of(it, CoreWorld())
         before = await it.found()
         await it.world.lead()
-        with pytest.raises(LeadershipLost, match="replica leads"):
+        with pytest.raises(LeadershipLost, match="replica is the leader"):
             await write(it.store, restoration_of(header, found), "i1")
         after = await it.found()
         del after[keys.LEADER]

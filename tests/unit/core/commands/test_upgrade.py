@@ -225,7 +225,9 @@ def test_a_node_that_is_off_is_not_waited_for_and_has_to_be_upgraded_to_return(
     world.apply(ConfirmOff(node_id=n2, by=SYSTEM))
     world.apply(finalize(world))
     assert level(world) == SCHEMA_LEVEL
-    with pytest.raises(Forbidden, match=f"upgrade the agent to {VERSION}, and it joins by itself"):
+    with pytest.raises(
+        Forbidden, match=f"upgrade the agent to {VERSION}, and it reconnects automatically"
+    ):
         world.join("n2", versions=versions(OLD))
     assert world.state.nodes[n2].record.off is not None
     world.join("n2", versions=versions(VERSION))

@@ -61,7 +61,7 @@ ON_RECORDS: list[tuple[dict[str, Any], str, str]] = [
     ({"silent": 1, "nodes": 2}, "", ""),
     ({"silent": 1, "nodes": 1}, "", ""),
     ({"silent": 2}, "", ""),
-    ({"silent": 2, "nodes": 4}, "many_silent", "2 of 4 nodes are silent at once"),
+    ({"silent": 2, "nodes": 4}, "many_silent", "2 of 4 nodes are unreachable at the same time"),
     ({"silent": 2, "nodes": 3}, "many_silent", "2 of 3"),
     ({"silent": 3}, "many_silent", "3 of 5"),
     ({"silent": 3, "nodes": 100}, "many_silent", "3 of 100"),
@@ -81,12 +81,12 @@ ON_THE_MACHINE: list[tuple[dict[str, Any], str, str]] = [
         "the replica r2 runs",
     ),
     ({"replicas": (ReplicaPlace("old", ("192.0.2.7",)),), "boot_id": ""}, "", ""),
-    ({"address": "192.0.2.2"}, "member_there", "a member of etcd answers"),
+    ({"address": "192.0.2.2"}, "member_there", "an etcd member is responding"),
     ({"address": "192.0.2.1", "replicas": (), "members": ONE_DOWN}, "", ""),
     ({"address": "192.0.2.1", "replicas": (), "members": TWO_DOWN}, "quorum", "only 1 of 3"),
     # Its loss changes nothing for etcd.
     ({"members": TWO_DOWN}, "", ""),
-    ({"store_s": 1.0}, "slow_store", "etcd answers slowly"),
+    ({"store_s": 1.0}, "slow_store", "etcd is responding slowly"),
     ({"store_s": 0.9}, "", ""),
 ]
 BY_OTHERS: list[tuple[dict[str, Any], str, str]] = [
@@ -97,11 +97,11 @@ BY_OTHERS: list[tuple[dict[str, Any], str, str]] = [
         "refuses connections from n2",
     ),
     ({"results": {"n1": Reached.ACCEPTS}}, "machine_alive", "accepts connections from n1"),
-    ({"results": {"n1": Reached.NOTHING}}, "no_witness", "2 other nodes have to find it"),
-    ({"results": {}}, "no_witness", "none could try"),
+    ({"results": {"n1": Reached.NOTHING}}, "no_witness", "2 other nodes have to confirm that it"),
+    ({"results": {}}, "no_witness", "none could check"),
     ({"results": {"n1": Reached.NOTHING}, "nodes": 2}, "", ""),
-    ({"results": {}, "nodes": 2}, "no_witness", "one other node has to find it"),
-    ({"results": {}, "nodes": 1}, "no_witness", "one other node has to find it"),
+    ({"results": {}, "nodes": 2}, "no_witness", "one other node has to confirm that it"),
+    ({"results": {}, "nodes": 1}, "no_witness", "one other node has to confirm that it"),
 ]
 
 

@@ -70,15 +70,15 @@ def test_the_sample_is_sound() -> None:
         ({"virtual_bytes": 2**64 - 512}, "entries"),
         ({"l1_entries": 0}, "entries"),
         ({"l1_entries": 2**32 - 1}, "entries"),
-        ({"l1_offset": SIZE}, "cut off"),
+        ({"l1_offset": SIZE}, "truncated"),
         ({"l1_offset": 0}, "a table is beyond"),
         ({"l1_offset": FIRST + 8}, "not aligned"),
-        ({"refcounts_offset": 2**63}, "cut off"),
+        ({"refcounts_offset": 2**63}, "truncated"),
         ({"refcounts_clusters": 2**32 - 1}, "refcount table"),
         ({"refcounts_clusters": 0}, "refcount table"),
         ({"refcount_order": 7}, "header is invalid"),
         ({"header_length": 103}, "header is invalid"),
-        ({"first": (COPIED | SIZE,)}, "cut off"),
+        ({"first": (COPIED | SIZE,)}, "truncated"),
         (
             {"first": (COPIED | SECOND, COPIED | SECOND), "l1_entries": 2},
             "beyond the end of the disk",
@@ -91,10 +91,10 @@ def test_the_sample_is_sound() -> None:
             },
             "share an L2 table",
         ),
-        ({"second": (COPIED | SIZE,)}, "cut off"),
+        ({"second": (COPIED | SIZE,)}, "truncated"),
         ({"second": (COPIED | DATA | 512,)}, "not aligned"),
-        ({"second": (PACKED | SIZE,)}, "cut off"),
-        ({"blocks": (SIZE,)}, "cut off"),
+        ({"second": (PACKED | SIZE,)}, "truncated"),
+        ({"blocks": (SIZE,)}, "truncated"),
     ],
 )
 def test_qcow2_header_with_invalid_fields_is_refused(changes: dict[str, Any], why: str) -> None:
@@ -105,7 +105,7 @@ def test_a_file_that_is_cut_off_is_refused() -> None:
     whole = qcow2(second=(COPIED | DATA,))
     for size in (10, 72, 103, CLUSTER, FIRST + 4, SECOND, SECOND + 8, DATA):
         assert refusal(whole[:size])
-    assert "is cut off, 4 KiB are missing" in refusal(whole[:-4096])
+    assert "is truncated, 4 KiB are missing" in refusal(whole[:-4096])
     # What lies behind the end of the disk, or reads as zeros anyway, is not written.
     assert look(qcow2(second=(COPIED | DATA,), virtual_bytes=MIB // 32)[: DATA + MIB // 32])
     assert look(qcow2(second=(COPIED | DATA | 1,))[: DATA + 512])
@@ -157,7 +157,7 @@ def test_qcow2_file_of_qemu_is_accepted_whole_and_refused_when_cut_off(
     content = made.read_bytes()
     assert look(content).format is ImageFormat.QCOW2
     for missing in (1, 512, 4096):
-        assert "cut off" in refusal(content[:-missing])
+        assert "truncated" in refusal(content[:-missing])
 
 
 def cd(joliet: int | None = None, *, udf: bool = False) -> bytes:
@@ -260,7 +260,7 @@ def test_no_bytes_do_harm(content: bytes, is_qcow2: bool) -> None:
     ],
 )
 def test_a_cd_that_ends_in_its_first_sectors_is_cut_off(content: bytes) -> None:
-    assert "cut off" in refusal(content)
+    assert "truncated" in refusal(content)
 
 
 def test_a_disk_that_ends_in_its_partition_table_is_refused() -> None:

@@ -73,7 +73,7 @@ async def test_only_status_0_proves_that_a_node_is_off(agents: FenceAgents, tmp_
     with pytest.raises(PowerFailed):
         await agents.off(node)
     answer(tmp_path, "10.0.0.11", "echo 'Success: Powered OFF'; exit 1")
-    with pytest.raises(PowerFailed, match=r"at 10\.0\.0\.11: it failed without a reason"):
+    with pytest.raises(PowerFailed, match=r"at 10\.0\.0\.11: it failed without an error message"):
         await agents.off(node)
 
 
@@ -189,7 +189,7 @@ async def test_an_agent_that_hangs_is_ended_with_its_children(tmp_path: Path) ->
     install_agent(tmp_path)
     answer(tmp_path, "10.0.0.11", f"sleep 60 & echo $! > {tmp_path}/child; wait")
     agents = FenceAgents(RING, f"{tmp_path}:/usr/bin:/bin", deadline_s=0.5)
-    with pytest.raises(PowerFailed, match=r"no answer within 0\.5 s"):
+    with pytest.raises(PowerFailed, match=r"no response within 0\.5 s"):
         await agents.off(heard_node(IPMI))
     await until_gone(int((tmp_path / "child").read_text()))
 
@@ -300,10 +300,10 @@ def test_an_snmp_password_is_the_community_up_to_version_2() -> None:
             "2026-12-20 18:40:00,123 ERROR: Please use '-h' for usage\n",
             "Couldn't get power information: check user, password",
         ),
-        ("Failed: Timed out waiting to power OFF\n", "lack the right to switch the power: check"),
+        ("Failed: Timed out waiting to power OFF\n", "lack permission to control power: check"),
         ("(<urllib3.connection.Connection object at 0x7f3a>: Refused)", "(Refused): the device"),
         ("something else\n", "something else"),
-        ("", "it failed without a reason"),
+        ("", "it failed without an error message"),
     ],
 )
 def test_the_last_line_is_the_reason(text: str, reason: str) -> None:
@@ -341,25 +341,25 @@ def test_every_fault_of_a_device_is_found_at_once() -> None:
         (replace(IPMI, agent="ipmilan"), "did you mean fence_ipmilan"),
         (replace(IPMI, agent="fence_nothing_like_it"), "there are fence_ipmilan, "),
         (replace(IPMI, options={}), "/options/cipher: fence_ipmilan needs a number from 0 to 17"),
-        (replace(IPMI, address="10.0.0.1:623"), "/address: must have no port"),
+        (replace(IPMI, address="10.0.0.1:623"), "/address: must not include a port"),
         (replace(IPMI, options={"cipher": "17", "method": "cycle"}), "/options/method: is no"),
         (replace(STRIP, plug="1,2"), "/plug: must be one outlet"),
         (replace(STRIP, plug=""), "/plug: fence_apc_snmp needs one outlet"),
         (replace(STRIP, options={"snmp_version": "3"}), "/user: fence_apc_snmp needs a user"),
         (
             replace(STRIP, user="u", options={"snmp_version": "3"}),
-            "/options/snmp_sec_level: without it no password protects the orders: authNoPriv",
+            "/options/snmp_sec_level: is required, or commands are not authenticated: authNoPriv",
         ),
-        (replace(IPMI, address="[fd00::1]"), "/address: must have no brackets"),
-        (replace(IPMI, address="[fd00::1]:623"), "/address: must have no brackets"),
-        (replace(IPMI, address="fe80::1"), "/address: is valid on one link only"),
+        (replace(IPMI, address="[fd00::1]"), "/address: must not have brackets"),
+        (replace(IPMI, address="[fd00::1]:623"), "/address: must not have brackets"),
+        (replace(IPMI, address="fe80::1"), "/address: is a link-local address"),
         (replace(IPMI, address="fe80::1%eth0"), "/address: must be a host name"),
         (replace(IPMI, address="fd00::xy"), "/address: must be a host name"),
         (
             PowerDevice(
                 agent="fence_redfish", address="bmc", user="a", options={"systems_uri": "/"}
             ),
-            "/options/systems_uri: is no option here; give it as plug",
+            "/options/systems_uri: is not a valid option; set it as the plug",
         ),
     ],
 )

@@ -63,7 +63,7 @@ async def test_a_node_that_answers_again_is_left_alone() -> None:
 
     ended = await world.play(operation_id)
 
-    assert ended.notes == ("the node answers again",)
+    assert ended.notes == ("the node is online again",)
     assert (ended.state, world.devices.calls) == (OperationState.SUCCEEDED, [])
 
 
@@ -104,7 +104,7 @@ async def test_many_silent_nodes_hold_the_brake_until_they_return() -> None:
         world.fall_silent(other)
     journal = await world.play_for(operation_id, 600)
     assert journal.hold is not None
-    assert journal.hold.why.startswith("3 of 5 nodes are silent at once")
+    assert journal.hold.why.startswith("3 of 5 nodes are unreachable at the same time")
     assert world.devices.calls == []
 
     world.answer_again(world.others[0])
@@ -141,7 +141,7 @@ async def test_requested_fencing_fails_at_once_with_the_rule_that_forbids_it() -
 
     assert ended.state is OperationState.FAILED
     assert ended.error is not None
-    assert "a member of etcd answers on its machine" in ended.error.detail
+    assert "an etcd member is responding on its machine" in ended.error.detail
     assert world.devices.calls == []
 
 
@@ -175,7 +175,7 @@ async def test_hanging_devices_prove_nothing() -> None:
     world, operation_id = lost()
     world.devices.hangs = True
     journal = await world.play_for(operation_id, 300)
-    assert "have not answered in" in journal.fault
+    assert "have not responded in" in journal.fault
     assert world.node().off is None
 
 
@@ -189,7 +189,7 @@ async def test_a_node_that_returns_during_an_attempt_is_spared() -> None:
 
     ended = await world.play(operation_id)
 
-    assert ended.notes == ("the node answers again",)
+    assert ended.notes == ("the node is online again",)
     # One of its two supplies may have been switched off by then.
     assert world.devices.calls == ["off", "on"]
     assert world.node().off is None
@@ -258,7 +258,7 @@ async def test_lying_devices_of_a_connected_node_are_named() -> None:
     ended = await world.play(operation_id)
     await back
 
-    assert ended.notes == ("the node answers again",)
+    assert ended.notes == ("the node is online again",)
     assert "node.power_failed" in world.events()
     assert world.node().off is None
 
@@ -276,7 +276,7 @@ async def test_an_off_of_a_device_that_never_said_on_proves_nothing() -> None:
 
     journal = await world.play_for(operation_id, 600)
 
-    assert "which proves nothing" in journal.fault
+    assert "but may belong to another machine" in journal.fault
     assert "novacron node confirm-off n1" in journal.fault
     assert (world.node().off, world.devices.calls) == (None, [])
 
@@ -316,7 +316,7 @@ async def test_an_off_proves_nothing_once_the_node_has_answered_since(*, is_onli
     await flap
     # It has switched off another machine, which is off since.
     assert world.node().off is None
-    assert "which proves nothing" in journal.fault
+    assert "but may belong to another machine" in journal.fault
 
     world.devices.foreign_is_on = True
     assert (await world.play(operation_id)).state is OperationState.SUCCEEDED
@@ -368,7 +368,7 @@ async def test_a_boot_that_began_meanwhile_is_not_recorded_as_over() -> None:
     ended = await world.play(operation_id)
     await back
 
-    assert ended.notes == ("the node answers again",)
+    assert ended.notes == ("the node is online again",)
     assert world.node().boot_id == "boot-new"
 
 
@@ -381,7 +381,7 @@ async def test_confirming_a_node_off_ends_its_fencing_and_leaves_it_off() -> Non
 
     ended = await world.play(operation_id)
 
-    assert "a person has confirmed it off" in ended.notes[0]
+    assert "an administrator confirmed that it is off" in ended.notes[0]
     assert "on" not in world.devices.calls
 
 
@@ -394,7 +394,7 @@ async def test_a_node_without_devices_any_more_ends_the_saga() -> None:
 
         ended = await world.play(operation_id)
 
-        assert ended.notes == ("the node has no power devices any more",)
+        assert ended.notes == ("the node no longer has power devices",)
         assert world.node().off is None
 
 
@@ -462,7 +462,7 @@ def test_requests_that_make_no_sense_are_refused() -> None:
         world.put_node(replace(world.node(), hands_off=False, power=None))
         assert "has no power devices" in str(refusal(world))
         world.confirm_off()
-        assert "is off already" in str(refusal(world))
+        assert "is already off" in str(refusal(world))
         assert world.kinds() == []
 
     asyncio.run(story())

@@ -81,14 +81,14 @@ async def test_devices_are_proven_when_only_their_node_falls_silent() -> None:
 
 async def test_a_node_that_stays_connected_has_the_devices_of_another() -> None:
     world = World()
-    assert "they switch another machine" in reason(await world.test())
+    assert "they control another machine" in reason(await world.test())
     assert not world.is_proven()
     assert world.devices.calls == ["off", "on"]
 
 
 async def test_power_test_names_another_node_that_falls_silent() -> None:
     world = World(0, 2)
-    assert "n4 fell silent during the test" in reason(await world.test())
+    assert "n4 became unreachable during the test" in reason(await world.test())
     assert not world.is_proven()
     assert world.devices.calls[-1] == "on"
 
@@ -112,13 +112,13 @@ async def test_a_node_that_cannot_be_switched_on_again_is_named() -> None:
     ended = await world.test()
     await broken
     assert ended.state is OperationState.FAILED
-    assert "switch it on by hand" in ended.notes[0]
+    assert "power it on manually" in ended.notes[0]
 
 
 async def test_a_device_that_says_off_of_a_connected_node_is_not_tested() -> None:
     world = World(0)
     world.devices.is_foreign = True
-    assert "n2 is connected, but its devices say that it is off" in reason(await world.test())
+    assert "n2 is connected, but its devices report it as off" in reason(await world.test())
     assert world.devices.calls == []
 
 

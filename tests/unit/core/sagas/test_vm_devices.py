@@ -63,18 +63,18 @@ async def test_a_vm_goes_where_its_device_is_free_and_does_not_migrate(world: Wo
         broken = (await client.post("/api/v1/placement-plans", json=fpga)).json()
         reasons = {each["node"]: each["reasons"][0]["message"] for each in broken["candidates"]}
         assert reasons[plain].endswith("the node has none")
-        assert reasons[able].endswith("guests cannot have 0000:3b:00.0: this node's IOMMU is off")
+        assert reasons[able].endswith("guests cannot use 0000:3b:00.0: this node's IOMMU is off")
 
         moved = await client.post("/api/v1/vms/a/actions/migrate", json={})
         assert (moved.status_code, moved.json()["code"]) == (409, "state_conflict")
-        assert "a device of its node (gpu)" in moved.json()["detail"]
+        assert "a passthrough device (gpu)" in moved.json()["detail"]
 
 
 @pytest.mark.parametrize(
     ("disks", "says"),
     [
         ((), "stop it, and drain again"),
-        ((DiskSpec(name="root", size_gib=1),), "only here"),
+        ((DiskSpec(name="root", size_gib=1),), "are local, too"),
     ],
 )
 def test_a_drain_names_the_device_of_a_running_vm(disks: tuple[DiskSpec, ...], says: str) -> None:

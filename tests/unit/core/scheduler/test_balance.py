@@ -94,7 +94,7 @@ def test_vms_without_figures_stay_and_do_not_count_as_idle() -> None:
 
     assert not plan.moves
     assert staying(plan)[StayReason.NO_FIGURES] == 4
-    assert "without figures" in plan.notes[0]
+    assert "without CPU usage data" in plan.notes[0]
 
 
 def reason_of(one: Vm, order: RebalanceOrder | None = None) -> StayReason | None:
@@ -314,11 +314,11 @@ def test_room_is_made_for_a_waiting_vm() -> None:
     [
         (vm("a0", "c"), "has left its node"),
         (vm("a0", power="stopped"), "not running"),
-        (node("b", cordon="work"), "silent or cordoned"),
+        (node("b", cordon="work"), "unreachable or cordoned"),
         (node("b", taints="old:yes:avoid"), "should avoid"),
         (vm("new", "b", 61), "more than the node has free"),
-        (vm("new", "b", 30), "no longer make the cluster more even"),
-        (vm("new", "b", 1, apart="cache"), "followed less"),
+        (vm("new", "b", 30), "no longer improve the balance"),
+        (vm("new", "b", 1, apart="cache"), "less well"),
     ],
 )
 def test_a_move_is_dropped_when_it_no_longer_fits_or_helps(changed: Node | Vm, words: str) -> None:

@@ -120,8 +120,7 @@ def test_a_vm_may_start_again_on_its_node_that_refused_the_test_guest() -> None:
             ReasonCode.INSUFFICIENT_DISK,
             100,
             80,
-            "the VM needs 100 GiB in pool default, but only 80.0 of 120.0 GiB are not promised "
-            "to other VMs",
+            "the VM needs 100 GiB in pool default, but only 80.0 of 120.0 GiB are unallocated",
         ),
         (
             {"devices": "gpu:2500"},
@@ -188,8 +187,8 @@ def test_a_vm_starts_again_where_its_network_is_a_part_of_the_nodes_own(
     ("vm", "words"),
     [
         ({"disks": "local:1,san:1"}, "the VM's disks are on node n1"),
-        ({"disks": "san:1"}, "the VM starts again on node n1"),
-        ({}, "the VM starts again on node n1"),
+        ({"disks": "san:1"}, "the VM restarts on node n1"),
+        ({}, "the VM restarts on node n1"),
     ],
 )
 def test_a_bound_vm_says_what_keeps_it_elsewhere(vm: dict[str, str], words: str) -> None:
@@ -213,7 +212,7 @@ def test_cpu_is_overcommitted_between_vms_only() -> None:
     assert reason.code is ReasonCode.INSUFFICIENT_CPU
     assert (
         reason.message
-        == "the VM needs 4 vCPUs, but only 3 of 16 are free (8 CPUs, 2 vCPUs for each)"
+        == "the VM needs 4 vCPUs, but only 3 of 16 are free (8 CPUs, 2 vCPUs per CPU)"
     )
 
 
@@ -256,7 +255,7 @@ def test_affinity_counts_who_is_elsewhere() -> None:
     snapshot = build_snapshot(nodes, [member], SETTINGS)
     request = request_of(make_vm("a", vcpus="1", memory="64", **{"with": "db!"}))
     (reason,) = explain(snapshot, request, "node-n1").reasons
-    assert reason.message == "the VM must run beside group db, whose VM is on other nodes"
+    assert reason.message == "the VM must run together with group db, whose VM is on other nodes"
     assert explain(snapshot, request, "node-n2").fits
 
 

@@ -93,7 +93,7 @@ def test_rules_for_all_nodes_apply_at_once() -> None:
     assert planner.place(request).node == node.id
     shares = {node.id: Share(id=node.id, tenants=("other",))}
     assert planner.put_rules(CpuSettings(), shares)
-    assert planner.place(request).reason() == "no node is for the VM's tenant"
+    assert planner.place(request).reason() == "no node is available to the VM's tenant"
     assert planner.put_rules(CpuSettings(), {})
     assert not planner.put_rules(CpuSettings(), {})
     assert planner.place(request).node == node.id

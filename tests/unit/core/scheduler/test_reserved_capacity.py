@@ -144,7 +144,7 @@ def test_the_transaction_that_names_the_node_refuses_others_already(check: str) 
 
     transaction.put(run_for(big, world.node_id))
 
-    with pytest.raises(DoesNotFit, match="a rebalancing holds room there"):
+    with pytest.raises(DoesNotFit, match="a rebalancing reserves capacity there"):
         getattr(world.capacity, check)(transaction, world.vm(other), world.node_id)
     world.capacity.check(transaction, world.vm(big), world.node_id)
 

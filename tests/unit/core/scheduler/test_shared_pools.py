@@ -68,8 +68,7 @@ def test_every_node_gives_the_same_reason_with_the_figures_of_all() -> None:
         (reason,) = candidate.reasons
         assert (reason.code, reason.needed, reason.free) == (ReasonCode.INSUFFICIENT_DISK, 20, 10)
         assert reason.message == (
-            "the VM needs 20 GiB in shared pool san, but only 10.0 of 100.0 GiB are not promised "
-            "to other VMs"
+            "the VM needs 20 GiB in shared pool san, but only 10.0 of 100.0 GiB are unallocated"
         )
     assert place(snapshot, request_of(vm("v3", "san:10"))).node is not None, "to the last GiB"
 

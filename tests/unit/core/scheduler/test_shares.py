@@ -75,7 +75,7 @@ def test_the_sentence_for_a_tenant_leaves_others_nodes_out() -> None:
         "none of 1 nodes can run the VM: insufficient_memory on 1"
     )
     nowhere = plan(snapshot(a="db", b="db", c="db"), huge)
-    assert nowhere.summary() == "no node is for the VM's tenant"
+    assert nowhere.summary() == "no node is available to the VM's tenant"
 
 
 async def test_the_leader_keeps_to_shares_from_their_change_on() -> None:

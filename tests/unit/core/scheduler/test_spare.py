@@ -109,7 +109,7 @@ async def test_many_creations_at_once_leave_a_node_to_spare() -> None:
     noted = condition(term.world.vm(last), PLACED)
     assert noted is not None
     assert noted.message.startswith(RULE)
-    assert "would have no place" in noted.message
+    assert "could not restart" in noted.message
     assert noted.reason == HELD_BACK
     revision = term.state.vms[last].revision
     term.world.clock.at += timedelta(hours=2)

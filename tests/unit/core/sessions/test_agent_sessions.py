@@ -382,7 +382,7 @@ async def test_queries_are_answered_refused_or_given_up() -> None:
             await asked
 
         began_s = asyncio.get_running_loop().time()
-        with pytest.raises(NodeUnreachable, match="did not answer"):
+        with pytest.raises(NodeUnreachable, match="did not respond"):
             await it.agent_sessions.ask(it.node_id, a_query())
         assert asyncio.get_running_loop().time() == began_s + QUERY_TIMEOUT_S
         await stream.send(Answer(query_id="query-1", data=b"too late"))

@@ -163,6 +163,6 @@ async def test_a_route_of_history_answers_503_and_the_others_go_on(path: str) ->
         answer = await client.get(f"/api/v1/{path}")
         assert (answer.status_code, answer.json()["code"]) == (503, "unavailable")
         assert answer.json()["retryable"]
-        assert "the copy of history" in answer.json()["detail"]
+        assert "the history database" in answer.json()["detail"]
         assert "retry-after" in answer.headers
         assert (await client.get("/api/v1/nodes")).status_code == 200

@@ -103,7 +103,7 @@ async def test_a_prometheus_that_is_away_only_matters_for_what_it_alone_has() ->
 async def test_a_prometheus_that_does_not_listen_is_named() -> None:
     (port,) = free_ports(1)
     prometheus = PrometheusQuery(PrometheusSettings(url=f"http://127.0.0.1:{port}"))
-    with pytest.raises(Unavailable, match=f"the Prometheus at 127.0.0.1:{port}, which cannot"):
+    with pytest.raises(Unavailable, match=f"Prometheus at 127.0.0.1:{port}, which cannot"):
         await prometheus.points("up", 0, 60, 15)
 
 
@@ -122,7 +122,7 @@ async def test_a_token_is_shown_below_the_path_of_the_url(tmp_path: Path) -> Non
         port = listening.sockets[0].getsockname()[1]
         url = f"http://127.0.0.1:{port}/prometheus/"
         prometheus = PrometheusQuery(PrometheusSettings(url=url, token_file=token))
-        with pytest.raises(Unavailable, match="status 401, and not as Prometheus"):
+        with pytest.raises(Unavailable, match="status 401, but not in Prometheus"):
             await prometheus.points("up", 0, 60, 15)
     assert heads[0].startswith(b"POST /prometheus/api/v1/query_range HTTP/1.1\r\n")
     assert b"Authorization: Bearer secret-1\r\n" in heads[0]

@@ -56,7 +56,7 @@ def test_text_is_the_same_however_it_was_saved(tmp_path: Path, data: bytes) -> N
         (TEXT.encode("utf-32"), "is UTF-32: save it as UTF-8"),
         (PLAIN.encode("utf-32-be"), "is UTF-32: save it as UTF-8"),
         (b"a\nb\0c", "NUL byte at line 2, character 2"),
-        (TEXT.encode("utf-16")[:-1], "is cut off"),
+        (TEXT.encode("utf-16")[:-1], "is truncated"),
         (gzip.compress(b"a", mtime=0), "is compressed"),
         (b"PK\x03\x04docx", "office document"),
     ],
@@ -111,7 +111,7 @@ def test_compressed_text_is_unpacked_within_its_limit() -> None:
     assert unpacked(packed, "a") == unpacked(TEXT.encode(), "a") == TEXT.encode()
     for data, reason in (
         (gzip.compress(bytes(2 * TEXT_BYTES_MAX), mtime=0), "larger"),
-        (packed[:-9], "cut off"),
+        (packed[:-9], "truncated"),
         (packed[:10] + b"\xff" * 20, "damaged"),
     ):
         with pytest.raises(TextUnreadable, match=reason):
@@ -124,7 +124,7 @@ def test_compressed_text_is_unpacked_within_its_limit() -> None:
         ("a = 1\nb = “x”\n", 'line 2 has “ (U+201C): write "'),
         ("a\u00a0= 1", r"line 1 has U\+00A0: it looks like a space"),
         ("a: 1", "line 1"),
-        ("```toml\na = 1\n```", "which is Markdown's"),
+        ("```toml\na = 1\n```", "a Markdown fence"),
     ],
 )
 def test_a_fault_of_toml_names_the_character_behind_it(text: str, reason: str) -> None:

@@ -281,7 +281,7 @@ def test_restored_vm_that_runs_twice_is_left_alone_until_one_guest_ends() -> Non
     both = (world.seen("n1", 1, RUNNING), world.seen("n2", 2, RUNNING))
     vm = world.settle(vm_id, *both)
     assert vm.status.unproven is not None
-    assert "more than once" in vm.status.unproven.why
+    assert "more than one node" in vm.status.unproven.why
     assert doubt(vm) == "unproven"
     assert set(vm.status.unproven.nodes) == {world.node_id, world.two}
     for node_id in (world.node_id, world.two):

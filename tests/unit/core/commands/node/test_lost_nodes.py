@@ -63,7 +63,7 @@ def test_vms_that_still_start_elsewhere_are_waited_for() -> None:
     vm_id = world.running(disks=(DATA,))
     lose(world)
     assert "web-1" in str(refusal := world.refused(remove(world)))
-    assert "still to start on other nodes" in str(refusal)
+    assert "waiting to restart on other nodes" in str(refusal)
     world.act(vm_id, VmAction.STOP)
     world.apply(remove(world))
     clear(world)
@@ -237,7 +237,7 @@ def test_a_vm_goes_to_no_node_that_is_cordoned() -> None:
     lose(world)
     for node_id in (world.other, world.third):
         world.apply(SetCordon(node_id=node_id, cordoned=True, reason="new fans", by=USER))
-    assert "uncordon one" in str(world.refused(remove(world)))
+    assert "uncordon a node" in str(world.refused(remove(world)))
     world.apply(SetCordon(node_id=world.third, cordoned=False, reason="", by=USER))
     world.apply(remove(world))
     clear(world)

@@ -106,4 +106,4 @@ def test_a_vm_that_migrates_is_left_to_its_migration() -> None:
     vm = world.vm(vm_id)
     elsewhere = Leftover(node="node-3", generation=1)
     world.state.put(replace(vm, status=replace(vm.status, leftovers=(elsewhere,))), 99)
-    assert "may still run" in str(world.refused(let_go(world, vm_id, other)))
+    assert "may still be running" in str(world.refused(let_go(world, vm_id, other)))

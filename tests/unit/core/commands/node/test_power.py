@@ -96,7 +96,7 @@ async def test_every_fault_is_named_at_once_and_nothing_changes(world: World) ->
     answer = await put(world, {**IPMI, "port": 623}, wrong, STRIP, STRIP)
     assert answer.status_code == 422
     found = {e["pointer"]: e["message"] for e in answer.json()["errors"]}
-    assert found["/devices/0"].startswith("already switches node n2")
+    assert found["/devices/0"].startswith("already controls node n2")
     assert {"/devices/1/address", "/devices/1/password", "/devices/3"} < set(found)
     assert node(world).power is None
 

@@ -201,7 +201,9 @@ def test_the_first_rule_that_refuses_is_named() -> None:
     assert masks is not None
     assert masks.messages == {
         "node-n0": "placement rule b: said b",
-        "node-n1": 'placement rule a: the rule fails here: Key not found in map : "rack"',
+        "node-n1": (
+            'placement rule a: the rule cannot be evaluated here: Key not found in map : "rack"'
+        ),
         "node-n2": "placement rule a: said a",
     }
     for node in nodes:
@@ -228,6 +230,6 @@ async def test_rules_that_leave_no_node_are_findings() -> None:
         if each["code"] == "placement_rule_bars_all"
     }
     assert details == {
-        "placement rule nothing": "refuses every node: only the dmz",
-        "placement rule gold": "refuses every node to 1 VM (web-1): only the dmz",
+        "placement rule nothing": "rejects every node: only the dmz",
+        "placement rule gold": "rejects every node for 1 VM (web-1): only the dmz",
     }

@@ -72,14 +72,14 @@ async def test_clone_gets_its_own_mac_and_cloud_init_instance_and_says_what_stay
 async def test_clone_without_cloud_init_data_warns_that_all_stays_the_same(cell: Cell) -> None:
     operation = await clone(cell)
     assert cell.vm(operation["target"]).seed is None
-    assert "all inside stays the same" in operation["notes"][0]
+    assert "everything in the guest stays the same" in operation["notes"][0]
 
 
 async def test_dry_run_names_the_node_and_changes_nothing(cell: Cell) -> None:
     plan = await clone(cell, 200, "?dry_run=true", destination="n1")
     (planned,) = plan["vms"]
     assert (planned["action"], planned["target_name"]) == ("clone", "n1")
-    assert "power loss" in planned["notes"][1]
+    assert "are crash-consistent" in planned["notes"][1]
     assert list(cell.state.vms) == [cell.vm_id]
 
 

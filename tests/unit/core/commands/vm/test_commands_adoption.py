@@ -48,7 +48,7 @@ def test_a_console_of_a_guest_that_is_only_watched_is_refused_with_what_to_do() 
     refused = world.refused(RecordConsole(vm_id=vm_id, kind=ConsoleKind.SERIAL, by=USER))
     assert isinstance(refused, StateConflict)
     assert "novacron vm manage web-server-old" in str(refused)
-    assert "does not run" not in str(refused)
+    assert "is not running" not in str(refused)
 
 
 def test_a_watched_domain_is_listed_and_counted_and_keeps_what_it_is_called() -> None:

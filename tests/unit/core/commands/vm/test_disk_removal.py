@@ -98,7 +98,7 @@ def test_refusals_name_cause_and_remedy(world: CoreWorld) -> None:
     world.state.put(replace(vm, protected=True, status=replace(vm.status, node=None)), 1)
     refusal = str(world.refused(removal(vm_id)))
     assert "vm unprotect" in refusal
-    assert "on no node" in refusal
+    assert "has no node" in refusal
 
 
 def test_removal_waits_for_the_end_of_an_upgrade(world: CoreWorld) -> None:

@@ -87,7 +87,7 @@ def test_what_own_migrations_have_left_on_other_nodes_holds_nothing(world):
 
 
 def test_a_vm_is_located_only_where_no_other_guest_is_active(world):
-    assert "not in doubt" in str(world.refused(world.locate(world.other)))
+    assert "already known" in str(world.refused(world.locate(world.other)))
     world.on_other(RUNNING)
     world.departs(PAUSED)
     assert "running or paused on n1" in str(world.refused(world.locate(world.other)))
@@ -124,7 +124,7 @@ def test_a_vm_is_not_located_on_a_silent_node_nor_an_adopted_one_without_its_def
     world.state.put(replace(vm, adoption=Adoption(stage=AdoptionStage.MANAGED)), 1)
     assert "was adopted" in str(world.refused(world.locate(world.other)))
     world.apply(SetNodeState(node_id=world.other, state=NodeState.SILENT, by=LEADER))
-    assert "does not answer" in str(world.refused(world.locate(world.other)))
+    assert "is unreachable" in str(world.refused(world.locate(world.other)))
 
 
 def test_a_guest_that_comes_back_to_a_node_with_a_pending_cleanup_is_not_removed(world):

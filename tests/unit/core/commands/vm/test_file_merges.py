@@ -69,7 +69,7 @@ def test_unmerged_foreign_file_blocks_uses_of_the_older_disk_file() -> None:
     assert backup_blocker(world.vm(vm_id)) == "", "QEMU reads what the guest sees"
     snapshot = TakeSnapshot(vm_id=vm_id, name="s", quiesced=False, by=USER)
     assert "root.bak" in str(world.refused(snapshot))
-    assert "file of another tool" in loss_blocker(world.vm(vm_id), world.node())
+    assert "file created by another tool" in loss_blocker(world.vm(vm_id), world.node())
     world.act(vm_id, VmAction.STOP)
     world.report(vm_id, ObservedPower.STOPPED)
     assert "only while it runs" in backup_blocker(world.vm(vm_id))

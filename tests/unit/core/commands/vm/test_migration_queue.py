@@ -155,7 +155,7 @@ def test_one_that_stands_aside_or_has_a_silent_node_or_is_undone_holds_up_no_oth
     world.state.put(silent, world.state.revision)
     world.fail(undone, "admit")
 
-    assert world.says(unheard, ONE) == "an answer of n3"
+    assert world.says(unheard, ONE) == "a response from n3"
     world.apply(world.admission(last, ONE))
 
 

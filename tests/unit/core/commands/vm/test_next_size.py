@@ -132,13 +132,13 @@ async def test_dry_runs_tell_the_size_and_change_nothing(world: SizeWorld) -> No
     async with world.client() as client:
         plan = await ask(client, "?dry_run=true", memory_mib=2048)
         size = "1 vCPUs and 2048 MiB of memory"
-        assert plan["vms"][0]["notes"] == [f"it gets {size} at its next start"]
+        assert plan["vms"][0]["notes"] == [f"it is resized to {size} at its next start"]
         assert world.vm.next_size is None
         await world.stop(client)
         world.ask_for(memory_mib=2048)
-        assert await notes_of_start() == [f"it starts with its next size, {size}"]
+        assert await notes_of_start() == [f"it starts with its pending size, {size}"]
         await world.add_neighbour(2048)
-        assert "no room" in (await notes_of_start())[0]
+        assert "lacks the capacity" in (await notes_of_start())[0]
 
 
 async def test_the_quota_counts_the_larger_size_and_the_ledger_what_runs(world: SizeWorld) -> None:
@@ -282,4 +282,4 @@ async def test_the_vms_of_a_lost_node_get_room_before_one_of_them_grows(
 
 async def test_a_release_says_that_the_next_size_is_dropped(world: SizeWorld) -> None:
     world.ask_for(memory_mib=2048)
-    assert any("next size" in note for note in release_notes(world.state, world.vm))
+    assert any("pending size" in note for note in release_notes(world.state, world.vm))

@@ -88,7 +88,7 @@ def test_vm_released_since_the_backup_that_runs_twice_is_unproven() -> None:
     world.restore()
     vm = settled(world, vm_id, ("n2", ON), runs_on="n1")
     assert vm.status.unproven is not None
-    assert "on n2 that was released" in vm.status.unproven.why
+    assert "released domain on n2" in vm.status.unproven.why
 
 
 def test_a_node_that_comes_late_tells_too() -> None:

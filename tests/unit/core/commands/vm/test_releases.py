@@ -127,7 +127,7 @@ def test_refused_release_names_all_obstacles() -> None:
     refused = str(world.refused(ReleaseVm(vm_id=other, by=USER)))
     assert "upgrade it" in refused
     assert "its disks are being changed" in refused
-    assert "(vm.attach_volume) works on it" in refused
+    assert "(vm.attach_volume) is in progress" in refused
 
 
 def test_releasing_a_vm_without_a_domain_asks_to_start_it_first() -> None:

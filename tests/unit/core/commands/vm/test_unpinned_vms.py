@@ -176,7 +176,7 @@ def test_a_connected_node_removes_its_domain_before_the_start_elsewhere() -> Non
     world.apply(world.rebind(vm_id))
     assert world.vm(vm_id).status.node == world.other
     refused = world.refused(PermitStart(vm_id=vm_id, by=LEADER, check=no_check))
-    assert "may still run" in str(refused)
+    assert "may still be running" in str(refused)
     world.clean(vm_id, world.node_id)
     assert world.permit(vm_id) == 2
 
@@ -199,7 +199,7 @@ def test_disks_can_change_though_a_node_that_is_away_still_has_the_definition() 
     vm_id = world.started()
     world.apply(world.rebind(vm_id))
     grow = GrowDisk(vm_id=vm_id, disk="data", size_gib=40, by=USER)
-    assert "has left n1, which has yet to clean up" in str(world.refused(grow))
+    assert "has left n1, which has not cleaned up" in str(world.refused(grow))
     world.silence()
     world.apply(ForgetUnreachableNode(vm_id=vm_id, node_id=world.node_id))
     world.apply(grow)

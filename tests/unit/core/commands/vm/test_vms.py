@@ -130,7 +130,7 @@ def test_a_request_is_numbered_and_one_at_a_time() -> None:
     request = world.vm(vm_id).request
     assert request is not None
     assert (request.number, request.kind, request.generation) == (1, RequestKind.REBOOT, 1)
-    with pytest.raises(StateConflict, match="already running"):
+    with pytest.raises(StateConflict, match="already in progress"):
         world.act(vm_id, VmAction.REBOOT)
 
     world.report(vm_id, ObservedPower.RUNNING, answered_request=1)
@@ -157,7 +157,7 @@ def test_a_guest_that_does_not_reboot_can_be_reset_meanwhile() -> None:
     reboot = world.act(vm_id, VmAction.REBOOT)
     reset = world.act(vm_id, VmAction.RESET)
     assert world.ended(reboot).state is OperationState.CANCELLED
-    with pytest.raises(StateConflict, match="already running"):
+    with pytest.raises(StateConflict, match="already in progress"):
         world.act(vm_id, VmAction.SHUTDOWN)
     world.report(vm_id, ObservedPower.RUNNING, answered_request=2)
     assert world.ended(reset).state is OperationState.SUCCEEDED

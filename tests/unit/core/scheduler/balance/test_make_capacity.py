@@ -47,7 +47,10 @@ def test_the_node_is_chosen_whose_vms_cost_least_to_move() -> None:
 def test_a_vm_that_fits_needs_no_move_and_a_stopped_one_no_room() -> None:
     assert plan_capacity(situation_for([a_node("a")], [a_vm("big", 12)])) == CapacityPlan("node-a")
     assert not plan_capacity(situation_for([a_node("a")], [a_vm("big", 12, power="stopped")])).node
-    assert "no node would" in plan_capacity(situation_for([a_node("a")], [a_vm("big", 32)])).why_not
+    assert (
+        "no node could host"
+        in plan_capacity(situation_for([a_node("a")], [a_vm("big", 32)])).why_not
+    )
 
 
 def test_vcpus_are_freed_as_memory_is() -> None:
@@ -125,7 +128,7 @@ def test_no_room_is_made_at_the_cost_of_a_node_that_could_be_lost() -> None:
     vms.append(a_vm("db", 8, on="c", labels="ssd:yes", restarts=True))
     situation = situation_for(nodes, vms)
 
-    assert "fewer nodes could be lost" in plan_capacity(situation).why_not
+    assert "would reduce failover capacity" in plan_capacity(situation).why_not
     allowed = replace(situation.order, use_spare_capacity=True)
     assert plan_capacity(replace(situation, order=allowed)).moves
 

@@ -135,7 +135,7 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
     [
         (
             lambda cell: setattr(cell, "leadership", replace(cell.leadership, term="")),
-            *("failed", "no_leader", "leader", "no replica leads"),
+            *("failed", "no_leader", "leader", "there is no leader"),
         ),
         (
             lambda cell: setattr(
@@ -149,7 +149,7 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
             lambda cell: cell.set_members(replace(MEMBER, reachable=False)),
             *("failed", "etcd_member_unreachable", "etcd at m1:2379", "restart"),
         ),
-        (Cell.set_members, "failed", "etcd_unreachable", "etcd", "no member answers"),
+        (Cell.set_members, "failed", "etcd_unreachable", "etcd", "no member responds"),
         (alarm("NOSPACE"), "failed", "etcd_full", "etcd at m1:2379", "repair-store"),
         (alarm("CORRUPT"), "failed", "etcd_corrupt", "etcd at m1:2379", "hashkv"),
         (
@@ -170,7 +170,12 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
         ),
         (
             silent_without_power,
-            *("failed", "node_silent", "node n1", "1 VM there may run on; it is not switched off"),
+            *(
+                "failed",
+                "node_silent",
+                "node n1",
+                "1 VM there may still be running; it is not fenced",
+            ),
         ),
         (
             lambda cell: cell.change_node(
@@ -184,11 +189,12 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
         (
             faulty(NodeFaultKind.LIBVIRT_SILENT, "libvirt does not answer"),
             *("failed", "node_libvirt_silent", "node n1"),
-            "libvirt does not answer; 1 VM there may run on systemctl restart libvirtd on n1",
+            "libvirt does not answer; 1 VM there may still be running systemctl restart libvirtd "
+            "on n1",
         ),
         (
             faulty(NodeFaultKind.STARTS_NO_GUESTS, "no /dev/kvm"),
-            *("failed", "node_starts_no_guests", "node n1", "gets no new VMs: no /dev/kvm"),
+            *("failed", "node_starts_no_guests", "node n1", "accepts no new VMs: no /dev/kvm"),
         ),
         (
             lambda cell: cell.change_node("n2", power=None),
@@ -344,7 +350,7 @@ def noted(kind: str, reason: str, message: str) -> dict[str, Any]:
         ),
         (
             {"unproven": Unproven(nodes=("node-1",), why="")},
-            *("failed", "vm_unproven", "on which node it runs", None),
+            *("failed", "vm_unproven", "its node is not known yet", None),
         ),
         (
             noted("Recovered", "not_found", "no node has it"),
@@ -392,7 +398,7 @@ async def test_vms_that_are_as_wanted_are_no_finding(cell: Cell) -> None:
     assert await cell.bad() == []
     cell.change_spec(ha=HaSpec(restart=False))
     (finding,) = await cell.bad()
-    assert "is not to be restarted" in finding["detail"]
+    assert "automatic restart is disabled" in finding["detail"]
     assert "novacron vm start web" in finding["remedy"]
 
 
@@ -429,7 +435,7 @@ async def test_a_tenants_user_gets_the_findings_of_their_vms_only(
     own = await cell.found()
 
     assert [(each["code"], each["subject"]) for each in own] == [("vm_node_silent", "VM web")]
-    assert "n1 has been silent" in own[0]["detail"]
+    assert "n1 has been unreachable" in own[0]["detail"]
 
 
 async def test_a_failed_operation_is_told_until_its_object_is_as_wanted(cell: Cell) -> None:
@@ -440,7 +446,7 @@ async def test_a_failed_operation_is_told_until_its_object_is_as_wanted(cell: Ce
         cell.change_vm(migration=None)
         (finding,) = await cell.bad()
         assert (finding["code"], finding["subject"]) == ("operation_failed", "VM web")
-        assert "vm.migrate has not succeeded: the guest writes too fast" in finding["detail"]
+        assert "vm.migrate did not succeed: the guest writes too fast" in finding["detail"]
 
         await cell.trim_history()
         cell.change_vm(node=cell.node("n2").id)

@@ -165,7 +165,9 @@ async def test_a_missing_spare_node_is_a_finding_where_there_is_a_rule(world: Wo
         (await client.patch("/api/v1/cluster/settings", json=rule)).raise_for_status()
     (finding,) = await found()
     assert finding["count"] == 3
-    assert finding["detail"] == "the other nodes have no room for all VMs of it (n1, n2, n3)"
+    assert finding["detail"] == (
+        "the other nodes lack the capacity to restart all of its VMs (n1, n2, n3)"
+    )
 
 
 async def test_placement_rules_count(world: World) -> None:

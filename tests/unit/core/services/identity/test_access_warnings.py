@@ -39,7 +39,7 @@ async def test_a_finding_names_the_key_its_end_and_the_remedy(team: Team) -> Non
     team.clock.at = day(85)
     (own,), (others,) = await team.found("ada"), await team.found("chief")
     assert (own["subject"], own["subject_id"]) == ("API key deploy of ada", key_id)
-    assert own["detail"] == "is in use, and ends within a week, on 2027-01-30 12:00 UTC"
+    assert own["detail"] == "is in use, and expires within a week, on 2027-01-30 12:00 UTC"
     assert own["remedy"].startswith("create another key")
     assert others["remedy"].startswith("have its owner create another key")
 
@@ -74,7 +74,7 @@ async def test_a_sign_on_ends_the_finding_of_a_key_that_stops(team: Team) -> Non
     team.add_key("ada", ends=None, used=20)
     assert await team.codes("ada", 22.9) == []
     assert await team.codes("ada", 23.1) == ["api_key_stops"]
-    assert (await team.found("ada"))[0]["remedy"].startswith("sign on again")
+    assert (await team.found("ada"))[0]["remedy"].startswith("log in again")
     assert await team.codes("chief", 30.1) == ["api_key_stopped"]
     team.sign_on("ada", on=31)
     assert await team.codes("ada", 31) == []

@@ -80,7 +80,7 @@ async def test_limited_key_does_not_count_as_the_last_administrator(world):
 
     answer = await world.send("DELETE", f"/api-keys/{key_id_of(world.token)}", token="")
 
-    assert "nobody could administer" in answer.json()["detail"]
+    assert "without an administrator" in answer.json()["detail"]
 
 
 async def test_refusal_of_a_limited_key_names_its_limit(world):

@@ -162,9 +162,9 @@ async def test_sessions_do_not_go_on_from_link_to_link(world: Logins) -> None:
 @pytest.mark.parametrize(
     ("link", "more", "status", "reason"),
     [
-        ("", {"user": "ada"}, 422, "goes with browser: true alone"),
-        ("", {"token": "x"}, 422, "goes with browser: true alone"),
-        ("", {"browser": False}, 422, "goes with browser: true alone"),
+        ("", {"user": "ada"}, 422, "can only be combined with browser: true"),
+        ("", {"token": "x"}, 422, "can only be combined with browser: true"),
+        ("", {"browser": False}, 422, "can only be combined with browser: true"),
         ("nck_login-link-1", {}, 401, "copy all of it"),
         ("nck_login-link-1_0", {}, 404, "no such login link"),
     ],

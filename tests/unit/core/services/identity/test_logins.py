@@ -173,7 +173,7 @@ async def test_hashes_beyond_the_queue_are_refused_at_once() -> None:
         for n in range(HASHES_MAX)
     ]
     await asyncio.sleep(0)
-    with pytest.raises(TooManyAttempts, match="logging in"):
+    with pytest.raises(TooManyAttempts, match="too many logins"):
         await passwords.check(None, "late", "192.0.2.99", "x")
     for each in waiting:
         each.cancel()

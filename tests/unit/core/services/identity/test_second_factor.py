@@ -78,7 +78,7 @@ async def test_a_login_needs_a_code_that_works_once(world: Factor) -> None:
     early = pyotp.TOTP(world.secret).at(int(world.clock.at.timestamp()) + 95)
     refused = (await world.log_in(code=early)).json()["detail"]
     assert "check the clocks" in refused
-    assert refused.endswith(f"here it is {world.clock.at:%H:%M:%S} UTC")
+    assert refused.endswith(f"the server time is {world.clock.at:%H:%M:%S} UTC")
     assert (await world.log_in(code=f"{world.code()[:3]} {world.code()[3:]}")).status_code == 201
 
 

@@ -33,7 +33,7 @@ async def test_a_vm_says_what_is_known_of_its_node_and_the_command_that_helps() 
         world.apply(SetNodeState(node_id=node_id, state=NodeState.SILENT, by=SYSTEM))
         silent = await client.get(WEB)
         words = silent.json()["status"]["node_loss"]
-        assert "has been silent since 2026-11-01 12:00 UTC; nobody can prove that it is" in words
+        assert "has been unreachable since 2026-11-01 12:00 UTC; it is not confirmed" in words
         assert words.endswith("novacron node confirm-off n1")
 
         world.apply(ConfirmOff(node_id=node_id, by=SYSTEM))
@@ -55,7 +55,7 @@ def test_power_devices_that_have_not_proven_it_are_named() -> None:
     world.apply(SetNodeState(node_id=world.node_id, state=NodeState.SILENT, by=LEADER))
     device = PowerDevice(agent="fence_ipmilan", address="192.0.2.9")
     node = replace(world.node(), power=NodePower(devices=(device,)))
-    assert "Its power devices are to do that" in node_loss(vm, node)
+    assert "Its power devices should fence it" in node_loss(vm, node)
     assert node_loss(vm, None) == ""
 
 
