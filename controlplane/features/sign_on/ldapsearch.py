@@ -64,7 +64,7 @@ _WHY_IN_WORDS = {
     "permanently locked": _LOCKED,
     "principal) is expired": "701",
 }
-_WRONG = "the name or the password is wrong"
+_WRONG = "the user name or password is incorrect"
 
 Entry = dict[str, list[bytes]]
 

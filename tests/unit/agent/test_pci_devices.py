@@ -32,7 +32,7 @@ def test_a_device_that_is_not_there_or_no_endpoint_is_said(tmp_path: Path) -> No
     add_device(tmp_path, OTHER, group=1, kind=BRIDGE)
     found = faults(tmp_path, GPU, OTHER)
     assert found[GPU].startswith("this node has no such PCI device")
-    assert found[OTHER].startswith("it is a bridge")
+    assert found[OTHER].startswith("it is a PCI bridge")
 
 
 def test_a_node_without_an_iommu_is_said(tmp_path: Path) -> None:

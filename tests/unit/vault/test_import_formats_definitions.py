@@ -295,7 +295,7 @@ def test_libvirt_devices_of_windows_are_losses(storage: Path) -> None:
         "its TPM",
         "its sound card",
         "the passed-through device pci 01:00",
-        "fixed addresses that are set in Windows",
+        "static IP addresses set in Windows",
     ]
 
 

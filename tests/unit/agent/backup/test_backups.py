@@ -161,7 +161,7 @@ async def test_backup_ends_a_capture_and_keeps_others_from_beginning(world: Worl
         assert not world.fabric.open_disks
 
     await world.until(Stage.DONE)
-    assert world.precedence.busy_reason(NAME) == "the VM is backed up"
+    assert world.precedence.busy_reason(NAME) == "the VM is being backed up"
     await world.until(Stage.DONE, END)
     assert not world.precedence.busy_reason(NAME)
 

@@ -227,7 +227,7 @@ def test_files_that_somebody_else_writes_are_left_alone_and_their_end_is_told(
     with caplog.at_level(logging.WARNING):
         run(test)
     assert "it is not renewed automatically" in caplog.records[0].getMessage()
-    assert "ended at" in caplog.records[-1].getMessage()
+    assert "expired at" in caplog.records[-1].getMessage()
     assert len(caplog.records) < 4 * 24
 
 

@@ -81,7 +81,7 @@ async def test_no_capture_begins_while_files_of_its_vm_are_offered() -> None:
     async with pair() as it:
         one, precedence = Orders(it.one), it.one.vms.disks.changes.precedence
         await offered(it, one)
-        assert precedence.busy_reason(VM) == "files of its disks are copied"
+        assert precedence.busy_reason(VM) == "its disk files are being copied"
         await one.give(WithdrawFiles(work=WORK, vm=VM))
         assert not precedence.busy_reason(VM)
 

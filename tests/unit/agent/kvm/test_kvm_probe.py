@@ -58,7 +58,7 @@ def test_the_last_stage_counts() -> None:
         (
             ProbeRun(Stage.LONG_MODE, 6.0, 5.0),
             KvmCause.HANGS,
-            "not run its code at the CPU's speed",
+            "not run its code at native speed",
         ),
         (ProbeRun(Stage.COUNTED, 10.0, 0.3), KvmCause.HANGS, "no timer woke it"),
         (ProbeRun(Stage.REAL_MODE, 0.4, 0.3, ended=True), KvmCause.HANGS, "stopped"),

@@ -51,7 +51,7 @@ async def test_only_silence_counts_against_a_machine(
 
     monkeypatch.setattr(module.asyncio, "open_connection", fail)
     if reached is None:
-        with pytest.raises(NodeUnreachable, match="cannot be tried from here"):
+        with pytest.raises(NodeUnreachable, match="cannot be probed from here"):
             await reach("192.0.2.1:8445")
     else:
         assert await reach("192.0.2.1:8445") is reached

@@ -240,7 +240,7 @@ async def test_capture_ends_before_it_fills_its_pool() -> None:
 
         state.pools["default"]["other"] = int(state.facts.pools[0].capacity_gib) - 3
 
-        assert "ran short of room" in detail(await finish(pair.source, order))
+        assert "ran low on space" in detail(await finish(pair.source, order))
         await asyncio.sleep(1)
         pair.check_nothing_is_left("other", ROOT)
 

@@ -141,11 +141,11 @@ async def test_interrupted_merge_leaves_the_disk_as_it_was_and_starts_again(how:
         merge_slowly(it, 20)
         await it.wants(revision=11, disks=disks, **STOPPED)
         precedence, is_backed_up = it.vms.disks.changes.precedence, [how == "backup"]
-        precedence.add_competitor("the VM is backed up", lambda _: is_backed_up[0])
+        precedence.add_competitor("the VM is being backed up", lambda _: is_backed_up[0])
         if how == "withdrawn":
             await it.wants(revision=12, disks=disks, **STOPPED | {"may_merge": False})
         elif how == "backup":
-            await precedence.interrupt(VM, "the VM is backed up")
+            await precedence.interrupt(VM, "the VM is being backed up")
         else:
             await it.start_agent()
         await asyncio.sleep(100)

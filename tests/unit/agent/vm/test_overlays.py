@@ -119,7 +119,7 @@ async def test_leader_learns_of_a_fault_and_its_end_within_two_seconds(libvirtd_
         leader, hello = await it.welcome()
         assert hello.inventory.ovn == simulated_ovn("192.0.2.1")
         it.state.libvirtd_runs = libvirtd_runs
-        for faults, said in (({OvnFault.NO_SWITCH}, "ovs-vswitchd does not run"), (set(), "")):
+        for faults, said in (({OvnFault.NO_SWITCH}, "ovs-vswitchd is not running"), (set(), "")):
             await asyncio.sleep(3.3)
             it.state.ovn_faults = faults
             async with asyncio.timeout(2):

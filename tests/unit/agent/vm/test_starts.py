@@ -90,7 +90,7 @@ async def test_a_disk_of_a_vm_that_has_run_is_never_made_anew() -> None:
 
 async def test_vm_start_reports_a_silent_pool_and_continues_once_it_answers() -> None:
     async with node() as it:
-        it.hooks.refuse["ensure_volume"] = PoolSilent("storage pool 'default' does not answer")
+        it.hooks.refuse["ensure_volume"] = PoolSilent("storage pool 'default' does not respond")
         report = await it.wants(spec=spec(disks=(DiskSpec(name="root", size_gib=1),)))
         assert (report.power, report.permit_used) == (ObservedPower.ABSENT, False)
         assert (report.revision, report.fault) == (0, problem_of(it.hooks.refuse.popitem()[1]))

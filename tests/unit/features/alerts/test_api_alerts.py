@@ -17,7 +17,7 @@ PRESSED = replace(
     id="alert-2",
     rule="memory_pressure",
     severity=Severity.WARNING,
-    summary="Programs on n2 wait for memory for 30 % of the time",
+    summary="Memory pressure on n2: processes are stalled 30 % of the time",
     began_at=BORN - timedelta(days=1),
     labels={"node": "n2"},
 )

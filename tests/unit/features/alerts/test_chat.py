@@ -37,7 +37,7 @@ def shown(text):
         (event("vm.crashed", detail="out of memory"), "VM web crashed (out of memory)", "/vms/web"),
         (event("vm.changed", changed=["labels"]), "VM web was changed (labels)", "/vms/web"),
         (event("vm.deleted"), "VM web was deleted", EVENTS),
-        (event("node.silent", "n1"), "Node n1 is silent", "/nodes/n1"),
+        (event("node.silent", "n1"), "Node n1 is unreachable", "/nodes/n1"),
         (
             event("ssh_key.created", "a&b"),
             "SSH key a&b was created",
@@ -45,7 +45,7 @@ def shown(text):
         ),
         (event("alert.fired", summary="n1 is full"), "An alert fires (n1 is full)", "/"),
         (event("cluster.backed_up", ""), "The cluster was backed up", "/cluster"),
-        (event("vm.snapshot_requested"), "VM web is to get a snapshot", "/vms/web"),
+        (event("vm.snapshot_requested"), "VM web has a snapshot request", "/vms/web"),
         (event("gpu_pool.ran_dry", why=[1]), "Gpu pool web reports “ran dry”", EVENTS),
         (
             gap_event(9, AT - timedelta(days=2), AT),

@@ -33,7 +33,7 @@ class MailServer:
         return ()
 
     async def deliver(self, route: AlertRoute, message: Message) -> str:
-        problem = f"{EVE} is refused: 550" if EVE in route.mail else ""
+        problem = f"{EVE} was rejected: 550" if EVE in route.mail else ""
         left = tuple(each for each in route.mail if each in self.puts_off)
         for each in {*route.mail} - {EVE, *left}:
             self.taken.append((each, [alert.id for alert in message.alerts]))
@@ -57,7 +57,9 @@ async def test_an_address_that_is_put_off_is_tried_again_alone() -> None:
     world.fire("n1")
     await term.lasts(SOON_S)
     assert server.taken == [(ADA, ["alert-n1"])]
-    assert world.undelivered(route_id) == f"{EVE} is refused: 550", "no word of a moment's refusal"
+    assert world.undelivered(route_id) == f"{EVE} was rejected: 550", (
+        "no word of a moment's refusal"
+    )
     world.fire("n2")
     await term.lasts(SOON_S)
     server.puts_off.clear()

@@ -119,7 +119,7 @@ async def test_undelivered_alerts_are_shown_and_sent_after_a_test_reaches_the_ro
 async def test_a_receiver_that_has_gone_gets_nothing_until_a_test_reaches_it() -> None:
     world, receivers = Alerts(), HandReceivers()
     route_id = world.route("ops")
-    receivers.fails["ops"] = DeliveryFailed("wants no more", is_gone=True)
+    receivers.fails["ops"] = DeliveryFailed("no longer accepts", is_gone=True)
     world.fire("n1")
     await Term(world, receivers).lasts(SOON_S)
     receivers.fails.clear()
@@ -146,7 +146,7 @@ async def test_alert_route_sends_new_alerts_after_one_address_was_refused() -> N
     await news.given_up(notice, "the server is away", is_gone=False)
     world.fire("n2")
     (notice,) = news.notices()
-    await news.delivered(notice, "bob@example.com is refused: 550 no such user")
+    await news.delivered(notice, "bob@example.com was rejected: 550 no such user")
     (notice,) = news.notices()
     assert [alert.id for alert in notice.alerts.values()] == ["alert-n1"]
 

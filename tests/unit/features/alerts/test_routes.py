@@ -95,14 +95,14 @@ async def test_a_test_says_why_nothing_arrives_and_doctor_shows_it() -> None:
             route_id = (await client.post(ROUTES, json=body)).json()["id"]
             failed = await client.post(f"{ROUTES}/ops/actions/test", json={})
             assert (failed.status_code, failed.json()["code"]) == (422, "delivery_failed")
-            assert "answered with status 500" in failed.json()["detail"]
+            assert "responded with status 500" in failed.json()["detail"]
             route = world.state.find(AlertRoute, route_id)
             assert route is not None
             world.state.put(replace(route, undelivered="it is away"), world.state.revision + 1)
             findings = (await client.get("/api/v1/findings")).json()["items"]
             (found,) = (each for each in findings if each["code"] == "alerts_undelivered")
             assert found["subject"] == "alert route ops"
-            assert found["remedy"] == "mend the receiver, then novacron alert route test ops"
+            assert found["remedy"] == "fix the receiver, then novacron alert route test ops"
             server.answers = ["204 Done"]
             tested = await client.post(f"{ROUTES}/ops/actions/test", json={})
             assert tested.json()["undelivered"] is None

@@ -132,9 +132,9 @@ async def test_restore_names_missing_networks_and_pools_with_the_fields_to_chang
     for dry_run in (False, True):
         found = faults(await cell.restore(422, dry_run=dry_run))
         assert "there is no network 'lan'" in found["/spec/nics/0/network"]
-        assert "say otherwise in spec.nics" in found["/spec/nics/0/network"]
+        assert "override it in spec.nics" in found["/spec/nics/0/network"]
         assert "'default'" in found["/pool"]
-        assert "name another one" in found["/pool"]
+        assert "specify another one" in found["/pool"]
 
     operation = await cell.restore(pool="fast", spec={"nics": [{"network": "new-lan"}]})
     assert {disk.pool for disk in cell.vm(operation["target"]).spec.disks} == {"fast"}
@@ -165,10 +165,10 @@ async def test_fields_of_another_kind_of_restore_are_refused_together(cell: Cell
     )
 
     assert faults(answer) == {
-        "/name": "is only for a restore into new-vm or volume",
-        "/pool": "is only for a restore into new-vm or volume",
-        "/keep_addresses": "is only for a restore into new-vm",
-        "/disk": "is only for a restore into volume",
+        "/name": "applies only to a restore into new-vm or volume",
+        "/pool": "applies only to a restore into new-vm or volume",
+        "/keep_addresses": "applies only to a restore into new-vm",
+        "/disk": "applies only to a restore into volume",
     }
 
 
@@ -212,7 +212,7 @@ async def test_disk_of_a_backup_is_restored_as_a_volume_on_the_node_of_its_vm(ce
     volume = cell.state.volumes[operation["target"]].record
     assert (volume.name, volume.size_gib, volume.node) == ("web-1-data", 1, cell.node_id)
     refused = await cell.post(f"{V1}/volumes/web-1-data/actions/attach", {"vm": "web-1"}, 409)
-    assert "still restores volume" in refused["detail"]
+    assert "still restoring volume" in refused["detail"]
 
 
 async def test_the_vault_decides_whether_a_backup_is_old_enough_to_go(cell: Cell) -> None:
@@ -296,7 +296,9 @@ async def test_a_vm_is_backed_up_into_its_plans_target_or_the_only_one(cell: Cel
     assert "there is no backup target 'attic'" in faults(unknown)["/target"]
     for target in ("backup-target-2", TARGET.id):
         cell.state.remove(BackupTarget, target)
-    assert "an administrator creates one" in faults(await cell.post(path, status=422))["/target"]
+    assert (
+        "an administrator must create one" in faults(await cell.post(path, status=422))["/target"]
+    )
 
 
 async def test_the_picture_of_a_checked_guest_comes_from_the_vault(cell: Cell) -> None:
@@ -383,7 +385,7 @@ async def test_a_new_volume_of_the_same_name_is_another_one(attached: Attached) 
 
     refused = await attached.restore(409, into="same-vm")
 
-    assert f"a volume that is deleted ({volume}) and is volume 'orders'" in refused["detail"]
+    assert f"a deleted volume ({volume}) and is volume 'orders'" in refused["detail"]
 
 
 async def test_a_detached_volume_is_named_with_the_disks_that_can_be_restored(
@@ -394,11 +396,11 @@ async def test_a_detached_volume_is_named_with_the_disks_that_can_be_restored(
     refused = await attached.restore(409, into="same-vm")
 
     assert "'logs' was volume 'orders' and is not attached" in refused["detail"]
-    assert "restore the others alone (--disk data --disk root)" in refused["detail"]
+    assert "restore only the matching disks (--disk data --disk root)" in refused["detail"]
 
     await attached.attach("orders", "old-logs")
     refused = await attached.restore(409, into="same-vm")
-    assert "'logs' was volume 'orders' and is its disk 'old-logs' now" in refused["detail"]
+    assert "'logs' was volume 'orders' and is now its disk 'old-logs'" in refused["detail"]
     await attached.detach("orders")
     (volume,) = (
         each.record for each in attached.state.all_of(Volume) if each.record.name == "orders"
@@ -440,7 +442,7 @@ async def test_a_target_that_is_not_mounted_is_no_lost_backup(cell: Cell) -> Non
     cell.vaults.at[VAULT.address].archives.clear()
 
     unknown = await cell.restore(503)
-    problem = "/backup is no target now: is its file system mounted?"
+    problem = "/backup contains no backup target: is its file system mounted?"
     cell.state.put(replace(TARGET, problem=problem), cell.state.revision)
     known = await cell.restore(503)
 
@@ -459,5 +461,5 @@ async def test_a_backup_of_a_deleted_vm_says_so_even_if_its_name_is_used_again(
     again = await cell.restore(404, into="same-vm")
 
     assert "the VM 'web-1' of this backup was deleted" in gone["detail"]
-    assert "an earlier VM 'web-1', not of the one that has its name now" in again["detail"]
+    assert "an earlier VM 'web-1', not of the current VM with that name" in again["detail"]
     assert "--name NEW" in again["detail"]

@@ -146,7 +146,7 @@ def test_a_silent_vault_is_unavailable(files: Files) -> None:
     async def main() -> None:
         tls = files.issue(ProcessRole.VAULT, "cellar")
         async with vault_of(tls, lambda request: None) as vault:
-            with pytest.raises(Unavailable, match=r"'cellar' at .* did not answer within 0\.5 s"):
+            with pytest.raises(Unavailable, match=r"'cellar' at .* did not respond within 0\.5 s"):
                 await calls(files)(vault, REQUEST, 0.5)
         with pytest.raises(Unavailable, match="check that novacron-vault runs there"):
             await calls(files)(vault, REQUEST)

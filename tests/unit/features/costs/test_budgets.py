@@ -144,7 +144,10 @@ async def test_a_finding_has_the_total_of_the_report_and_is_for_its_tenant() -> 
         total = (await client.get("/api/v1/costs")).json()["total"]
     assert finding["subject"] == "tenant red"
     assert total == "240.00"
-    assert f"{total} of 500 EUR so far, and 720.00 by the month's end" in finding["detail"]
+    assert (
+        f"{total} of 500 EUR so far, and 720.00 by the end of the month at the current rate"
+        in finding["detail"]
+    )
     assert await world.found("blue-admin", "budget") == []
     assert await world.found("watcher", "budget") == [finding]
 

@@ -110,9 +110,9 @@ async def test_growing_memory_has_dates_and_a_chart_and_the_rest_has_none() -> N
     assert days_until(memory["earliest_full_on"]) - days_until(memory["order_by"]) == 42
     assert (days_until(memory["past_from"]), memory["past"][-1]) == (-100, 918 * GIB)
     assert days_until(memory["ahead"][-1]["day"]) == 49
-    assert vcpus["outlook"] == "not full within 50 days, without new projects"
+    assert vcpus["outlook"] == "not full within 50 days at the current trend"
     assert (pool["promised"], pool["used"], pool["limit"]) == (300, 100, 1000)
-    assert "further ahead than 50 days, half of the ledger's 100" in answer["notes"][0]
+    assert "Forecasts cover at most 50 days, half of the 100" in answer["notes"][0]
 
 
 async def test_forecast_is_the_same_all_day_and_on_another_replica() -> None:
@@ -131,8 +131,10 @@ async def test_young_ledger_says_so_and_days_without_figures_are_named() -> None
 
     answer, bridged = await young.forecasts(), await gappy.forecasts()
 
-    assert answer["notes"] == ["A forecast needs 28 whole days in the ledger, which has 5."]
-    assert {each["outlook"] for each in answer["forecasts"]} == {"too few days for a forecast"}
+    assert answer["notes"] == ["A forecast needs 28 full days of history; the cluster has 5."]
+    assert {each["outlook"] for each in answer["forecasts"]} == {
+        "not enough history for a forecast"
+    }
     assert bridged["forecasts"][0]["past"][9:14] == [100 * GIB, None, None, None, 100 * GIB]
     assert any(note.startswith("Days without figures: 3") for note in bridged["notes"])
 
@@ -287,7 +289,7 @@ async def test_command_shows_dates_notes_accuracy_and_cpu_use(cli: Cli) -> None:
     shown, memory = " ".join(cli.stdout.split()), answer["forecasts"][0]
     dates = f"{memory['earliest_full_on']} {memory['order_by']} (past)"
     assert f"memory 920 GiB 1000 GiB not within 50 days {dates}" in shown
-    assert "without new projects" in shown
+    assert "assume the current trend" in shown
     assert "vCPUs 30 1 0.0 % 0.0 % 100 %" in shown
     assert shown.endswith("all 0 - unknown")
 

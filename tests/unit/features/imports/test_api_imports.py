@@ -150,7 +150,7 @@ async def test_guarded_network_needs_the_address_that_the_guest_has() -> None:
     world = ImportWorld()
     await world.ask_api("POST", "/networks", {"name": "lan", "subnet": "10.0.4.0/24"})
 
-    assert "blocks all others" in (await plan(world))["losses"][0]["means"]
+    assert "blocks all other addresses" in (await plan(world))["losses"][0]["means"]
     named = await plan(world, choices={"addresses": ["10.0.4.77"]})
     assert (named["losses"], named["spec"]["nics"][0]["address"]) == ([], "10.0.4.77")
     wrong = await plan(world, choices={"addresses": ["10.9.9.9"]})
@@ -196,7 +196,7 @@ async def test_copy_of_many_moments_is_only_tried_and_goes_with_its_import() -> 
     course = Course(steps=("place",), no_return=frozenset())
     restore = RestoreAsVm(source=Source(series=series(world).id, backup=new), vm=vm, course=course)
 
-    with pytest.raises(StateConflict, match="do not fit together"):
+    with pytest.raises(StateConflict, match="not crash-consistent"):
         world.apply(restore)
     assert surplus(series(world), {}) == (old,)
     await world.ask_api("DELETE", IMPORT)
@@ -242,7 +242,10 @@ async def test_dead_source_leaves_only_a_copy_at_rest_to_start(many_moments: boo
     confirmed = await world.ask_api("POST", start, {"confirm_off": True})
 
     if many_moments:
-        assert "no copy was made after its guest had stopped" in confirmed["detail"]
+        assert (
+            "it cannot start without the source, because no copy was taken after the guest stopped"
+            in confirmed["detail"]
+        )
     else:
         assert confirmed["details"]["backup"] == copy
 
@@ -259,7 +262,7 @@ async def test_started_vm_is_the_old_one_and_keeps_its_way_back() -> None:
     assert (await world.ask_api("DELETE", "/import-sources/old"))["code"] == "in_use"
     assert (await world.ask_api("DELETE", "/backup-targets/nightly"))["code"] == "in_use"
     world.there.add(replace(FOUND, key="101", name="twin", nics=()))
-    assert "has its UUID" in (await plan(world, vm="twin"))["faults"][0]["message"]
+    assert "has the same UUID" in (await plan(world, vm="twin"))["faults"][0]["message"]
 
 
 async def test_unreachable_files_never_start_from_an_earlier_copy() -> None:
@@ -295,7 +298,9 @@ async def test_restored_twin_and_old_guest_keep_each_other_out() -> None:
     refused = await world.ask_api("POST", restore, {"keep_addresses": True})
     assert faults(refused) == [("/keep_addresses", "not_allowed")]
     await world.ask_api("POST", "/vms", new_vm(nics=[{"network": "lan", "mac": NIC.mac}]))
-    assert "has its MAC" in (await world.ask_api("POST", f"{IMPORT}/actions/back", {}))["detail"]
+    assert (
+        "has the same MAC" in (await world.ask_api("POST", f"{IMPORT}/actions/back", {}))["detail"]
+    )
 
 
 async def test_import_ends_only_when_the_old_guest_is_off() -> None:
@@ -305,9 +310,9 @@ async def test_import_ends_only_when_the_old_guest_is_off() -> None:
 
     world.old.start()
     for method, path in (("DELETE", IMPORT), ("POST", f"{IMPORT}/actions/confirm-off")):
-        assert "runs: shut it down" in (await world.ask_api(method, path))["detail"]
+        assert "is running: shut it down" in (await world.ask_api(method, path))["detail"]
     world.there.is_unsure = True
-    assert "cannot tell" in (await world.ask_api("DELETE", IMPORT))["detail"]
+    assert "cannot report" in (await world.ask_api("DELETE", IMPORT))["detail"]
     world.there.is_away = True
     assert "--confirm-off" in (await world.ask_api("DELETE", IMPORT))["detail"]
 

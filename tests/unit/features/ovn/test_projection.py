@@ -181,7 +181,7 @@ def test_newer_release_cuts_off_only_nodes_with_vms(world):
     [
         (None, "has no OVN"),
         (replace(OVN, mtu=1400), "carry 1400 bytes"),
-        (replace(OVN, fault="ovs-vswitchd does not run"), "ovs-vswitchd does not run"),
+        (replace(OVN, fault="ovs-vswitchd is not running"), "ovs-vswitchd is not running"),
     ],
 )
 def test_vm_does_not_move_to_a_node_that_cannot_connect_it(world, facts, words):
@@ -201,7 +201,7 @@ def test_node_that_is_behind_gets_no_vms_but_starts_its_own(world):
 
     assert world.refusals(request_of(vm), world.node_id) == []
     assert world.refusals(move_request(vm, world.node()), world.other) == [
-        "the node does not take in changes of overlay networks"
+        "the node is not applying overlay network changes"
     ]
 
 
@@ -265,7 +265,7 @@ def test_databases_that_start_are_a_finding_only_if_that_takes_long(world):
 
 def test_nodes_and_followers_that_do_not_follow_are_findings(world):
     world.serve(OvnState.SERVING)
-    world.give_ovn(world.node_id, replace(OVN, fault="ovn-controller does not run"))
+    world.give_ovn(world.node_id, replace(OVN, fault="ovn-controller is not running"))
     world.apply(NoteOvnNode(node_id=world.other, is_behind=True))
     world.age(minutes=1)
     leader = Replica(

@@ -70,7 +70,7 @@ async def test_second_run_is_refused_but_a_repeated_request_and_a_plan_are_not(c
     [
         ({"for_vm": "web-1", "rules_only": True}, 422, "cannot be combined"),
         ({"for_vm": "ghost"}, 404, "ghost"),
-        ({"for_vm": "web-1"}, 409, "it has its place"),
+        ({"for_vm": "web-1"}, 409, "it is already placed"),
         ({"for_vm": "db-1"}, 409, "start it first"),
         ({"automatic": True}, 422, "automatic"),
     ],
@@ -121,7 +121,7 @@ async def test_vm_of_another_tenant_is_found_by_its_id_and_not_by_its_name() -> 
             for reference in (cluster().ids["blue"]["vm"], "blue-vm")
         ]
 
-    assert "'blue-vm' needs no room" in by_id.text
+    assert "no capacity needs to be freed for 'blue-vm'" in by_id.text
     assert by_name.status_code == 404
 
 

@@ -204,7 +204,7 @@ async def test_keys_stop_without_a_sign_on_and_work_again_after_the_next(world):
     world.wait(days=29, hours=23)
     assert await world.may(key)
     world.wait(hours=1)
-    assert "works again after their next sign-on" in refusal(await world.get(key))[1]
+    assert "works again after their next SSO login" in refusal(await world.get(key))[1]
     world.forget()
     await world.sign_on()
     world.wait(days=2)

@@ -107,8 +107,8 @@ async def test_a_pasted_code_works_once_and_ends_with_the_sign_on(world):
         ({"aud": ["novacron", "other"], "azp": "other"}, "issued to another client"),
         ({"iss": "https://evil.test"}, "is from https://evil.test"),
         ({"exp": 1}, "has expired"),
-        ({"exp": None}, "has no time in exp"),
-        ({"nbf": 2**40}, "does not hold yet"),
+        ({"exp": None}, "has no timestamp in exp"),
+        ({"nbf": 2**40}, "is not valid yet"),
         ({"sub": None}, "has no claim sub"),
         ({"sub": "x" * 256}, "has no claim sub"),
         ({"groups": None, "_claim_names": {"groups": "src1"}}, "--groups-claim roles"),
@@ -126,7 +126,7 @@ async def test_only_a_published_key_counts_and_a_new_one_is_fetched(world):
     await world.sign_on()
     (known,) = world.provider.published
     world.provider.new_key(publish=False, key_id=known)
-    assert "wrong signature" in refusal(await world.try_sign_on())[1]
+    assert "an invalid signature" in refusal(await world.try_sign_on())[1]
     world.provider.new_key(publish=False)
     for _ in range(3):
         assert "does not publish" in refusal(await world.try_sign_on())[1]
@@ -169,7 +169,7 @@ async def test_a_code_works_once_and_only_with_its_own_handle(world):
     back = world.provider.sign_on(first["url"], "ada")
     assert (await world.finish(first, back)).status_code == 201
     for _ in range(FAILURES_MAX + 1):
-        assert "works once" in refusal(await world.finish(first, back))[1]
+        assert "single-use" in refusal(await world.finish(first, back))[1]
     assert world.state.count(Session) == 1
 
 
@@ -177,14 +177,14 @@ async def test_a_handle_is_refused_if_it_is_changed_old_or_of_a_browser(world):
     begun = await world.begun()
     back = world.provider.sign_on(begun["url"], "ada")
     for handle in ("x", "é.é", begun["handle"][:-8] + "AAAAAAAA"):
-        assert "not begun here" in refusal(await world.finish({"handle": handle}, back))[1]
+        assert "not started here" in refusal(await world.finish({"handle": handle}, back))[1]
     in_terminal = {"sign_on": {"handle": begun["handle"], **back}}
-    assert "where it began" in refusal(await world.send("POST", "/sessions", in_terminal))[1]
+    assert "where it was started" in refusal(await world.send("POST", "/sessions", in_terminal))[1]
     async with world.client(token=None) as other_page:
         answer = await other_page.post("/api/v1/sessions", json=in_terminal | {"browser": True})
         assert answer.status_code == 403
     world.wait(minutes=15)
-    assert "taken too long" in refusal(await world.finish(begun, back))[1]
+    assert "timed out" in refusal(await world.finish(begun, back))[1]
 
 
 async def test_groups_are_read_from_the_userinfo_or_from_a_path(world):
@@ -209,7 +209,7 @@ async def test_a_userinfo_that_is_not_for_this_client_has_no_groups(world):
     session = await world.sign_on()
     world.provider.lies, world.provider.refuses = {"groups": None}, {"/userinfo": 401}
 
-    assert "no groups came" in refusal(await world.try_sign_on())[1]
+    assert "the provider sent no groups" in refusal(await world.try_sign_on())[1]
     assert not await world.may(session)
 
 
@@ -261,7 +261,7 @@ async def test_entra_id_gets_the_device_grant_without_the_secret(world, more, re
 async def test_who_needs_no_userinfo_signs_on_while_it_is_away(world):
     world.provider.lies, world.provider.refuses = {"groups": None}, {"/userinfo": 502}
     for _ in range(FAILURES_MAX + 1):
-        assert "userinfo answers with status 502" in refusal(await world.try_sign_on("bob"))[1]
+        assert "userinfo responded with status 502" in refusal(await world.try_sign_on("bob"))[1]
     world.provider.lies = {}
     assert await world.may(await world.sign_on())
 
@@ -320,12 +320,12 @@ async def test_a_secret_that_has_expired_is_named_until_it_is_changed(world):
 @pytest.mark.parametrize(
     ("change", "said"),
     [
-        ({"issuer": f"{ISSUER}/"}, f"calls itself {ISSUER}/"),
+        ({"issuer": f"{ISSUER}/"}, f"reports the issuer {ISSUER}/"),
         ({"token_endpoint": "http://login.example.test/token"}, "must be an https URL"),
         ({"authorization_endpoint": "javascript:alert(1)"}, "must be an https URL"),
-        ({"jwks_uri": "http://127.0.0.1:2379/keys"}, "its public address"),
-        ({"jwks_uri": None}, "does not answer as OpenID Connect says"),
-        ({"authorization_endpoint": None}, "signs no people on"),
+        ({"jwks_uri": "http://127.0.0.1:2379/keys"}, "the provider's public address"),
+        ({"jwks_uri": None}, "sent an invalid OpenID Connect response"),
+        ({"authorization_endpoint": None}, "does not support user login"),
     ],
 )
 async def test_a_wrong_discovery_document_is_named(world, change, said):

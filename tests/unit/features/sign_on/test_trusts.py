@@ -59,7 +59,7 @@ async def test_a_trusted_token_is_exchanged_for_one_of_an_hour_that_makes_no_key
         ({"ref": ["refs/heads/main"]}, "no service account 'ci' trusts"),
         ({"account": "nobody"}, "no service account 'nobody' trusts"),
         ({"aud": "novacron:other"}, f"not for novacron:{CELL}"),
-        ({"iss": "https://evil.test"}, "no identity provider here"),
+        ({"iss": "https://evil.test"}, "not a configured identity provider"),
         ({"exp": 1}, "has expired"),
     ],
 )

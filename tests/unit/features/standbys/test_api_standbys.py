@@ -73,10 +73,10 @@ async def test_second_standby_of_a_vm_and_one_too_many_are_refused(
     world = await world_with("web-1")
     await call(world, "POST", "standbys", {"name": "web", "vm": "web-1"})
     refused = await call(world, "POST", "standbys", {"name": "again", "vm": "web-1"})
-    assert "has the standby 'web' already" in refused["detail"]
+    assert "already has the standby 'web'" in refused["detail"]
     monkeypatch.setattr(standbys, "STANDBYS_MAX", 1)
     refused = await call(world, "POST", "standbys", {"name": "gold", "labels": GOLD})
-    assert "the most possible" in refused["detail"]
+    assert "standbys is reached" in refused["detail"]
 
 
 async def test_quota_counts_only_the_vms_that_have_no_copies_yet() -> None:
@@ -115,7 +115,7 @@ async def test_deleting_a_vm_deletes_its_own_standby_and_says_so() -> None:
     add_standby(world, "gold", labels=GOLD)
     keep_copies(world, "web-1", "n2", 60)
     (planned,) = (await call(world, "DELETE", "vms/web-1?dry_run=true"))["vms"]
-    assert planned["notes"] == ["the copies of its standby are deleted with it"]
+    assert planned["notes"] == ["its standby copies are deleted with it"]
     assert (await call(world, "DELETE", "vms/web-1"))["notes"] == planned["notes"]
     assert [each["name"] for each in (await call(world, "GET", "standbys"))["items"]] == ["gold"]
 
@@ -193,7 +193,7 @@ async def test_member_of_a_tenant_names_no_node_and_reads_no_reason_of_one() -> 
     assert (await call(world, "POST", "standbys", body, token))["code"] == "forbidden"
     for path in ("standby-summary", "vms/no-room/standby", "findings"):
         answer = str(await call(world, "GET", path, token=token))
-        assert "no other node can take the copies" in answer
+        assert "no other node can store the copies" in answer
         assert "n2 is" not in answer
         assert "n2 has" not in answer
 
@@ -243,7 +243,7 @@ async def test_vm_starts_from_the_copy_of_a_time_only_once_its_node_is_proven_of
     add_standby(world, "gold", labels=GOLD)
     earlier, newest = keep_copies(world, "web-1", "n2", 400, 100).copies
     silence(world, "n1")
-    assert "not proven off" in (await call(world, "POST", START, {}))["detail"]
+    assert "not confirmed off" in (await call(world, "POST", START, {}))["detail"]
     await call(world, "POST", "nodes/n1/actions/confirm-off")
     world.clock.at += timedelta(hours=1)
 
@@ -251,7 +251,7 @@ async def test_vm_starts_from_the_copy_of_a_time_only_once_its_node_is_proven_of
     assert f"{stamp(earlier.at)}, {stamp(newest.at)}" in refused["errors"][0]["message"]
     (planned,) = (await call(world, "POST", f"{START}?dry_run=true", {}))["vms"]
     assert (planned["target_name"], int(planned["missing_s"])) == ("n2", 100)
-    assert planned["notes"][0].startswith(f"what it wrote from {stamp(newest.at)} to ")
+    assert planned["notes"][0].startswith(f"the data written from {stamp(newest.at)} to ")
     begun = await call(world, "POST", START, {"copy": stamp(earlier.at)})
     journal = world.state.operations[begun["id"]].record.saga
     assert isinstance(journal, StandbyJournal)

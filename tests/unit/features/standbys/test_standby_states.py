@@ -221,7 +221,7 @@ async def test_new_vm_with_a_local_disk_is_promised_no_restart() -> None:
 
     (planned,) = (await call(world, "POST", "vms?dry_run=true", body))["vms"]
 
-    assert planned["made_as"]["on_node_loss"] == "waits for n1: its disk root is only there"
+    assert planned["made_as"]["on_node_loss"] == "waits for n1: its disk root is only on that node"
 
 
 async def test_release_deletes_the_standby_of_the_vm_and_its_plan_says_so() -> None:

@@ -140,7 +140,7 @@ async def test_gone_webhook_is_reported_until_a_test_arrives() -> None:
     delivery = (await cell.call(cell.red, "GET webhooks/cmdb"))["delivery"]
     assert (delivery["phase"], delivery["status"], delivery["refused"]) == ("gone", 410, 1)
     assert delivery["behind_since"] == delivery["since"] is not None
-    assert "on waits" in (await cell.findings(cell.red))["receiver_gone"]
+    assert "are pending" in (await cell.findings(cell.red))["receiver_gone"]
     for tenant, role in ((cell.blue_id, Role.TENANT_ADMIN), (cell.red_id, Role.OPERATOR)):
         assert await cell.findings(cell.user(role.value, {tenant: role})) == {}
     assert seconds_behind(cell.state, cell.clock.now()) == {}
@@ -159,7 +159,7 @@ async def test_stopped_webhook_of_the_cluster_has_a_finding_and_a_figure() -> No
     assert await cell.findings(cell.red) == {}
     rows = seconds_behind(cell.state, cell.clock.now())
     assert sorted(rows.values()) == [0, 0, 42 * 60]
-    assert rows["webhook", "all", "has refused 100 messages"] == 42 * 60
+    assert rows["webhook", "all", "has rejected 100 messages"] == 42 * 60
 
 
 async def test_new_event_in_a_quiet_cell_makes_no_webhook_behind() -> None:

@@ -73,7 +73,7 @@ def test_the_guest_changes_over_only_once_all_data_is_there() -> None:
 
 def test_a_job_of_another_tool_is_left_alone() -> None:
     domain = Domain(COPY, ready=True)
-    with pytest.raises(HypervisorError, match="another tool works on disk vda"):
+    with pytest.raises(HypervisorError, match="another tool is running a job on disk vda"):
         merged(domain)
     assert domain.calls == []
 
@@ -90,6 +90,6 @@ def test_a_merge_that_may_miss_writes_ends_before_a_paused_guest_goes_on() -> No
 
 def test_a_merge_that_has_ended_early_does_not_begin_again_by_itself() -> None:
     domain = Domain()
-    with pytest.raises(HypervisorError, match="has ended early"):
+    with pytest.raises(HypervisorError, match="ended early"):
         merge_down(cast(Any, domain), "vda", "/images/root.qcow2", begins=False)
     assert domain.calls == []

@@ -123,8 +123,8 @@ def test_device_of_a_running_foreign_domain_is_not_free(node: Node) -> None:
     assert node.facts()[0].count == 3
     node.connection.domains["theirs"].active = True
     (facts,) = node.facts()
-    assert (facts.count, facts.faults) == (2, (f"{GPUS[0]}: domain 'theirs' has it",))
-    with pytest.raises(HypervisorError, match=f"{GPUS[0]}: domain 'theirs' has it"):
+    assert (facts.count, facts.faults) == (2, (f"{GPUS[0]}: domain 'theirs' uses it",))
+    with pytest.raises(HypervisorError, match=f"{GPUS[0]}: domain 'theirs' uses it"):
         node.define(VMS[0], DeviceSpec(name="gpu", amount=3000))
     node.define(VMS[0], DeviceSpec(name="gpu", amount=2000))
     node.start(VMS[0])

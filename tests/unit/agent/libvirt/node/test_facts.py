@@ -33,5 +33,5 @@ def test_unreadable_qemu_tls_directory_counts_as_missing_and_is_logged(
     monkeypatch.setattr(Path, "exists", refused)
     with caplog.at_level(logging.WARNING):
         assert not has_qemu_tls(_settings(tmp_path))
-    assert f"{tmp_path}: the agent may not read this directory" in caplog.text
+    assert f"{tmp_path}: the agent cannot read this directory" in caplog.text
     assert "0755" in caplog.text

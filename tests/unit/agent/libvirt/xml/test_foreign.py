@@ -136,7 +136,7 @@ def test_domain_made_by_virt_install_has_no_ties() -> None:
         (("<features>", "<invented/><features>"), "its setting invented is not known"),
         (("<audio id='1' type='none'/>", "<invented/>"), "a device of its node (invented)"),
         (("<audio id='1' type='none'/>", "<tpm model='tpm-tis'/>"), "its TPM keeps its state"),
-        (("type='tablet' bus='usb'", "type='evdev'"), "its input device is one of its node"),
+        (("type='tablet' bus='usb'", "type='evdev'"), "its input device belongs to its node"),
         (("<features>", "<seclabel type='static'/><features>"), "its security label is fixed"),
         (("/run/libvirt/qemu/channel", "/srv"), "is connected to the socket /srv"),
         (("device='disk'>", "device='lun'>"), "is a SCSI device of its node"),
@@ -145,7 +145,10 @@ def test_domain_made_by_virt_install_has_no_ties() -> None:
             ("<serial type='pty'>", "<serial type='file'>"),
             "its serial port is connected to its node",
         ),
-        (("address='127.0.0.1'", "address='10.0.0.7'"), "served at its node's address 10.0.0.7"),
+        (
+            ("address='127.0.0.1'", "address='10.0.0.7'"),
+            "display listens on its node's address 10.0.0.7",
+        ),
         (("model='random'>/dev/urandom", "model='egd'>"), "its random number source exists"),
         (("<boot dev='hd'/>", "<kernel>/boot/vmlinuz</kernel>"), "its kernel, /boot/vmlinuz, is"),
         (("arch='x86_64'", "arch='aarch64'"), "its architecture is aarch64"),
@@ -189,13 +192,11 @@ def test_a_uefi_firmware_is_known_by_its_name_too() -> None:
 def test_a_domain_of_more_disks_than_a_vm_has_is_refused_with_what_to_do() -> None:
     disk = PLAIN[PLAIN.index("<disk type") : PLAIN.index("</disk>") + len("</disk>")]
     refused = described((disk, disk * 17)).refused
-    assert "it has 17 disks in storage pools, and a VM has at most 16: detach" in refused
+    assert "it has 17 disks in storage pools, but the limit is 16: detach" in refused
 
 
 def test_domain_that_cannot_be_a_vm_is_refused() -> None:
-    assert (
-        "16 MiB of memory, and a VM has at least 32" in described((">2097152<", ">16384<")).refused
-    )
+    assert "16 MiB of memory, but the minimum is 32" in described((">2097152<", ">16384<")).refused
     assert describe_xml("<domain", PARTS).refused
 
 
@@ -234,6 +235,6 @@ def test_a_domain_that_can_have_more_than_it_has_says_what_counts() -> None:
     assert described.spec is not None
     assert (described.spec.vcpus, described.ties) == (8, ())
     assert described.notes == (
-        "counts with its maximum of 8 vCPUs; it used 2 when last read",
-        "counts with its maximum of 2048 MiB of memory; it used 1024 MiB when last read",
+        "is counted with its maximum of 8 vCPUs; it used 2 when last read",
+        "is counted with its maximum of 2048 MiB of memory; it used 1024 MiB when last read",
     )

@@ -103,7 +103,7 @@ def test_disks_that_have_changed_places_are_never_taken_for_each_other() -> None
     ],
 )
 def test_a_domain_that_is_not_as_its_vm_is_not_moved(layout: DestinationLayout) -> None:
-    with pytest.raises(HypervisorError, match="other disks or NICs"):
+    with pytest.raises(HypervisorError, match="different disks or NICs"):
         destination_xml(XML, ARRIVING, layout)
 
 

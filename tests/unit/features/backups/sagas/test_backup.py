@@ -78,7 +78,7 @@ async def test_full_backup_is_made_with_its_reason_when_changes_are_unknown() ->
 
     world.put(replace(world.vm(world.db), disks=replace(world.vm(world.db).disks, rewound=7)))
     await world.back_up()
-    assert world.newest().why_full == "the disks have had other data since the last backup"
+    assert world.newest().why_full == "the disk contents were replaced since the last backup"
     assert world.vault.wrong == []
 
 
@@ -184,14 +184,14 @@ async def test_backup_waits_for_a_busy_vault_until_its_time_limit() -> None:
     assert (await world.back_up()).state is OperationState.SUCCEEDED
     world.vault.queue_s = 3000.0
     assert (await world.back_up()).state is OperationState.FAILED
-    assert "still works on earlier backups" in reason(world)
+    assert "still processing earlier backups" in reason(world)
 
 
 async def test_a_vm_of_a_lost_node_is_not_waited_for() -> None:
     world = BackupWorld()
     world.fall_silent()
     assert (await world.back_up()).state is OperationState.FAILED
-    assert "node 'n1' does not answer" in reason(world)
+    assert "node 'n1' is unreachable" in reason(world)
     world.confirm_off()
     assert (await world.back_up()).state is OperationState.FAILED
     assert "the VM's node is off" in reason(world)
@@ -305,5 +305,5 @@ async def test_the_index_forgets_what_the_vault_has_deleted() -> None:
     world.commit(ForgetBackup(source=source, by=USER))
     assert world.series().base == ""
     await world.back_up()
-    assert world.newest().why_full == "it is not known what has changed since the last backup"
+    assert world.newest().why_full == "the changes since the last backup are unknown"
     assert TARGET in world.series().id

@@ -94,7 +94,7 @@ async def test_a_node_that_cannot_start_guests_does_not_make_a_backup_bad() -> N
 
     assert ended.state is OperationState.FAILED
     assert ended.error is not None
-    assert "no guest of it could run on node 'n1'" in ended.error.detail
+    assert "the test VM could not run on node 'n1'" in ended.error.detail
     assert found(there).verification is None
     assert list(there.state.vms) == [there.vm_id]
 
@@ -127,7 +127,7 @@ async def test_a_guest_that_never_answers_is_left_to_people_with_its_picture() -
     ended = await there.play(there.verify(boots=True))
 
     assert ended.state is OperationState.SUCCEEDED
-    assert "neither qemu-guest-agent nor its serial console answered" in ended.notes[0]
+    assert "neither qemu-guest-agent nor the serial console responded" in ended.notes[0]
     seen = result(there)
     assert (seen.problem, seen.booted, seen.screenshot != "") == ("", False, True)
     assert list(there.state.vms) == [there.vm_id]

@@ -68,7 +68,7 @@ async def test_a_token_admits_what_it_was_made_for() -> None:
         refused = await stranger.post("/api/v1/enrolments", json=node)
         assert (refused.status_code, "for vault 'cellar'" in refused.text) == (403, True)
         refused = await stranger.post(JOIN, json=joining(for_node))
-        assert (refused.status_code, "admits nodes, not vaults" in refused.text) == (403, True)
+        assert (refused.status_code, "is for nodes, not vaults" in refused.text) == (403, True)
         refused = await stranger.post(JOIN, json=joining(for_vault, name="attic"))
         assert refused.status_code == 403
         assert world.state.count(Vault) == 0

@@ -148,8 +148,8 @@ async def test_each_exceeded_limit_is_named_with_its_remedy() -> None:
 
     disks, nics, vcpus, memory = (fault["message"] for fault in (await plan(world))["faults"])
 
-    assert disks == "it has 21 disks, and a VM here at most 16: remove 5 at the source"
-    assert nics == "it has 10 NICs, and a VM here at most 8: remove 2 at the source"
+    assert disks == "it has 21 disks, but the limit is 16: remove 5 at the source"
+    assert nics == "it has 10 NICs, but the limit is 8: remove 2 at the source"
     assert ("300 vCPUs" in vcpus, "16 MiB" in memory, "--flavor" in memory) == (True,) * 3
 
 
@@ -214,7 +214,7 @@ async def test_other_disks_are_refused_while_a_copy_runs_instead_of_being_droppe
 
     assert (await world.ask_api("POST", "/imports", body))["id"] == first["id"]
     refusal = await world.ask_api("POST", "/imports", body | {"disks": ["data"]})
-    assert "copies it: wait until that has ended" in refusal["detail"]
+    assert "is copying it: wait for it to finish" in refusal["detail"]
 
 
 @pytest.mark.parametrize("change", ["joins another NIC", "loses a NIC", "has a mapped name"])
@@ -238,4 +238,4 @@ async def test_a_start_asks_for_a_network_that_the_copy_does_not_settle(change: 
     refusal = await world.ask_api("POST", START, {})
 
     assert not world.state.vms
-    assert f"stands for {nics[change][-1].network!r}" in str(refusal)
+    assert f"map the source network {nics[change][-1].network!r}" in str(refusal)

@@ -51,7 +51,7 @@ async def test_a_busy_node_is_a_warning_with_the_plan_and_the_command(world: Bal
 
     assert finding.verdict == "warning"
     assert finding.detail == (
-        "1 node over 85 % busy at the week's peaks (n1: 95 %): 2 moves (4 GiB) would leave 0 busy "
+        "1 node over 85 % busy at weekly peaks (n1: 95 %): 2 moves (4 GiB) would leave 0 busy "
         "nodes (as of 2026-11-01 13:00 UTC)"
     )
     assert finding.remedy.startswith("novacron cluster rebalance;")
@@ -67,7 +67,7 @@ async def test_a_broken_rule_is_a_warning_until_it_is_mended(world: BalancerWorl
     world.put(replace(vm, spec=replace(vm.spec, placement=PlacementSpec())))
     await world.pass_time(hours=1)
 
-    assert detail.startswith("1 VM placed against a hard rule (load-0 on n1: ")
+    assert detail.startswith("1 VM violating a hard rule (load-0 on n1: ")
     assert "1 move (2 GiB) would leave 0 broken rules" in detail
     assert await found(world) == {}
 
@@ -78,8 +78,8 @@ async def test_a_warning_says_that_no_move_helps(world: BalancerWorld) -> None:
 
     finding = (await found(world))["rebalance_recommended"]
 
-    assert "no move helps" in finding.detail
-    assert "--dry-run says why the VMs stay" in finding.remedy
+    assert "no migration would help" in finding.detail
+    assert "--dry-run shows why the VMs cannot move" in finding.remedy
 
 
 async def test_an_uneven_cluster_that_is_not_busy_plans_hourly_and_writes_nothing(
@@ -151,7 +151,7 @@ async def test_auto_tells_only_of_rules_that_no_night_repairs(world: BalancerWor
 
     (finding,) = (await found(world)).values()
     assert finding.code == "rebalance_cannot_repair"
-    assert "1 VM placed against a hard rule (load-4 on n1: " in finding.detail
+    assert "1 VM violating a hard rule (load-4 on n1: " in finding.detail
     assert "--no-rebalance" in finding.detail
 
 

@@ -64,7 +64,7 @@ def test_a_repeated_request_for_a_window_is_refused(world: BalancerWorld) -> Non
     world.apply(begin)
     world.end_run()
 
-    with pytest.raises(StateConflict, match="has had its run"):
+    with pytest.raises(StateConflict, match="has already run"):
         world.apply(begin)
 
 
@@ -136,7 +136,7 @@ async def test_no_run_begins_if_auto_ends_during_its_plan(world: BalancerWorld) 
     await world.pass_time(minutes=59)
     world.while_planning = lambda: world.set(mode=RebalanceMode.OFF)
 
-    with pytest.raises(StateConflict, match="settings of rebalancing have changed"):
+    with pytest.raises(StateConflict, match="load balancing settings have changed"):
         await world.pass_time(minutes=1)
 
     assert not world.state.operations

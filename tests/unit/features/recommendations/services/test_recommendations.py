@@ -92,7 +92,7 @@ async def test_each_kind_is_found_and_listed_in_pages(cell, monkeypatch):
         "at_most": True,
     }
     assert page["notes"] == [
-        "1 VM that ran all the time lacks more than a day of figures, and cannot be judged by use."
+        "1 continuously running VM lacks more than a day of metrics, so usage cannot be evaluated."
     ]
 
 
@@ -137,11 +137,11 @@ async def test_what_the_records_have_outdated_is_neither_shown_nor_applied(cell)
         refused = await client.post(path_of("too-large", large, "apply"), json={})
 
     assert refused.status_code == 404
-    assert "'large' has a size for its next start already" in refused.json()["detail"]
+    assert "'large' already has a pending resize" in refused.json()["detail"]
     late = ApplyRecommendation(
         premise=premise, size=NextSizePatch(vcpus=4), deadline_s=1, by=SYSTEM
     )
-    with pytest.raises(StateConflict, match="next start already"):
+    with pytest.raises(StateConflict, match="pending resize"):
         world.apply(late)
     assert world.state.vms[large].record.next_size.vcpus == 16
 
@@ -158,7 +158,9 @@ async def test_apply_sets_a_flavor_once_and_never_deletes(cell):
         refused = await client.post(path_of("off", off, "apply"), json={})
 
     assert first.json() == again.json()
-    assert first.json()["detail"] == "it gets flavor half (4 vCPUs and 8 GiB) at its next start"
+    assert (
+        first.json()["detail"] == "it will have flavor half (4 vCPUs and 8 GiB) at its next start"
+    )
     vm = cell.world.state.vms[vm_id].record
     assert (vm.spec.vcpus, vm.spec.power, vm.next_size.flavor) == (8, Power.RUNNING, "half")
     assert refused.status_code == 409
@@ -235,7 +237,7 @@ async def test_a_tenants_user_learns_of_no_replica_and_no_other_tenant(cell):
         assert await listed(client) == [("too_large", "mine")]
         notes = (await client.get(PATH)).json()["notes"]
 
-    assert notes == ["A part of the figures cannot be read now, so recommendations may be missing."]
+    assert notes == ["Some metrics cannot be read now, so recommendations may be missing."]
 
 
 async def test_nothing_is_recommended_or_written_before_the_upgrade_is_finalized(cell):

@@ -80,7 +80,7 @@ async def test_after_three_wrong_passwords_none_is_sent_for_thirty_minutes(offic
     calls = len(office.provider.calls)
     office.wait(minutes=29)
     refused = await office.log_in("ada", address=ELSEWHERE)
-    assert "try again in 1 min, or ask" in refusal(refused)
+    assert "retry in 1 min, or ask" in refusal(refused)
     assert (refused.status_code, refused.headers["Retry-After"]) == (429, "60")
     assert len(office.provider.calls) == calls
     assert (await office.log_in("bob")).status_code == 201
@@ -147,7 +147,7 @@ async def test_two_providers_of_one_directory_count_together(office):
 
 async def test_a_password_waits_for_the_answer_to_the_one_before(office):
     login, answered = await held_login(office, password_of("ada"))
-    assert "another login of this name is under way" in refusal(await office.log_in("ada"))
+    assert "another login with this name is in progress" in refusal(await office.log_in("ada"))
     answered.set()
     assert (await login).status_code == 201
 
@@ -228,7 +228,7 @@ async def test_a_second_factor_is_asked_for_and_costs_no_guess(office):
     for _ in range(5):
         assert refusal(await office.log_in("ada")).startswith("second_factor_needed")
     code = app.at(office.clock.at)
-    assert "password is wrong" in refusal(await office.log_in("ada", "wrong", code=code))
+    assert "password is incorrect" in refusal(await office.log_in("ada", "wrong", code=code))
     assert (await office.log_in("ada", code=code)).status_code == 201
     assert (await office.log_in("ada", code=code)).status_code == 401
 
@@ -273,7 +273,7 @@ async def test_an_administrator_ends_the_pause_of_a_person(office, name):
     assert (await office.ask_api("POST", UNLOCK, order)).status_code == 200
 
     assert (await office.log_in(name, address=ELSEWHERE)).status_code == 201
-    assert "no wrong passwords" in refusal(await office.ask_api("POST", UNLOCK, order))
+    assert "no failed logins" in refusal(await office.ask_api("POST", UNLOCK, order))
 
 
 async def test_ending_a_pause_waits_for_the_end_of_the_upgrade(office):

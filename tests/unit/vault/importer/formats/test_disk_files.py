@@ -209,7 +209,7 @@ def test_extent_that_links_out_of_the_folder_is_refused(raw: Path, tmp_path: Pat
     path.with_name("web-flat.vmdk").symlink_to(raw)
 
     assert refusal(path) == "outside_source"
-    with pytest.raises(Unfit, match="leads out of"):
+    with pytest.raises(Unfit, match="points outside"):
         open_disk(Place(str(path)), "vmdk")
 
 

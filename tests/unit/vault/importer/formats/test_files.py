@@ -133,7 +133,7 @@ def test_ova_of_virtualbox_is_described(tar_format: int, root: Path, raw: Path) 
 
     assert (vm.memory_mib, vm.firmware, vm.uuid) == (1024, Firmware.UEFI, UUID)
     assert [(n.model, n.mac) for n in vm.nics] == [(NicModel.E1000, "08:00:27:ab:12:cd")]
-    assert lost(described)[1:] == ["its sound card", DISK_IDS.what, "the name of card enp0s3"]
+    assert lost(described)[1:] == ["its sound card", DISK_IDS.what, "the name of NIC enp0s3"]
     assert_reads_as(described.images["vmdisk1"], raw)
 
 
