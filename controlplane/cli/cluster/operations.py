@@ -25,6 +25,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import query_of, show_command, watch_list
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.core.rebalance_moves import line_of, run_of, summary_of
+from controlplane.cli.core.step_words import describe_step
 from controlplane.cli.core.wait import Waiting, has_ended, run_operations
 from shared.journals.rebalancing import REBALANCE
 
@@ -173,12 +174,18 @@ def _operation_table(operations: Sequence[OperationView], now: datetime) -> Tabl
             operation.target_name
             or ("the cluster" if operation.kind == REBALANCE else operation.target),
             operation.state,
-            operation.phase or out.NOTHING,
+            _phase(operation),
             out.age(operation.created_at, now),
         )
         for operation in operations
     )
     return Table(("ID", "KIND", "TARGET", "STATE", "PHASE", "AGE"), rows)
+
+
+def _phase(operation: OperationView) -> str:
+    if has_ended(operation) or not operation.phase:
+        return operation.phase or out.NOTHING
+    return describe_step(operation.kind, operation.phase)
 
 
 def describe_steps(steps: Sequence[OperationStep]) -> str:
@@ -206,7 +213,7 @@ def _operation_fields(seen: OperationView, _: datetime) -> list[tuple[str, str]]
         ("Kind", seen.kind),
         ("Target", f"{seen.target_name} ({seen.target})" if seen.target_name else seen.target),
         ("State", seen.state),
-        ("Phase", seen.phase or out.NOTHING),
+        ("Phase", _phase(seen)),
         ("Steps", describe_steps(seen.steps)),
         ("Error", describe_error(seen.error)),
         *_remaining_vms(seen),

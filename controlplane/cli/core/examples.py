@@ -43,6 +43,16 @@ EXAMPLES = {
     "node drain": {"Empty a node for maintenance": "n1 --reason 'new memory'"},
     "node uncordon": {"End the maintenance": "n1"},
     "node join-token": {"Create the token for a new node": "--node n4"},
+    "node power set": {
+        "Set up fencing over IPMI": "n1 --device fence_ipmilan,address=10.0.0.11,user=admin"
+    },
+    "capacity fit": {"Count how many more VMs of a flavor fit": "--flavor m.large"},
+    "cost show": {"Show this month's ten most expensive VMs": "--by vm --limit 10"},
+    "price-list create": {
+        "Set prices for vCPUs and memory": (
+            "base --from 2027-01 --currency EUR --vcpu-hour 0.01 --memory-gib-hour 0.005"
+        )
+    },
     "cluster rebalance": {
         "Preview load balancing, including VMs with local disks": "--copy-disks --dry-run"
     },
