@@ -47,7 +47,7 @@ def test_list_stream_and_change_wait_for_retry_after(
     expect(page.locator(".live")).to_have_text("live")
     with page.expect_response(lambda answer: answer.request.method == "POST" and answer.ok):
         page.get_by_role("button", name="Shut down").click()
-        expect(page.locator("main")).to_contain_text("your change waits for its turn")
+        expect(page.locator("main")).to_contain_text("rate limit: your change will be retried")
         is_shown = True
 
     assert cell.world.state.vms[vm_id].record.request_number == 1

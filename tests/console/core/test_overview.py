@@ -8,9 +8,10 @@ from playwright.sync_api import expect
 from controlplane.commands.node.nodes import SetCordon
 from controlplane.features.alerts.commands.alerts import ResolveAlerts
 from shared.model import DEFAULT_TENANT
+from shared.parts.quota_limits import Quota
 from shared.records.alerts import Alert, Silence
 from shared.records.backups import BackupPlan
-from shared.records.identity import Quota, Role, Tenant
+from shared.records.identity import Role, Tenant
 from tests.console.conftest import Open
 from tests.console.samples.cell import ADA
 from tests.console.samples.ledger import SHOP
@@ -30,7 +31,7 @@ def test_a_silent_node_leads_to_what_to_do(sights: ServedWorld, open_page: Open)
 
     finding.get_by_text("Troubleshoot").click()
 
-    expect(page.locator(".trouble h2")).to_contain_text("n3 is unreachable since")
+    expect(page.locator(".trouble h2")).to_contain_text("n3 has been unreachable since")
 
 
 def test_events_are_told_as_they_happen(cell: ServedWorld, open_page: Open) -> None:
@@ -51,7 +52,7 @@ def test_an_alert_says_what_to_do_and_is_silenced(cell: ServedWorld, open_page: 
 
     alert.get_by_role("button", name="Silence").click()
     dialog = page.get_by_role("dialog", name="Silence alert")
-    dialog.get_by_label("Why, for others to see").fill("new switch")
+    dialog.get_by_label("Comment").fill("new switch")
     dialog.get_by_role("button", name="Silence").click()
 
     expect(alert).to_contain_text("Silenced until")

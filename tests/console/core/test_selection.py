@@ -26,7 +26,7 @@ def test_a_hidden_vm_is_not_selected(cell: ServedWorld, open_page: Open) -> None
     page.get_by_label("Select queue-5", exact=True).check()
     bar = page.get_by_role("toolbar", name="Selected VMs")
     expect(bar).to_contain_text("1 selected")
-    expect(bar).to_contain_text("without 1 that the search hides")
+    expect(bar).to_contain_text("excluding 1 hidden by the search")
 
     bar.get_by_role("button", name="Shut down").click()
     question = page.get_by_role("dialog")

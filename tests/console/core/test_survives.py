@@ -113,12 +113,12 @@ def test_a_change_waits_for_a_leader(
     vm_id = vm_named(cell, "build-1")
     page.locator(f"[data-id='{vm_id}'] [data-column=phase]").click()
 
-    cell.refusal = NoLeader("the replicas are choosing a leader")
+    cell.refusal = NoLeader("the replicas are electing a leader")
     page.get_by_role("button", name="Shut down").click()
-    expect(page.locator("main")).to_contain_text("choosing a leader")
+    expect(page.locator("main")).to_contain_text("electing a leader")
     cell.refusal = None
 
-    expect(page.locator("main")).not_to_contain_text("choosing a leader", timeout=RIGHT_AGAIN_MS)
+    expect(page.locator("main")).not_to_contain_text("electing a leader", timeout=RIGHT_AGAIN_MS)
     assert cell.world.state.vms[vm_id].record.request_number == 1
 
 
@@ -171,7 +171,7 @@ def test_page_is_loaded_again_after_a_module_was_missing(
     broken = "**/app/core/store.js"
     page.context.route(broken, lambda route: route.fulfill(status=404))
     page.goto(cell.url + "/vms")
-    expect(page.get_by_role("alert")).to_contain_text("could not be loaded")
+    expect(page.get_by_role("alert")).to_contain_text("failed to load")
 
     page.context.unroute(broken)
     expect(page.get_by_role("heading", name="VMs")).to_be_visible()

@@ -38,7 +38,7 @@ from tests.worlds.console.vm_words import entries
 from tests.worlds.core.world import ready_image
 
 NETWORKS = "/networks"
-WAY = "VMs reach others through"
+WAY = "Type"
 
 
 @pytest.fixture
@@ -94,7 +94,7 @@ def test_operator_of_a_tenant_adds_and_deletes_only_overlay_networks(
     expect(fault_at(form, "Name")).to_contain_text("is taken")
     form.get_by_label("Name", exact=True).fill("back")
     form.get_by_label("Subnet", exact=True).fill("10.9.0.0/24")
-    form.get_by_label("only their own addresses").uncheck()
+    form.get_by_label("Prevent address spoofing").uncheck()
     expect(command(form)).to_have_attribute(
         "title",
         "novacron network create back --overlay --subnet 10.9.0.0/24 --mtu 1400 --unguarded",
@@ -218,14 +218,14 @@ def test_stopped_vm_gets_a_nic_with_notes_and_loses_one(
 
     form.get_by_label("Address", exact=True).fill("")
     add(form)
-    notes = page.get_by_role("status").filter(has_text="new NIC in office")
-    expect(notes).to_contain_text(re.compile("turn on DHCP.*via 10.1.0.1 in app, remove it"))
+    notes = page.get_by_role("status").filter(has_text="NIC added in office")
+    expect(notes).to_contain_text(re.compile("enable DHCP.*via 10.1.0.1 in app, remove it"))
 
     page.get_by_role("button", name="Remove the NIC in app").click()
     form.get_by_role("button", name="Remove").click()
     expect(nics).to_have_text(["office"])
     page.get_by_role("link", name="Activity").last.click()
-    expect(page.locator(".event")).to_contain_text(["Lost its NIC in app", "Got a NIC in office"])
+    expect(page.locator(".event")).to_contain_text(["NIC removed from app", "NIC added on office"])
 
 
 def test_viewer_is_told_why_nics_cannot_be_changed(teams: ServedWorld, open_page: Open) -> None:
@@ -245,7 +245,7 @@ def test_running_vm_warns_only_if_its_nics_stay_unconnected(
     web = teams.call(vm_of, teams.world, "web")
     connected = NoteConnection(vm_id=web.id, attempt=web.status.attempt)
     page = open_page(teams, "/vms/web?tab=network", cookie=member(teams, Role.OPERATOR))
-    usual, warning = page.get_by_text("are being connected"), page.locator(".band.warn")
+    usual, warning = page.get_by_text("Connecting to overlay networks"), page.locator(".band.warn")
     expect(usual).to_be_visible()
     expect(warning).to_have_count(0)
     expect(page.get_by_role("button", name="Add NIC")).to_have_attribute(
@@ -254,7 +254,7 @@ def test_running_vm_warns_only_if_its_nics_stay_unconnected(
 
     teams.call(age_connection, teams.world, "web")
     page.get_by_role("link", name="Overview").click()
-    page.get_by_role("link", name="See its NICs").click()
+    page.get_by_role("link", name="See NICs").click()
     expect(warning).to_contain_text("has not connected its NICs")
     expect(usual).to_have_count(0)
 
@@ -267,7 +267,7 @@ def test_quota_of_networks_is_shown_and_changed(teams: ServedWorld, open_page: O
     row = page.get_by_role("row").filter(has_text="acme")
     expect(row).to_contain_text("Overlay networks 1 of 2")
 
-    row.get_by_role("button", name="Limits").click()
+    row.get_by_role("button", name="Quota").click()
     page.get_by_label("Overlay networks").fill("5")
     page.keyboard.press("Enter")
     expect(row).to_contain_text("Overlay networks 1 of 5")
@@ -282,12 +282,12 @@ def test_node_shows_its_ovn_and_its_trouble(teams: ServedWorld, open_page: Open)
     expect(warning).to_have_count(0)
 
     teams.apply(NoteOvnNode(node_id=teams.call(node_of, teams.world, "n1").id, is_behind=True))
-    expect(warning).to_contain_text("has not taken in their changes since")
+    expect(warning).to_contain_text("changes have not been applied since")
 
     teams.call(report_ovn, teams.world, "n1", replace(OVN, fault="ovn-controller does not run"))
     page.get_by_role("link", name="Overview").click()
     finding = page.get_by_role("listitem").filter(has_text="systemctl status ovsdb-server")
-    expect(page.locator(".event", has_text="n1 does not take in changes")).to_be_visible()
+    expect(page.locator(".event", has_text="n1 is not applying overlay")).to_be_visible()
     finding.get_by_role("link", name="node n1").click()
     expect(warning).to_contain_text("ovn-controller does not run")
 
@@ -300,14 +300,14 @@ def test_cluster_shows_who_serves_or_why_changes_wait(teams: ServedWorld, open_p
     serves = NoteOvnService(state=OvnState.SERVING, replica=leader.name, release="25.03", why="")
     teams.apply(serves)
     page = open_page(teams, "/cluster")
-    card = page.locator(".card", has_text="Databases of overlay networks")
+    card = page.locator(".card", has_text="Overlay network databases")
     expect(card.locator("dd")).to_contain_text([leader.name, "25.03", "r8", "r9: if such a"])
 
     teams.apply(replace(serves, state=OvnState.FAILED, why="disk full"))
     page.get_by_role("link", name="Overview").click()
     expect(page.locator(".event", has_text="cannot change overlay networks")).to_be_visible()
     page.get_by_role("link", name="overlay networks", exact=True).click()
-    expect(card.get_by_role("status")).to_contain_text("do not start: disk full")
+    expect(card.get_by_role("status")).to_contain_text("failed to start: disk full")
     expect(card).not_to_contain_text("Served by")
 
 

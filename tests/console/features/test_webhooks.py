@@ -96,11 +96,11 @@ def test_state_follows_without_an_event_and_dead_letters_are_sent_again(
 
     page.get_by_role("link", name="3 dead letters").click()
     letters = page.get_by_role("region", name="Dead letters").get_by_role("row")
-    expect(letters.filter(has_text="spare-1")).to_contain_text("10 triesThe receiver answered 500")
+    expect(letters.filter(has_text="spare-1")).to_contain_text("10 attemptsThe receiver answered 500")
     letters.filter(has_text="spare-1").get_by_role("button").click()
     expect(letters).to_have_text([re.compile(each) for each in ("Event", "db-1", "report-1")])
-    press(page, "Send all again")
-    expect(page.get_by_text("3 messages to send again")).to_be_visible()
+    press(page, "Resend all")
+    expect(page.get_by_text("3 messages to resend")).to_be_visible()
     expect(letters).to_have_count(0)
 
 
@@ -113,7 +113,7 @@ def test_webhook_is_added_with_a_secret_that_is_shown_once(
     press(page, "Add webhook")
     form.get_by_label("Name", exact=True).fill("shop")
     form.get_by_label("URL", exact=True).fill("https://shop.example.org/in")
-    form.get_by_label("Kinds of events").fill("vm.*, image.ready")
+    form.get_by_label("Event kinds").fill("vm.*, image.ready")
     press(form, "Add")
     expect(form.locator(".wrong")).to_have_text("URLthis host is not allowed")
     form.get_by_label("URL", exact=True).fill("https://shop.example.com/in")
@@ -121,7 +121,7 @@ def test_webhook_is_added_with_a_secret_that_is_shown_once(
 
     assert form.locator(".secret code").inner_text() == stored_secret(hooked, "shop")
     assert stored(hooked, "shop").kinds == ("vm.*", "image.ready")
-    press(form, "I have it")
+    press(form, "Done")
     expect(row_of(page, "shop")).to_contain_text("vm.*, image.ready")
     assert "whsec_" not in page.content()
 
@@ -134,23 +134,23 @@ def test_webhook_is_tested_rotated_replayed_and_deleted(
     zone = "Asia/Kolkata"
     page = open_page(hooked, "/webhooks?webhook=billing", timezone_id=zone)
     dialog = page.get_by_role("dialog")
-    for outcome, state in (("refused the connection", "Down"), ("has taken", "Behind")):
+    for outcome, state in (("refused the connection", "Down"), ("accepted", "Behind")):
         press(page, "Test billing")
         expect(dialog).to_contain_text(outcome)
         press(dialog, "Done")
         expect(page.locator("main .badge")).to_have_text(state)
 
-    choose(page, "billing", "New secret…")
-    press(dialog, "Make a new secret")
+    choose(page, "billing", "Rotate secret…")
+    press(dialog, "Generate secret")
     assert dialog.locator(".secret code").inner_text() == stored_secret(hooked, "billing")
-    press(dialog, "I have it")
-    expect(page.get_by_text("signs, too, until")).to_be_visible()
-    choose(page, "billing", "New secret…")
-    press(dialog, "Make a new secret")
-    expect(dialog.locator(".wrong")).to_contain_text("is needed")
+    press(dialog, "Done")
+    expect(page.get_by_text("active until")).to_be_visible()
+    choose(page, "billing", "Rotate secret…")
+    press(dialog, "Generate secret")
+    expect(dialog.locator(".wrong")).to_contain_text("is required")
     dialog.get_by_label("Also sign with").select_option("none")
-    press(dialog, "Make a new secret")
-    press(dialog, "I have it")
+    press(dialog, "Generate secret")
+    press(dialog, "Done")
     assert stored(hooked, "billing").earlier_until is None
 
     choose(page, "billing", "Delete…")
@@ -159,16 +159,16 @@ def test_webhook_is_tested_rotated_replayed_and_deleted(
     expect(row_of(page, "billing")).to_have_count(0)
 
     since = datetime.now(ZoneInfo(zone)).replace(second=0, microsecond=0) - timedelta(hours=2)
-    choose(page, "cmdb", "Send again since…")
+    choose(page, "cmdb", "Resend since…")
     dialog.get_by_label("Since").fill(f"{since + timedelta(days=1):%Y-%m-%dT%H:%M}")
-    press(dialog, "Send again")
+    press(dialog, "Resend")
     expect(dialog.locator(".wrong")).to_contain_text("Since")
     dialog.get_by_label("Since").fill(f"{since:%Y-%m-%dT%H:%M}")
-    press(dialog, "Send again")
+    press(dialog, "Resend")
     expect(dialog).to_have_count(0)
     assert stored(hooked, "cmdb").start.at == since
     page.goto(f"{hooked.url}/activity?tab=events")
-    expect(page.get_by_text("webhook cmdb gets its events since")).to_be_visible()
+    expect(page.get_by_text("webhook cmdb will receive its events since")).to_be_visible()
     expect(page.get_by_text("webhook billing has a new secret").first).to_be_visible()
 
 
@@ -182,7 +182,7 @@ def test_chat_of_the_cluster_is_added_without_a_secret(
     form.get_by_label("Name", exact=True).fill("room")
     form.get_by_label("URL", exact=True).fill("https://teams.example.com/hidden")
     form.get_by_label("Receiver").select_option("teams")
-    form.get_by_label("Events of the whole cluster").check()
+    form.get_by_label("Cluster-wide events").check()
     press(form, "Add")
 
     expect(row_of(page, "room")).to_contain_text("https://teams.example.com/…")
@@ -217,14 +217,14 @@ def test_sink_is_added_tested_replayed_and_deleted(
     press(page, "Test lake")
     expect(form).to_contain_text("This replica sends to no sinks")
     press(form, "Done")
-    choose(page, "logs", "Send again since…")
-    press(form, "Send again")
+    choose(page, "logs", "Resend since…")
+    press(form, "Resend")
     expect(row_of(page, "logs")).to_contain_text("Behind")
     choose(page, "lake", "Delete…")
     press(form, "Delete")
     expect(row_of(page, "lake")).to_have_count(0)
     page.goto(f"{hooked.url}/activity?tab=events")
-    replayed = page.locator(".event", has_text="event sink logs gets history since")
+    replayed = page.locator(".event", has_text="sink logs will receive history since")
     expect(replayed.get_by_role("link")).to_have_attribute("href", "/webhooks")
 
 
@@ -236,17 +236,17 @@ def test_members_see_only_what_their_role_allows(hooked: ServedWorld, open_page:
     expect(page.get_by_text("Sinks")).to_have_count(0)
     press(page, "Add webhook")
     expect(page.get_by_label("Objects")).to_be_visible()
-    expect(page.get_by_label("Events of the whole cluster")).to_have_count(0)
+    expect(page.get_by_label("Cluster-wide events")).to_have_count(0)
 
     page = open_page(hooked, "/webhooks", cookie=hooked.user_cookie("eve", Role.VIEWER))
     expect(page.get_by_role("button", name="Test on-call")).to_be_disabled()
     page.get_by_role("link", name="cmdb").click()
-    expect(page.get_by_role("button", name="Send again:").first).to_be_disabled()
+    expect(page.get_by_role("button", name="Resend:").first).to_be_disabled()
 
     operator = hooked.user_cookie("otto", Role.OPERATOR, DEFAULT_TENANT)
     page = open_page(hooked, "/webhooks", cookie=operator)
     expect(page.get_by_text("needs at least the role tenant-admin")).to_be_visible()
-    expect(page.get_by_role("link", name="Webhooks")).to_have_count(0)
+    expect(page.get_by_role("link", name="Notifications")).to_have_count(0)
 
 
 @pytest.mark.long
@@ -260,11 +260,11 @@ def test_all_tenants_shows_dead_letters_of_another_tenant(
     dead = (FailedDelivery(seq=1, at=now, tries=10, why="too long", status=413, gap=(now, now)),)
     hooked.apply(NoteOutcomes(subscription=theirs, turn=0, trouble=None, dead=dead))
     page = open_page(hooked, f"/webhooks?webhook={theirs}")
-    expect(page.get_by_text("There is no such webhook here")).to_be_visible()
+    expect(page.get_by_text("Webhook not found")).to_be_visible()
 
     page.get_by_role("combobox", name="Tenant").select_option(label="all tenants")
 
-    expect(page.get_by_text("of tenant blue")).to_be_visible()
+    expect(page.get_by_text("from tenant blue")).to_be_visible()
     expect(row_of(page, "Too long (status 413)")).to_contain_text("history.gap")
 
 
@@ -276,6 +276,21 @@ def test_findings_lead_to_their_webhook_and_sink(hooked: ServedWorld, open_page:
     page.get_by_role("link", name="webhook cmdb").click()
 
     expect(page.get_by_role("heading", name="3 dead letters")).to_be_visible()
+
+
+@pytest.mark.long
+def test_overview_tests_a_receiver_and_resends(hooked: ServedWorld, open_page: Open) -> None:
+    hooked.world.context.ports[WebhookTransport].is_away = False
+    page = open_page(hooked, "/")
+    page.get_by_role("button", name="Show all").click()
+    down = page.locator(".attention li", has_text="webhook billing")
+    dead = page.locator(".attention li", has_text="webhook cmdb")
+
+    press(dead, "Resend")
+    press(down, "Send test")
+
+    expect(page.get_by_role("dialog")).to_contain_text("The test succeeded")
+    expect(down.or_(dead)).to_have_count(0)
 
 
 @pytest.mark.long
@@ -298,9 +313,9 @@ def test_page_says_that_an_older_replica_lacks_the_routes(
         re.compile("/api/v1/(webhooks|event-sinks)"),
         lambda route: route.continue_(url=f"{hooked.url}/api/v1/unknown"),
     )
-    page.get_by_role("link", name="Webhooks").click()
+    page.get_by_role("link", name="Notifications").click()
 
-    expect(page.get_by_text("It comes with the upgrade.")).to_have_count(2)
+    expect(page.get_by_text("until this replica is upgraded")).to_have_count(2)
 
 
 @pytest.mark.long
@@ -309,12 +324,12 @@ def test_hosts_of_tenants_are_set(
 ) -> None:
     expected.append("422 for PATCH")
     page = open_page(hooked, "/cluster?tab=settings")
-    card, form = page.locator(".card", has_text="Webhooks of tenants"), page.get_by_role("dialog")
-    press(card, "Change")
+    card, form = page.locator(".card", has_text="Tenant webhooks"), page.get_by_role("dialog")
+    press(card, "Edit")
     form.get_by_label("Allowed hosts").fill("https://hooks.example.com")
-    press(form, "Change")
+    press(form, "Save")
     expect(form.locator(".wrong")).to_contain_text("without https://")
     form.get_by_label("Allowed hosts").fill("*.Example.com, 10.0.0.5:8443")
-    press(form, "Change")
+    press(form, "Save")
 
     expect(card).to_contain_text("*.example.com, 10.0.0.5:8443")

@@ -86,7 +86,7 @@ const TABS = [
   ["/activity?tab=events", "Events", "events:read", "logs"],
   ["/activity?tab=audit", "Audit", "audit:read", "logs"],
   ["/cluster", "Control plane", "cluster:read", "replicas,etcd,leader,quorum"],
-  ["/cluster?tab=joining", "Nodes to let in", "cluster:read", "join tokens,approve,enrol"],
+  ["/cluster?tab=joining", "Node enrolment", "cluster:read", "join tokens,approve,add node"],
   ["/cluster?tab=settings", "Settings", "cluster:read", "configuration,options,cpu model,evc"],
   ["/cluster?tab=upkeep", "Backup and upgrade", "cluster:read", "updates"],
   ["/cluster?tab=selftest", "Self-test", "cluster:read", "selftest,check hardware"],

@@ -28,7 +28,7 @@ const FIELDS = {
   label: (node) => labelTexts(node.labels),
   pool: (node) => node.pools.map((pool) => pool.name),
   release: (node) => node.agent_version,
-  power: (node) => powerWord(node).text,
+  power: (node) => [powerWord(node).text, powerWord(node).alias],
 };
 const HINT = "Search, e.g. n1 state:unreachable label:zone=a pool:fast";
 

@@ -102,7 +102,7 @@ const COLUMNS = [
       h(Button, {
         look: "quiet",
         icon: "screen",
-        label: `Open the screen of ${vm.name}`,
+        label: `Open the console of ${vm.name}`,
         onClick: () => go(consoleTab(vm)),
       }),
   },
@@ -143,7 +143,7 @@ export default function Vms() {
   useKeys(
     [
       { keys: "n", does: "Create a VM", run: createVm },
-      { keys: "c", does: "Open the screen", run: () => act("screen") },
+      { keys: "c", does: "Open the console", run: () => act("screen") },
       { keys: "Shift+C", does: "Open the serial console", run: () => act("serial") },
       { keys: "s", does: "Start or shut down", run: () => act("start", "shutdown", "resume") },
       { keys: "m", does: "Migrate", run: () => act("migrate") },
@@ -224,12 +224,14 @@ function Whereabouts({ vm }) {
   const name = may("nodes:read")
     ? h("a", { href: `/nodes/${encodeURIComponent(vm.node_name)}` }, vm.node_name)
     : vm.node_name;
-  return h("span", null, name, move && h("span", { class: "quiet" }, ` · ${move.detail}`));
+  return [name, move && h("span", { class: "quiet" }, ` · ${move.detail}`)];
 }
 
 /** @param {{addresses: string[]}} props */
 function Addresses({ addresses }) {
   const [first, ...others] = addresses;
+  // Only IPv6 addresses are too long for the column.
+  if (!others.length && !first?.includes(":")) return first;
   return h(
     "span",
     { title: addresses.join("\n") },

@@ -18,7 +18,7 @@ const ITSELF = /^(leader|system|agent:|replica:|join:)|^r\d+$/;
 /** What a requested change does, by its verb. @type {Record<string, string>} */
 const REQUESTS = {
   start: "will start",
-  stop: "will be force-stopped",
+  stop: "will be powered off",
   shutdown: "will shut down",
   reboot: "will reboot",
   reset: "will be reset",

@@ -3,7 +3,7 @@
 import { h, signal, useEffect } from "../../../vendor/ui.js";
 import { ApiProblem, get, isAborted, pause } from "../../core/api.js";
 import { slowNow } from "../../core/clock.js";
-import { duration, fullTime } from "../../core/format.js";
+import { duration } from "../../core/format.js";
 import { may } from "../../core/session.js";
 import { Ago } from "../../parts/page.js";
 
@@ -45,8 +45,7 @@ export const UPTIME = {
   cell(vm) {
     const seconds = uptimeS(vm);
     if (seconds === undefined) return missing(vm.phase === "Running");
-    const title = `Running since ${fullTime(vm.started_at ?? 0)}`;
-    return h("span", { title }, seconds < 60 ? "< 1 min" : duration(seconds));
+    return seconds < 60 ? "< 1 min" : duration(seconds);
   },
 };
 
