@@ -6,25 +6,27 @@ from controlplane.api.route import Route, get, patch, post
 from controlplane.features.backups.services.backup_adoption import adopt_backup_target
 from controlplane.features.backups.services.backup_plans import change_backup_plan
 from controlplane.features.backups.services.backup_summary import get_backup_summary
+from controlplane.features.backups.services.last_backups import get_last_backups
 from controlplane.features.backups.services.vault_enrolment import enrol_vault
 
 ROUTES: tuple[Route, ...] = (
     get(
         "/backup-summary",
         get_backup_summary,
-        "List VMs without the backups that they should have, the worst first",
+        "List VMs with missing or overdue backups, worst first",
     ),
     post(
         "/backup-targets/actions/adopt",
         adopt_backup_target,
-        "Let a vault take over a target that has backups, and list them anew",
+        "Adopt an existing backup target on a vault, and rebuild its index",
         answers_once=True,
     ),
     patch(
         "/backup-plans/{backup_plan}",
         change_backup_plan,
-        "Change a backup plan, pause it or let it go on",
+        "Update, pause or resume a backup plan",
         immutable=frozenset({"/name"}),
     ),
+    get("/last-backups", get_last_backups, "Get the time of each VM's last good backup"),
     post("/vault-enrolments", enrol_vault, "Join as a vault, with a join token"),
 )
