@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from controlplane.record_history import RecordHistory
 from controlplane.record_kinds import IDENTITY, LISTED, NAMED, OTHERS, RESOURCES
-from controlplane.vm_index import VmIndex, discard_member
+from controlplane.vm_index import VmFilter, VmIndex, discard_member
 from shared.derived.quotas import (
     COUNTED,
     NOTHING,
@@ -247,6 +247,20 @@ class ClusterState:
     def vm_ids_on(self, node_id: str) -> list[str]:
         """Return the VMs of which a node holds, or may hold, something, oldest first."""
         return sorted(self._vm_index.by_node.get(node_id, ()))
+
+    def matching_vm_ids_on(self, node: Node, matches: VmFilter) -> tuple[str, ...]:
+        """Return those of ``vm_ids_on`` that match a pure, module-level function.
+
+        The result is cached until the node or one of its VMs changes. After an outage, a scan of
+        all unreachable nodes for each request would leave the leader no time to greet their agents.
+        """
+        if node.id not in self._vm_index.by_node:
+            return ()
+        cache = self._vm_index.matches.setdefault(node.id, {})
+        if matches not in cache or cache[matches][0] is not node:
+            vms = (self.vms[vm_id].record for vm_id in self.vm_ids_on(node.id))
+            cache[matches] = node, tuple(vm.id for vm in vms if matches(vm, node))
+        return cache[matches][1]
 
     def claimed_vm_ids(self) -> Iterable[str]:
         """Return the VMs with an open migration, in no order."""

@@ -1,7 +1,8 @@
-"""Maintains the secondary indexes of ``ClusterState`` has_ended VMs."""
+"""Maintains the secondary indexes of ``ClusterState`` over VMs."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import TypeVar
 
 from shared.derived.vm_properties import (
@@ -13,9 +14,10 @@ from shared.derived.vm_properties import (
     ovn_nics,
     ports_of,
 )
-from shared.model import AttemptState, Power, Vm
+from shared.model import AttemptState, Node, Power, Vm
 
 K = TypeVar("K")
+VmFilter = Callable[[Vm, Node], bool]
 
 
 class VmIndex:
@@ -29,6 +31,8 @@ class VmIndex:
         self.by_mac: dict[str, str] = {}
         self.by_domain: dict[str, str] = {}
         self.by_node: dict[str, set[str]] = {}
+        # By node id: each filter's cached matches, with the node record that they are valid for.
+        self.matches: dict[str, dict[VmFilter, tuple[Node, tuple[str, ...]]]] = {}
         self.unbound: set[str] = set()
         # Counts the changes of VMs that wait for a node.
         self.unbound_changes = 0
@@ -50,6 +54,7 @@ class VmIndex:
         self.with_next_size.pop(vm.id, None)
         for node_id in nodes_of(vm):
             discard_member(self.by_node, node_id, vm.id)
+            self.matches.pop(node_id, None)
         if vm.status.attempt is not None:
             attempt = vm.status.attempt
             discard_member(self.open_attempts, (attempt.node, attempt.boot_id), vm.id)
@@ -64,6 +69,7 @@ class VmIndex:
             self.open_attempts.setdefault(key, set()).add(vm.id)
         for node_id in nodes_of(vm):
             self.by_node.setdefault(node_id, set()).add(vm.id)
+            self.matches.pop(node_id, None)
         if vm.status.migration is not None:
             self.claimed.add(vm.id)
         if unproven:

@@ -113,7 +113,7 @@ async def machine_hold(context: StepContext, node: Node) -> str | None:
 
 def would_unblock_a_vm(state: ClusterState, node: Node) -> bool:
     """Return whether a VM could run again elsewhere if the node were proven off."""
-    return any(_waits_for(state.vms[vm_id].record, node) for vm_id in state.vm_ids_on(node.id))
+    return bool(state.matching_vm_ids_on(node, _waits_for))
 
 
 def _waits_for(vm: Vm, node: Node) -> bool:

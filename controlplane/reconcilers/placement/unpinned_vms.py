@@ -223,12 +223,8 @@ class SeekOtherNodes:
             node = stored.record
             if node.unreachable_since is None or node.is_off:
                 continue
-            for vm_id in self._term.state.vm_ids_on(node.id):
-                left = self._term.state.vms[vm_id].record.status.leftovers
-                if any(each.node == node.id and each.at_rest and not each.empty for each in left):
-                    await self._term.applier.submit(
-                        ForgetUnreachableNode(vm_id=vm_id, node_id=node.id)
-                    )
+            for vm_id in self._term.state.matching_vm_ids_on(node, _left_while_stopped):
+                await self._term.applier.submit(ForgetUnreachableNode(vm_id=vm_id, node_id=node.id))
 
     def _forget(self, now: datetime) -> None:
         """Drop what no longer holds."""
@@ -247,6 +243,13 @@ class SeekOtherNodes:
         if held is not None and self._relief != (relief := self._capacity.relief(held.vm)):
             self._relief = relief
             self._given_up.pop(held.vm.id, None)
+
+
+def _left_while_stopped(vm: Vm, node: Node) -> bool:
+    return any(
+        leftover.node == node.id and leftover.at_rest and not leftover.empty
+        for leftover in vm.status.leftovers
+    )
 
 
 def _why_it_waits(wanted: _Wanted, now: datetime) -> str:

@@ -16,7 +16,7 @@ from controlplane.scheduler.request import Load
 from controlplane.state import Changes, ClusterState, Versioned
 from shared.derived.states import VmAction
 from shared.messages.protocol import Desired, MigrationReport, VmReport
-from shared.model import ObservedPower, Record, Vm
+from shared.model import Node, ObservedPower, Record, Vm
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation
 from tests.worlds.core.world import USER, CoreWorld
 from tests.worlds.samples.records import SAMPLES
@@ -175,3 +175,29 @@ def test_vms_are_counted_by_tenant() -> None:
     state.remove(Vm, "vm-0")
     state.remove(Vm, "vm-0")
     assert state.vm_count(vm.tenant) == 2
+
+
+def test_matching_vms_are_cached_until_the_node_or_one_of_its_vms_changes() -> None:
+    world = CoreWorld()
+    a, _ = world.create("a")
+    b, _ = world.create("b")
+    world.bind(a)
+    state, checked = world.state, list[str]()
+    node = state.nodes[world.node_id].record
+
+    def is_movable(vm: Vm, node: Node) -> bool:
+        checked.append(vm.id)
+        return not vm.protected and not node.cordoned
+
+    assert state.matching_vm_ids_on(node, is_movable) == (a,)
+    world.create("on-no-node")
+    assert state.matching_vm_ids_on(node, is_movable) == (a,)
+    assert checked == [a]
+    world.bind(b)
+    assert set(state.matching_vm_ids_on(node, is_movable)) == {a, b}
+    state.remove(Vm, a)
+    assert state.matching_vm_ids_on(node, is_movable) == (b,)
+    assert state.matching_vm_ids_on(replace(node, cordoned=True), is_movable) == ()
+    assert state.matching_vm_ids_on(node, is_movable) == (b,)
+    state.put(replace(state.vms[b].record, protected=True), state.revision + 1)
+    assert state.matching_vm_ids_on(node, is_movable) == ()
