@@ -7,8 +7,11 @@ forbids.
 
 from __future__ import annotations
 
+import asyncio
 import re
 from http import HTTPStatus
+from typing import TYPE_CHECKING
+from urllib.parse import parse_qsl
 
 from starlette.types import Receive, Scope, Send
 
@@ -16,10 +19,13 @@ from controlplane.api.answer import EXCHANGE, Exchange, Headers, Response, send_
 from controlplane.api.compression import accepts_gzip
 from controlplane.api.problems import WrongMethod
 from controlplane.console.files import FILES_PATH, ConsoleFile, ConsoleFiles
-from controlplane.console.manual import MANUAL_PATH, Manual
 from controlplane.services.context import Context
 from controlplane.services.public_urls import page_origins
 from shared.errors import NotFound
+from shared.text.manual_pages import MANUAL_PATH, REDIRECTS, SEARCH_PATH
+
+if TYPE_CHECKING:
+    from controlplane.console.manual import Manual
 
 APP = "index.html"
 TERMINAL = "term.html"
@@ -27,16 +33,16 @@ TERMINAL_PATH = "/console/term"
 SECTIONS = (
     *("login", "overview", "vms", "nodes", "balance", "backups", "standbys", "imports"),
     *("activity", "library", "cluster", "access", "forecast", "recommendations", "costs"),
-    "webhooks",
+    *("webhooks", "storage", "networks", "placement-rules"),
 )
 READS = ("GET", "HEAD")
 
 _PAGE = re.compile(rf"/(?:(?:{'|'.join(SECTIONS)})(?:/.*)?)?")
 _NOT_PAGES = ("/api/", "/console/")
-# Allows text, styles and images from this replica, and no scripts.
+# Allows text, styles, images and the search form from this replica, and no scripts.
 _MANUAL_POLICY = (
     b"default-src 'none'; style-src 'self'; img-src 'self'; "
-    b"frame-ancestors 'none'; base-uri 'none'; form-action 'none'"
+    b"frame-ancestors 'none'; base-uri 'none'; form-action 'self'"
 )
 _FOREVER = (b"cache-control", b"public, max-age=31536000, immutable")
 # A browser asks each time whether its copy is the current one.
@@ -55,7 +61,9 @@ class ConsolePages:
     def __init__(self, context: Context, files: ConsoleFiles) -> None:
         self.files = files
         self._context = context
-        self._manual = Manual(files)
+        self._manual: Manual | None = None
+        # Readers need no login, so together they occupy at most one worker thread.
+        self._manual_lock = asyncio.Lock()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "websocket":
@@ -68,7 +76,10 @@ class ConsolePages:
         path = scope["path"]
         if path == MANUAL_PATH or path.startswith(f"{MANUAL_PATH}/"):
             exchange.route = f"{MANUAL_PATH}/{{page}}"
-            file = await self._page_of_manual(path)
+            if is_read and (redirect := _redirect(path)):
+                await send_answer(send, redirect, with_body=False)
+                return
+            file = await self._manual_file(path, scope["query_string"])
             own_headers: Headers = (_CHECKED, (b"content-security-policy", _MANUAL_POLICY))
         else:
             exchange.route, file, own_headers = self._find(path, wants_page=wants_page)
@@ -82,17 +93,22 @@ class ConsolePages:
             answer = _whole(file, own_headers, takes_gzip=takes_gzip)
         await send_answer(send, answer, with_body=method == "GET")
 
-    async def _page_of_manual(self, path: str) -> ConsoleFile:
-        """Return a page or an image. Raises NotFound."""
-        if self._manual.console is not self.files:
-            self._manual = Manual(self.files)
-        manual = self._manual
+    async def _manual_file(self, path: str, query_string: bytes) -> ConsoleFile:
+        """Return a page, an image or search results. Raises NotFound."""
 
-        def find() -> ConsoleFile | None:
-            name = manual.name_at(path)
-            return None if name is None else manual.read(name)
+        def render() -> ConsoleFile | None:
+            from controlplane.console.manual import Manual  # imported on first use
 
-        file = manual.ready(path) or await self._context.offload(find)
+            if self._manual is None or self._manual.console is not self.files:
+                self._manual = Manual(self.files)
+            if path == SEARCH_PATH:
+                parameters = dict(parse_qsl(query_string.decode(errors="replace")))
+                return self._manual.search(parameters.get("q", ""))
+            name = self._manual.name_at(path)
+            return None if name is None else self._manual.read(name)
+
+        async with self._manual_lock:
+            file = await self._context.offload(render)
         if file is None:
             raise NotFound(f"the manual has no such page: {MANUAL_PATH} lists them all")
         return file
@@ -136,6 +152,15 @@ class ConsolePages:
             "form-action": "'none'",
         }
         return "; ".join(f"{name} {value}" for name, value in rules.items()).encode()
+
+
+def _redirect(path: str) -> Response | None:
+    """Return the redirect for a page of the manual that was merged into another one."""
+    target = REDIRECTS.get(path.removeprefix(MANUAL_PATH).strip("/").removesuffix(".md"))
+    if target is None:
+        return None
+    location = (b"location", f"{MANUAL_PATH}/{target}.md".encode())
+    return Response(HTTPStatus.MOVED_PERMANENTLY, b"text/plain", b"", (location, _CHECKED))
 
 
 def _whole(file: ConsoleFile, headers: Headers, *, takes_gzip: bool) -> Response:

@@ -1,145 +1,135 @@
-"""Renders the manual, which every release brings, as pages for browsers.
+"""Lays out the manual for browsers: side bar, page, table of contents, and search results.
 
-Pages have the names of their files, so that they link to each other as they do on disk. What lies
-outside the manual, such as a file of the source code, is named and not linked. A page that begins
-with ``# Moved`` stands for the one that it links to: releases in use name it.
+Pages have the names of their files, so that they link to each other as they do on disk. The tables
+of the index page, ``README.md``, define the side bar and the topics by which a page is found.
 """
 
 from __future__ import annotations
 
 import functools
-import html
-import posixpath
 import re
-from collections import Counter
-from collections.abc import Iterator, Sequence
+from html import escape
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import NamedTuple
 
 from controlplane.console.files import ConsoleFile, ConsoleFiles
+from controlplane.console.manual_page import Page, parse_page
+from controlplane.console.manual_search import SearchIndex, SearchResult
+from shared.text.manual_pages import MANUAL_PATH
 
-if TYPE_CHECKING:
-    from markdown_it.token import Token
-
-MANUAL_PATH = "/docs"
-DOCUMENT = "manual.html"
+# Long enough for a pasted error message; the rest of a query is ignored.
+MAX_QUERY_LENGTH = 200
+_DOCUMENT = "manual.html"
 _FOLDER = Path(__file__).parent / "docs"
 _PAGE = ".md"
-_IMAGE_SUFFIX = ".png"
+_IMAGE = ".png"
 _INDEX = "README.md"
-_MOVED = re.compile(r"# Moved\n.*\]\(([^)#]+)", re.DOTALL)
-_NOT_IN_ANCHORS = re.compile(r"[^\w\- ]")
+_INDEX_ROW = re.compile(r"^\| \[(.+?)\]\((.+?)\) \| (.*) \|$", re.MULTILINE)
+_PLACEHOLDER = re.compile(r"@([A-Z]+)@")
+_CONTENTS_LEVEL = 2
+_NO_RESULTS = (
+    "<p>No page matches. Try fewer words, or look up the term in "
+    f'<a href="{MANUAL_PATH}/coming-from.md">Coming from Proxmox VE or VMware</a>.</p>'
+)
+
+
+class _IndexEntry(NamedTuple):
+    label: str
+    name: str
+    topics: str
 
 
 class Manual:
-    """The pages below ``folder``, in a document of ``console``. Each is rendered once."""
+    """The pages below ``folder``, in a document of ``console``.
+
+    Its methods block: call them in a worker thread, one at a time.
+    """
 
     def __init__(self, console: ConsoleFiles, folder: Path = _FOLDER) -> None:
         self.console = console
         self._folder = folder
-        self._files: dict[str, ConsoleFile] = {}
-
-    @functools.cached_property
-    def names(self) -> frozenset[str]:
-        """The files of the manual, by their paths below its folder."""
-        found = (path for path in self._folder.rglob("*") if path.suffix in (_PAGE, _IMAGE_SUFFIX))
-        return frozenset(path.relative_to(self._folder).as_posix() for path in found)
+        self._cache: dict[str, ConsoleFile] = {}
+        files = (path for path in folder.rglob("*") if path.suffix in (_PAGE, _IMAGE))
+        self.names = frozenset(path.relative_to(folder).as_posix() for path in files)
 
     def name_at(self, path: str) -> str | None:
-        """Return the file for a request's path; None: there is none.
-
-        The ending of a page's name may be left out.
-        """
+        """Return the file for a request's path, which may omit ``.md``; None if there is none."""
         name = path.removeprefix(MANUAL_PATH).strip("/")
         candidates = (name, f"{name}{_PAGE}", f"{name}/{_INDEX}".lstrip("/"))
         return next((candidate for candidate in candidates if candidate in self.names), None)
 
-    def ready(self, path: str) -> ConsoleFile | None:
-        """Return the file for a request's path, if it was read before under its full name."""
-        return self._files.get(path.removeprefix(MANUAL_PATH).strip("/"))
-
     def read(self, name: str) -> ConsoleFile:
-        """Return a file, rendered and compressed. It takes a moment, so a thread should do it."""
-        if known := self._files.get(name):
-            return known
-        if name.endswith(_IMAGE_SUFFIX):
-            file = ConsoleFile(name, (self._folder / name).read_bytes())
-        else:
-            if target := self.moved_to(name):
-                return self.read(target)
-            title, content = self._page(name)
-            page = self.console.documents[DOCUMENT].body
-            page = page.replace(b"@TITLE@", html.escape(title).encode())
-            file = ConsoleFile("page.html", page.replace(b"@CONTENT@", content.encode()))
-        _ = file.zipped
-        self._files[name] = file
+        """Return an image or a rendered page."""
+        if name not in self._cache:
+            if name.endswith(_IMAGE):
+                self._cache[name] = ConsoleFile(name, (self._folder / name).read_bytes())
+            else:
+                page = self._parse(name)
+                self._cache[name] = self._document(
+                    name, title=escape(page.title), content=page.html, contents=_contents(page)
+                )
+        return self._cache[name]
+
+    def search(self, query: str) -> ConsoleFile:
+        """Return the page of results for a query."""
+        query = query[:MAX_QUERY_LENGTH]
+        results = "".join(map(_result, self._search_index.search(query))) or _NO_RESULTS
+        title = escape(f"Search: {query}")
+        content = f"<h1>{title}</h1>{results}"
+        return self._document(None, title=title, content=content, query=escape(query))
+
+    @functools.cached_property
+    def _groups(self) -> dict[str, list[_IndexEntry]]:
+        groups = {}
+        for section in (self._folder / _INDEX).read_text("utf-8").split("\n## ")[1:]:
+            heading, _, table = section.partition("\n")
+            entries = map(_IndexEntry._make, _INDEX_ROW.findall(table))
+            groups[heading] = [entry for entry in entries if entry.name in self.names]
+        return groups
+
+    @functools.cached_property
+    def _search_index(self) -> SearchIndex:
+        entries = (entry for group in self._groups.values() for entry in group)
+        names = sorted(name for name in self.names - {_INDEX} if name.endswith(_PAGE))
+        topics = {entry.name: f"{entry.label} {entry.topics}" for entry in entries}
+        return SearchIndex(map(self._parse, names), topics)
+
+    def _parse(self, name: str) -> Page:
+        return parse_page(name, (self._folder / name).read_text("utf-8"), self.names)
+
+    def _document(self, current: str | None, **parts: str) -> ConsoleFile:
+        """Fill in the document in one pass, so that no text is mistaken for a placeholder."""
+        parts["pages"] = self._side_bar(current)
+        template = self.console.documents[_DOCUMENT].body.decode()
+        text = _PLACEHOLDER.sub(lambda found: parts.get(found[1].lower(), ""), template)
+        file = ConsoleFile("page.html", text.encode())
+        _ = file.zipped  # compress here, not on the event loop
         return file
 
-    def moved_to(self, name: str) -> str | None:
-        """Return the page that a name of earlier releases stands for; None: the name is a page."""
-        if not name.endswith(_PAGE):
-            return None
-        found = _MOVED.match((self._folder / name).read_text("utf-8"))
-        return found and found[1]
-
-    def _page(self, name: str) -> tuple[str, str]:
-        from markdown_it import MarkdownIt  # only those who read the manual pay for it
-
-        parser = MarkdownIt("commonmark", {"html": False}).enable("table")
-        tokens = parser.parse((self._folder / name).read_text("utf-8"))
-        title = _title(tokens)
-        _give_anchors(tokens)
-        folder = posixpath.dirname(name)
-        for token in tokens:
-            # The security policy forbids styles in the text, by which columns are aligned.
-            if "right" in str(token.attrs.pop("style", "")):
-                token.attrs["class"] = "right"
-            if token.children:
-                token.children = list(self._linked(token.children, folder))
-        content = parser.renderer.render(tokens, parser.options, {})
-        # Wide tables scroll on a phone, and by keys. No text of a page contains these marks.
-        content = content.replace("<table>", '<div class="wide" tabindex="0"><table>')
-        return title, content.replace("</table>", "</table></div>")
-
-    def _linked(self, tokens: Sequence[Token], folder: str) -> Iterator[Token]:
-        """Yield the parts of a text with links from anywhere, and without those to the outside."""
-        is_open = True
-        for token in tokens:
-            if token.type == "link_open":
-                target = self._target(str(token.attrs["href"]), folder)
-                is_open = target is not None
-                token.attrs["href"] = target or ""
-            elif token.type == "image":
-                token.attrs["src"] = self._target(str(token.attrs["src"]), folder) or ""
-            if is_open or token.type not in ("link_open", "link_close"):
-                yield token
-
-    def _target(self, link: str, folder: str) -> str | None:
-        if link.startswith(("https://", "#")):
-            return link
-        path, mark, anchor = link.partition("#")
-        name = posixpath.normpath(posixpath.join(folder, path))
-        return f"{MANUAL_PATH}/{name}{mark}{anchor}" if name in self.names else None
+    def _side_bar(self, current: str | None) -> str:
+        parts = []
+        for heading, entries in self._groups.items():
+            parts.append(f"<p>{escape(heading)}</p>")
+            for label, name, _ in entries:
+                state = ' aria-current="page"' if name == current else ""
+                parts.append(f'<a href="{MANUAL_PATH}/{name}"{state}>{escape(label)}</a>')
+        return "".join(parts)
 
 
-def _title(tokens: Sequence[Token]) -> str:
-    """Return the text of the first heading."""
-    return next((_plain(tokens[at + 1]) for at in _headings(tokens)), "")
+def _contents(page: Page) -> str:
+    links = "".join(
+        f'<a href="#{section.anchor}">{escape(section.heading)}</a>'
+        for section in page.sections
+        if section.level == _CONTENTS_LEVEL
+    )
+    if not links:
+        return ""
+    return f'<nav class="manual-contents" aria-label="Contents"><p>On this page</p>{links}</nav>'
 
 
-def _give_anchors(tokens: Sequence[Token]) -> None:
-    """Name headings as other readers of Markdown do, so that links to them work here, too."""
-    seen: Counter[str] = Counter()
-    for at in _headings(tokens):
-        name = _NOT_IN_ANCHORS.sub("", _plain(tokens[at + 1]).lower()).replace(" ", "-")
-        tokens[at].attrs["id"] = f"{name}-{seen[name]}" if seen[name] else name
-        seen[name] += 1
-
-
-def _headings(tokens: Sequence[Token]) -> Iterator[int]:
-    return (at for at, token in enumerate(tokens) if token.type == "heading_open")
-
-
-def _plain(token: Token) -> str:
-    parts = token.children or ()
-    return "".join(part.content for part in parts if part.type in ("text", "code_inline"))
+def _result(result: SearchResult) -> str:
+    address, label = f"{MANUAL_PATH}/{result.name}", result.title
+    if result.anchor:
+        address, label = f"{address}#{result.anchor}", f"{label} · {result.heading}"
+    link = f'<a href="{address}">{escape(label)}</a>'
+    return f'<div class="result"><h2>{link}</h2><p>{result.excerpt_html}</p></div>'

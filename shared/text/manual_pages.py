@@ -4,6 +4,20 @@ from __future__ import annotations
 
 import re
 
+MANUAL_PATH = "/docs"
+SEARCH_PATH = "/docs/search"
+# Pages that earlier releases link to, and the pages that now have their content.
+REDIRECTS = {
+    "benchmarks": "performance",
+    "beside-libvirt": "adoption",
+    "migration": "maintenance",
+    "monitoring": "alerts",
+    "operations": "maintenance",
+    "placement-rules": "placement",
+    "power-devices": "node-loss",
+    "vm-backup": "backup",
+}
+
 _PAGE = re.compile(r"\bdocs/[\w/-]+\.md\b")
 
 

@@ -25,6 +25,7 @@ from controlplane.cli.main import novacron
 from controlplane.registry import ROUTES
 from shared.errors import NovacronError
 from shared.runtime.logger_names import EARLIER_LOGGERS
+from shared.text.manual_pages import REDIRECTS
 from shared.version import VERSION
 from tests.reference import configuration, metrics
 from tests.source_tree import PACKAGES, ROOT
@@ -146,6 +147,7 @@ def _files() -> Iterator[str]:
             yield f"variable {variable}"
     for page in (ROOT / "docs").rglob("*.md"):
         yield f"page {page.relative_to(ROOT)}"
+    yield from (f"page docs/{name}.md" for name in REDIRECTS)
     documents = "\n".join(path.read_text() for path in (ROOT / "controlplane").rglob("*.py"))
     yield from (f"event {kind}" for kind in re.findall(r"\.event\(\s*\"([a-z_.]+)\"", documents))
 

@@ -17,13 +17,12 @@ from tests.worlds.api.console_pages import BROWSER, ask, policy
 from tests.worlds.api.world import World
 
 MANUAL = Manual(own_files())
-MOVED = {name for name in MANUAL.names if MANUAL.moved_to(name)}
-PAGES = sorted(name for name in MANUAL.names - MOVED if name.endswith(".md"))
+PAGES = sorted(name for name in MANUAL.names if name.endswith(".md"))
 # Messages of releases in use name these pages.
 OLD_NAMES = """
-    adoption alerts api architecture audit backup beside-libvirt capacity certificates cli
-    configuration console decisions/README development devices failures findings glossary install
-    known-faults metrics migration monitoring node-loss operations performance placement
+    adoption alerts api architecture audit backup benchmarks beside-libvirt capacity certificates
+    cli configuration console decisions/README development devices failures findings glossary
+    install known-faults metrics migration monitoring node-loss operations performance placement
     placement-rules power-devices problems runbooks/README teams upgrade vm-backup
 """
 
@@ -70,13 +69,22 @@ def test_every_page_is_in_the_list() -> None:
     assert {name for name in PAGES if "/" not in name} - {"README.md"} <= listed
 
 
-@pytest.mark.parametrize("name", OLD_NAMES.split())
-def test_an_old_name_leads_to_a_page(name: str) -> None:
-    found = MANUAL.name_at(f"/docs/{name}.md")
-    assert found is not None
-    target = MANUAL.moved_to(found) or found
-    assert target in PAGES
-    assert MANUAL.read(found) is MANUAL.read(target)
+async def test_page_names_of_earlier_releases_lead_to_a_page() -> None:
+    world = World()
+    for name in sorted({f"{name}.md" for name in OLD_NAMES.split()} - set(PAGES)):
+        for path in (f"/docs/{name}", f"/docs/{name.removesuffix('.md')}"):
+            answer = await ask(world, "GET", path)
+            assert answer.status_code == 301, path
+            assert answer.headers["location"].removeprefix("/docs/") in PAGES
+
+
+def test_a_page_has_the_side_bar_and_its_contents() -> None:
+    page = MANUAL.read("backup.md").body.decode()
+    assert re.findall(r'<a href="([^"]+)" aria-current', page) == ["/docs/backup.md"]
+    assert "/docs/tutorial.md" in page.partition("</main>")[2]
+    contents = re.findall(r'href="#([^"]+)"', page.partition("<main")[0])
+    assert "restore" in contents
+    assert contents == re.findall(r'<h2 id="([^"]+)"', page)
 
 
 async def test_alert_page_of_the_manual_is_served_to_everyone() -> None:
@@ -85,7 +93,7 @@ async def test_alert_page_of_the_manual_is_served_to_everyone() -> None:
         answer = await ask(world, "GET", path, **BROWSER)
         assert answer.status_code == 200
         assert answer.headers["content-type"] == "text/html; charset=utf-8"
-        assert '<h2 id="when-it-ends">' in answer.text
+        assert '<h2 id="when-the-alert-clears">' in answer.text
         assert "@" not in re.sub(r"[\w.]+@[\w.]+", "", answer.text.partition("<main")[0])
         assert policy(answer) == {
             "default-src": "'none'",
@@ -93,7 +101,7 @@ async def test_alert_page_of_the_manual_is_served_to_everyone() -> None:
             "img-src": "'self'",
             "frame-ancestors": "'none'",
             "base-uri": "'none'",
-            "form-action": "'none'",
+            "form-action": "'self'",
         }
         again = await ask(world, "GET", path, if_none_match=answer.headers["etag"])
         assert (again.status_code, again.content) == (304, b"")
@@ -117,6 +125,7 @@ async def test_the_manual_cannot_be_written() -> None:
 
 
 def test_markup_in_a_page_is_text(tmp_path: Path) -> None:
+    (tmp_path / "README.md").write_text("# Index\n")
     (tmp_path / "a.md").write_text("# A <b>\n\n<script>x</script> [b](javascript:x) [c](../x.py)\n")
     page = Manual(own_files(), tmp_path).read("a.md").body.decode()
     assert "&lt;script&gt;x&lt;/script&gt; [b](javascript:x) c</p>" in page
