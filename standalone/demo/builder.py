@@ -9,9 +9,12 @@ from typing import Any
 
 import httpx
 from msgspec import Struct
+from msgspec.structs import replace
 
+from agent.simulated.node import SimulatedNodeState
 from controlplane.cli.core.client import BASE
 from controlplane.cli.core.errors import CliError
+from controlplane.commands.node.nodes import ReportInventory
 from controlplane.features.ledger.capacity_watch import DAYS_RETAINED
 from controlplane.features.ledger.ledger import Ledger
 from controlplane.features.ledger.times import LedgerTimes
@@ -29,8 +32,8 @@ WAIT_LIMIT_S = 600.0
 HEARTBEAT_AGE_MAX_S = 3.0
 # Agents send the samples that they took before a jump within this time.
 FLUSH_S = 11.0
-# The last part of the past runs without a jump, so that inventories, budgets and alerts catch up.
-CATCH_UP = timedelta(seconds=65)
+# The last part of the past runs without a jump, so that budgets, metrics and alerts catch up.
+CATCH_UP = timedelta(seconds=50)
 
 
 class Step(Struct, frozen=True):
@@ -48,7 +51,8 @@ class Builder:
         self.clock = clock
         self.state = cluster.control_plane.state
         self._usage = usage
-        self._ledger = cluster.control_plane.context().ports[Ledger]
+        self._context = cluster.control_plane.context()
+        self._ledger = self._context.ports[Ledger]
         self._api = httpx.AsyncClient(
             transport=httpx.ASGITransport(cluster.app),
             base_url=cluster.login.url + BASE,
@@ -65,8 +69,7 @@ class Builder:
                 await self.finish_operations()
                 self._usage.record_placement(self.state, self.clock.now().timestamp())
         await self._advance_to(self.clock.now() + self.clock.lag - CATCH_UP)
-        flushed_s = self.clock.boottime_s() + FLUSH_S
-        await self.wait_for("samples", lambda: self.clock.boottime_s() >= flushed_s)
+        await self.skip(FLUSH_S)
         await self._usage.backfill(self.cluster)
         await self.wait_for("the clock", lambda: not self.clock.lag)
 
@@ -87,6 +90,16 @@ class Builder:
 
     async def finish_operations(self) -> None:
         await self.wait_for("operations", lambda: not self.state.operations)
+
+    async def skip(self, duration_s: float) -> None:
+        until_s = self.clock.boottime_s() + duration_s
+        await self.wait_for("the clock", lambda: self.clock.boottime_s() >= until_s)
+
+    def machine(self, name: str) -> SimulatedNodeState:
+        """Return a node's simulated guests and storage."""
+        machine = self.cluster.fabric.nodes[name]
+        assert isinstance(machine, SimulatedNodeState), "all nodes are simulated"
+        return machine
 
     async def wait_for(self, what: str, is_done: Callable[[], bool]) -> None:
         """Skip idle time until a condition is true."""
@@ -109,12 +122,27 @@ class Builder:
 
     async def _advance_to(self, moment: datetime) -> None:
         """Jump day by day, so that the ledger records each day's capacity and closes the day."""
+        if self.clock.now() < moment:
+            await self._report_pools()
         while self.clock.now() < moment:
             await self._ledger.current_capacity()
             self.clock.jump_to(min(moment, self.clock.now() + ONE_DAY))
             if self._open_days() >= DAYS_RETAINED - 1:
                 self._confirm_date()
                 await self.wait_for("the ledger", lambda: self._open_days() <= 2)
+
+    async def _report_pools(self) -> None:
+        """Report free space ahead of the agents, whose next report may be weeks of jumps away."""
+        reports = []
+        for node in (stored.record for stored in self.state.nodes.values()):
+            assert node.inventory is not None, "all nodes have connected"
+            free_gib = self.machine(node.name).storage.free_gib
+            pools = tuple(replace(pool, free_gib=free_gib(pool)) for pool in node.inventory.pools)
+            inventory = replace(node.inventory, pools=pools)
+            reports.append(
+                ReportInventory(node_id=node.id, inventory=inventory, foreign_domains=())
+            )
+        await asyncio.gather(*map(self._context.execute, reports))
 
     def _open_days(self) -> int:
         head, begun_at = self._ledger.head(), self._ledger.begun_at()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import zlib
 from datetime import datetime, timedelta
 
-from agent.simulated.node import SimulatedNodeState
 from shared.derived.backup_schedule import last_due
 from shared.parts.schedules import Schedule
 from shared.records.backups import BackupSeries
@@ -58,8 +57,7 @@ async def _run_plan(builder: Builder) -> None:
 def _write_to_disks(builder: Builder) -> None:
     """Have the guests change some blocks, which the next incremental backup reads."""
     day = builder.clock.now().toordinal()
-    for node in builder.cluster.fabric.nodes.values():
-        assert isinstance(node, SimulatedNodeState), "all nodes are simulated"
+    for node in map(builder.machine, builder.cluster.fabric.nodes):
         for file in (file for domain in node.domains.values() for file in domain.disks.values()):
             for block in range(100 + zlib.crc32(file.name.encode(), day) % 900):
                 node.storage.write(file, block, day)

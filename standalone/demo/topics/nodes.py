@@ -6,6 +6,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 
 from controlplane.power.agents import identity
 from controlplane.power.port import NoteSwitched, note_nothing
+from controlplane.telemetry import health
 from shared.messages.samples import Sample
 from shared.model import Node
 from standalone.demo.builder import HISTORY_DAYS, Builder, Step
@@ -63,15 +64,18 @@ async def _set_up_fencing(builder: Builder) -> None:
         await builder.finish_operations()
         await builder.wait_for(name, builder.cluster.is_ready)
         await builder.post(f"/nodes/{name}/actions/uncordon")
+    # Otherwise the last test's outage is still in the metrics at the next jump, and alerts fire.
+    await builder.skip(health.PERIOD_S + 5)
 
 
 async def _set_up_placement(builder: Builder) -> None:
-    await builder.request("PATCH", "/cluster/settings", {"scheduler": {"spare_nodes": "warn"}})
+    scheduler = {"spare_nodes": "warn", "memory_reserve_mib": 10 * 1024}
+    await builder.request("PATCH", "/cluster/settings", {"scheduler": scheduler})
     await builder.post(
         "/placement-rules",
-        name="erp-in-rack-a",
-        expression="!has(vm.labels.role) || vm.labels.role != 'erp' || node.labels.rack == 'a'",
-        message="The ERP system is licensed for the nodes in rack a only",
+        name="vpn-in-rack-a",
+        expression="!has(vm.labels.role) || vm.labels.role != 'vpn' || node.labels.rack == 'a'",
+        message="VPN gateways need the uplink of rack a",
     )
 
 

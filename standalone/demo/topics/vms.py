@@ -50,11 +50,11 @@ VMS = (
     SampleVm("notebook-1", "medium", "office", 102, ANALYTICS, "dev"),
     SampleVm("kafka-1", "medium", "db", 87, ANALYTICS, group="kafka"),
     SampleVm("kafka-2", "medium", "db", 73, ANALYTICS, group="kafka"),
-    SampleVm("vpn", "small", "infra", 61),
+    SampleVm("vpn", "micro", "vpn", 61),
     SampleVm("etl-2", "large", "batch", 47, ANALYTICS),
     SampleVm("shop-staging", "medium", "office", 35, env="test"),
     SampleVm("dashboards", "medium", "office", 22, ANALYTICS),
-    SampleVm("shop-web-3", "medium", "web", 10, group="shop-web"),
+    SampleVm("shop-search", "medium", "web", 10),
     SampleVm("notebook-2", "medium", "office", 6, ANALYTICS, "dev"),
 )
 
