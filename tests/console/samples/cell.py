@@ -189,7 +189,7 @@ def _back_up(world: World) -> None:
 def _stand_by(world: World) -> None:
     """Add a standby of the databases; one has no recent copy."""
     add_standby(world, "databases", labels={"role": "db"})
-    keep_copies(world, "db-5", "n1", 2100, 1800, problem="pool default of n1 has no room")
+    keep_copies(world, "db-5", "n1", 2100, 1800, problem="pool default of n1 has no free space")
     keep_copies(world, "db-4", "n2", 420, 120)
 
 

@@ -250,7 +250,13 @@ function* places() {
     if (may(needs)) yield { text, about, icon: section?.icon, terms, run: () => go(href) };
   }
   const run = () => open("/docs", "_blank", "noopener");
-  yield { text: "Manual", about: "opens a new tab", icon: "book", terms: "help,docs,documentation", run };
+  yield {
+    text: "Manual",
+    about: "opens a new tab",
+    icon: "book",
+    terms: "help,docs,documentation",
+    run,
+  };
 }
 
 /**

@@ -116,12 +116,7 @@ function Shell() {
       h(Notices, {}),
       found
         ? h(ManualPage.Provider, { value: manualOf(found.page.section) }, h(Permitted, found))
-        : h(
-            Band,
-            { look: "info" },
-            "Page not found. ",
-            h("a", { href: "/vms" }, "Go to VMs"),
-          ),
+        : h(Band, { look: "info" }, "Page not found. ", h("a", { href: "/vms" }, "Go to VMs")),
     ),
     h(Overlays, {}),
   );

@@ -44,7 +44,9 @@ export const FAULTS = {
     text: "The start is retried every few seconds. If the lock persists, find the process that has the disk open.",
   },
   disks_refused: { text: "The disks are unchanged. See the agent's log on the node for details." },
-  pool_silent: { text: "Bring the pool's file server back online. The VM then continues automatically." },
+  pool_silent: {
+    text: "Bring the pool's file server back online. The VM then continues automatically.",
+  },
   switch_unavailable: {
     text: "Run novacron-agent doctor on the node. The VM starts automatically once Open vSwitch is running there, or on another node if possible.",
   },
@@ -162,7 +164,8 @@ export const REASONS = {
   other_tenants: { name: "reserved for other tenants", helps: "Share the node with this tenant." },
   left_behind: {
     name: "leftover files of this VM",
-    helps: "The node deletes them when it is back online. Salvaged volumes stay until you delete them.",
+    helps:
+      "The node deletes them when it is back online. Salvaged volumes stay until you delete them.",
   },
 };
 

@@ -35,8 +35,10 @@ const REMEDIES = {
   destination_not_ready: "Check the agent's log on the destination node.",
   node_lost: "Migrate again, or check the Placement tab of any pending VM.",
   migration_failed: "The VM is still running on its original node. Check the agents' logs.",
-  migration_timed_out: "The VM is still running on its original node. Retry under lighter load, or allow a longer pause.",
-  migration_stalled: "The VM is still running on its original node. Retry under lighter load, or allow a longer pause.",
+  migration_timed_out:
+    "The VM is still running on its original node. Retry under lighter load, or allow a longer pause.",
+  migration_stalled:
+    "The VM is still running on its original node. Retry under lighter load, or allow a longer pause.",
   guest_ended: "No action needed: the VM restarts as after any crash.",
   request_pending: "Retry when the restart has finished.",
   node_unreachable: "Check that the node is powered on and its agent is running.",

@@ -162,11 +162,7 @@ export default function Nodes() {
     nodes.state.value === "loading" && !all.length && h(Loading, {}),
     nodes.state.value === "ready" &&
       !all.length &&
-      h(
-        Empty,
-        { action: join },
-        "There are no nodes yet. Nodes are the servers that run VMs.",
-      ),
+      h(Empty, { action: join }, "There are no nodes yet. Nodes are the servers that run VMs."),
     all.length > 0 &&
       !shown.length &&
       h(

@@ -42,8 +42,7 @@ const STEPS = /\.(placed|starting|migrating|\w+_requested)$/;
 
 export default function Overview() {
   if (may("vms:read")) return h(Whole, {});
-  const text =
-    "You have no role here yet. Ask an administrator for one, then reload this page.";
+  const text = "You have no role here yet. Ask an administrator for one, then reload this page.";
   return [h(PageHead, { key: "head", title: "Overview" }), h(Empty, { key: "text" }, text)];
 }
 
@@ -260,7 +259,11 @@ function Calm({ summary: { vms, nodes } }) {
     return h(Band, { look: "info" }, text);
   }
   const online = nodes ? `${counted(nodes.ready, "node")} online, ` : "";
-  return h(Band, { look: "good" }, `Healthy: ${online}${counted(vms.total, "VM")} in the desired state.`);
+  return h(
+    Band,
+    { look: "good" },
+    `Healthy: ${online}${counted(vms.total, "VM")} in the desired state.`,
+  );
 }
 
 /**
@@ -325,8 +328,8 @@ const PAGES = [
  */
 const ACTIONS = {
   upgrade_not_finalized: ["Finalize upgrade", "cluster:write", "finalizeUpgrade"],
-  etcd_full: ["Free space", "cluster:write", "repairStore"],
-  etcd_short_of_room: ["Free space", "cluster:write", "repairStore"],
+  etcd_full: ["Reclaim space", "cluster:write", "repairStore"],
+  etcd_short_of_room: ["Reclaim space", "cluster:write", "repairStore"],
   no_spare_node: ["Add node", "nodes:write", "addNode"],
   vm_backup_overdue: ["Back up now", "vms:write", "backUpOverdue"],
   backup_one_target: ["Edit plan", ":write", "editPlan"],
@@ -512,7 +515,10 @@ function lossText({ can_lose_any_node: canLose, cannot_lose: cannot, nodes }) {
   }
   if (canLose === null) return "Unknown: this replica has not calculated it.";
   if (nodes && nodes.total < 2) {
-    return [h("strong", null, "None: there is only one node."), " If it fails, its VMs stay down until it is back."];
+    return [
+      h("strong", null, "None: there is only one node."),
+      " If it fails, its VMs stay down until it is back.",
+    ];
   }
   if (!cannot.length) {
     return [h("strong", { class: "warn" }, "None."), " Fewer than two nodes are ready."];

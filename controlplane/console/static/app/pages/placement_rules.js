@@ -50,7 +50,11 @@ export default function PlacementRules() {
         answer: tableAnswer(table("placement-rule")),
         label: "Placement rules",
         head: ["Rule", "Expression", "Message", ""],
-        empty: h(Empty, null, "No rules yet. Add one to keep Windows VMs on licensed nodes, for example."),
+        empty: h(
+          Empty,
+          null,
+          "No rules yet. Add one to keep Windows VMs on licensed nodes, for example.",
+        ),
         row: cellsOf,
       }),
     ),
@@ -66,7 +70,8 @@ function cellsOf({ id, name, expression, message }) {
       title: `Delete the placement rule ${name}?`,
       text: "VMs can then be placed on the nodes that this rule excludes.",
       verb: "Delete",
-      run: () => send("DELETE", `/placement-rules/${segment(id)}`, undefined, { key }).then(refresh),
+      run: () =>
+        send("DELETE", `/placement-rules/${segment(id)}`, undefined, { key }).then(refresh),
     });
   };
   return [
@@ -97,7 +102,12 @@ function add(initial) {
     fields: [
       { name: "name", label: "Name", required: true, codes: ["name_taken"] },
       EXPRESSION,
-      { name: "message", label: "Message", hint: "tells users why a node was rejected", required: true },
+      {
+        name: "message",
+        label: "Message",
+        hint: "tells users why a node was rejected",
+        required: true,
+      },
     ],
     command: ({ name, expression, message }) =>
       `novacron placement-rule add ${quoted(name || "NAME")} ${quoted(oneLine(expression))} --message ${quoted(message)}`,
@@ -118,7 +128,13 @@ function check(initial, vm) {
     values: { expression: initial, vm },
     fields: [
       EXPRESSION,
-      { name: "vm", label: "VM", type: "choice", options: () => choices("vm", "choose…"), required: true },
+      {
+        name: "vm",
+        label: "VM",
+        type: "choice",
+        options: () => choices("vm", "choose…"),
+        required: true,
+      },
     ],
     async send(values) {
       const order = { expression: oneLine(values.expression), vm: values.vm };

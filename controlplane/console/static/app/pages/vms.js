@@ -53,7 +53,7 @@ const COLUMNS = [
   {
     id: "node",
     title: "Node",
-    width: "minmax(50px, 2fr)",
+    width: "minmax(50px, 1.4fr)",
     order: (vm) => vm.node_name ?? "",
     cell: (vm) => h(Whereabouts, { vm }),
   },
@@ -95,7 +95,7 @@ const COLUMNS = [
   {
     id: "console",
     title: "",
-    width: "34px",
+    width: "24px",
     cell: (vm) =>
       vm.phase === "Running" &&
       may("vms:console") &&

@@ -68,7 +68,10 @@ function cellsOf(webhook) {
   const href = pathOf("webhook", id, name);
   return [
     [h("a", { href }, h("strong", null, name)), h("div", { class: "quiet" }, webhook.url)],
-    [filtersOf(webhook), seesCell.value && h("div", { class: "quiet" }, `from ${ownerOf(webhook)}`)],
+    [
+      filtersOf(webhook),
+      seesCell.value && h("div", { class: "quiet" }, `from ${ownerOf(webhook)}`),
+    ],
     h(
       Delivery,
       { delivery: webhook.delivery },

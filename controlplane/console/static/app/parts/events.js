@@ -150,7 +150,8 @@ const OVN_STATES = {
   serving: (replica) => `serves its overlay networks from ${replica}`,
   starting: (replica) => `is starting the OVN databases on ${replica}`,
   not_installed: (replica) => `cannot change overlay networks: ${replica} has no OVN`,
-  failed: (replica) => `cannot change overlay networks: the OVN databases on ${replica} failed to start`,
+  failed: (replica) =>
+    `cannot change overlay networks: the OVN databases on ${replica} failed to start`,
   too_new: (replica) => `cannot change overlay networks: OVN on ${replica} is newer than a node's`,
   recovering: () => "cannot change overlay networks until its restore has finished",
 };
@@ -178,10 +179,13 @@ const OTHERS = {
   "alert.resolved": (data) => `resolved: ${data.summary}`,
   "api_key.ending": (data) => `is in use and expires on ${fullTime(data.at)}`,
   "api_key.stopping": (data) =>
-    data.at ? `will be suspended unless its owner logs in with SSO by ${fullTime(data.at)}` : "was suspended along with its identity provider",
+    data.at
+      ? `will be suspended unless its owner logs in with SSO by ${fullTime(data.at)}`
+      : "was suspended along with its identity provider",
   "silence.ended": () => "has ended",
   "volume.salvaged": () => "was salvaged from its node, and can be attached",
-  "import.copied": (data) => `was copied${data.many_moments ? " while the source VM was running" : ""}`,
+  "import.copied": (data) =>
+    `was copied${data.many_moments ? " while the source VM was running" : ""}`,
   "import.failed": (data) => `failed${because(data.detail)}`,
   "import.old_stopped": () => "stopped the source VM",
   "import.confirmed_off": () => "had its source VM manually confirmed off",

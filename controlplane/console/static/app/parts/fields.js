@@ -160,7 +160,11 @@ export function ChipsField({ label, hint, error, value, options, onChange }) {
       h(
         "select",
         { ref: adds, "aria-label": `Add: ${label}`, onChange: add, disabled: !left.length },
-        h("option", { value: "" }, left.length ? "add…" : value.length ? "all selected" : "none yet"),
+        h(
+          "option",
+          { value: "" },
+          left.length ? "add…" : value.length ? "all selected" : "none yet",
+        ),
         left.map((each) => h("option", { value: each.value }, each.label)),
       ),
     ),

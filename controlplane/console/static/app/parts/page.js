@@ -233,9 +233,7 @@ export function Lazy({ load, values = {} }) {
   const [problem, setProblem] = useState(/** @type {Error | null} */ (null));
   useEffect(() => {
     loaded(load).then(setPage, () =>
-      setProblem(
-        new Error("This page could not be loaded. The server may have been upgraded."),
-      ),
+      setProblem(new Error("This page could not be loaded. The server may have been upgraded.")),
     );
   }, []);
   if (problem) return h(ProblemBand, { problem, retry: () => location.reload() });

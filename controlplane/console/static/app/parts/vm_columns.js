@@ -21,7 +21,7 @@ export const NAME = {
 export const PHASE = {
   id: "phase",
   title: "State",
-  width: "minmax(118px, 1fr)",
+  width: "minmax(108px, 1fr)",
   order: (vm) => vm.phase,
   cell: (vm) => h(Phase, { vm }),
 };
@@ -31,7 +31,7 @@ export const VCPUS = {
   id: "vcpus",
   title: "vCPU",
   from: 700,
-  width: "52px",
+  width: "42px",
   right: true,
   order: (vm) => vm.vcpus,
   cell: (vm) => vm.vcpus,
@@ -41,7 +41,7 @@ export const VCPUS = {
 export const MEMORY = {
   id: "memory",
   title: "Memory",
-  width: "76px",
+  width: "64px",
   right: true,
   order: (vm) => vm.memory_mib,
   cell: (vm) => mib(vm.memory_mib),

@@ -29,8 +29,7 @@ export const IMAGE = {
   id: "image",
   title: "Images",
   noun: "image",
-  about:
-    "An image is a base disk or an installation ISO for VMs. Drop a file above to upload one.",
+  about: "An image is a base disk or an installation ISO for VMs. Drop a file above to upload one.",
   above: DropPlace,
   columns: [
     NAME,
@@ -68,7 +67,8 @@ export const IMAGE = {
     },
     CREATED,
   ],
-  lost: () => "VMs created from this image keep running: nodes retain the data that their disks need.",
+  lost: () =>
+    "VMs created from this image keep running: nodes retain the data that their disks need.",
   more: (row) => [protection("image", row)],
   make: importImage,
 };

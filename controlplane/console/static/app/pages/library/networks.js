@@ -46,7 +46,14 @@ export const NETWORK = {
       order: (row) => row.subnet ?? "",
       cell: (row) =>
         row.subnet ??
-        h("span", { class: "quiet", title: "addresses are assigned externally, for example by a DHCP server" }, "unmanaged"),
+        h(
+          "span",
+          {
+            class: "quiet",
+            title: "addresses are assigned externally, for example by a DHCP server",
+          },
+          "unmanaged",
+        ),
     },
     {
       id: "nodes",

@@ -19,8 +19,7 @@ export const TEMPLATE = {
   id: "template",
   title: "Templates",
   noun: "template",
-  about:
-    "A template presets the image, size and networks, so that a new VM needs only a name.",
+  about: "A template presets the image, size and networks, so that a new VM needs only a name.",
   columns: [
     NAME,
     {

@@ -25,7 +25,7 @@ export const CPU_USE = {
   id: "cpu",
   title: "CPU use",
   from: 680,
-  width: "76px",
+  width: "66px",
   right: true,
   order: (vm) => cpuUse(vm) ?? -1,
   cell(vm) {
@@ -39,7 +39,7 @@ export const UPTIME = {
   id: "uptime",
   title: "Uptime",
   from: 780,
-  width: "70px",
+  width: "62px",
   right: true,
   order: (vm) => uptimeS(vm) ?? -1,
   cell(vm) {
@@ -54,7 +54,8 @@ export const LAST_BACKUP = {
   id: "backup",
   title: "Last backup",
   from: 900,
-  width: "102px",
+  width: "92px",
+  right: true,
   order: (vm) => Date.parse(lastBackups.value.get(vm.id) ?? "") || 0,
   cell(vm) {
     const at = lastBackups.value.get(vm.id);

@@ -106,12 +106,17 @@ function tellSecret(webhook) {
     return;
   }
   const use = "The receiver uses this secret to verify message signatures. See docs/webhooks.md.";
-  const earlier = until ? ` Messages are also signed with the previous secret until ${minute(until)}.` : "";
+  const earlier = until
+    ? ` Messages are also signed with the previous secret until ${minute(until)}.`
+    : "";
   showSecret(`Secret of ${name}`, secret, h("p", null, withPages(use + earlier)));
 }
 
 /** @param {WebhookView} webhook @param {string} [text] */
-function rotate(webhook, text = "Messages can be signed with two secrets while you update the receiver.") {
+function rotate(
+  webhook,
+  text = "Messages can be signed with two secrets while you update the receiver.",
+) {
   const { id, name, earlier_secret_until: until } = webhook;
   const options = [
     { value: "present", label: "the current secret, for a day" },

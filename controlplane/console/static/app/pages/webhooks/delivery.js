@@ -71,10 +71,16 @@ const TROUBLES = {
     word: "Unconfirmed",
     next: "The next event, or a test, shows whether the receiver accepts messages.",
   },
-  no_match: { word: "Matches nothing", next: "Delete it, and add it again with different event kinds." },
+  no_match: {
+    word: "Matches nothing",
+    next: "Delete it, and add it again with different event kinds.",
+  },
   down: { word: "Down", next: "Delivery is retried automatically, and pending messages are kept." },
   gone: { word: "Gone", next: "Delivery is suspended until a test succeeds." },
-  stopped: { word: "Stopped", next: "New messages are queued until the receiver accepts the rejected ones." },
+  stopped: {
+    word: "Stopped",
+    next: "New messages are queued until the receiver accepts the rejected ones.",
+  },
 };
 
 /**

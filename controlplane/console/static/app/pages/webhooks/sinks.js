@@ -34,7 +34,11 @@ export function Sinks() {
       answer: useDeliveries("/event-sinks"),
       label: "Sinks",
       head: ["Sink", "Receives", "State", ""],
-      empty: h(Empty, null, "A sink forwards the cluster's history to a syslog server or a NATS stream."),
+      empty: h(
+        Empty,
+        null,
+        "A sink forwards the cluster's history to a syslog server or a NATS stream.",
+      ),
       row: (sink) => cellsOf(sink, not),
     }),
   );
@@ -49,7 +53,8 @@ function cellsOf(sink, not) {
   const success = stream
     ? "The stream exists and is usable."
     : "The log server received the test message.";
-  const sendTest = () => test(name, pathOf(sink), `${success} Pending messages are now being sent.`);
+  const sendTest = () =>
+    test(name, pathOf(sink), `${success} Pending messages are now being sent.`);
   return [
     [
       h("strong", null, name),
@@ -133,7 +138,12 @@ const NATS = [
     hint: "default: 1",
     pointer: "/max_bytes",
   },
-  { name: "max_days", label: "Retention of a new stream in days", type: "number", hint: "default: 7" },
+  {
+    name: "max_days",
+    label: "Retention of a new stream in days",
+    type: "number",
+    hint: "default: 7",
+  },
 ];
 
 const TYPES = [

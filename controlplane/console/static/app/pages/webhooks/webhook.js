@@ -71,7 +71,8 @@ function DeadLetters({ webhook }) {
     { tenant: webhook.tenant ?? undefined, gapMs: 200 },
   );
   if (!count) {
-    const text = "None. A message becomes a dead letter if it is rejected ten times while others are accepted.";
+    const text =
+      "None. A message becomes a dead letter if it is rejected ten times while others are accepted.";
     return h(Card, { title: "Dead letters" }, h(Empty, null, text));
   }
   const all = () => attempt(`Resend to ${name}`, () => replay(webhook, { dead_letters: true }));
@@ -108,27 +109,19 @@ function DeadLetters({ webhook }) {
 function Letter({ webhook, letter }) {
   const { id, kind, status, why } = letter;
   const about = letter.object_name || letter.object;
-  const again = () =>
-    attempt(`Resend to ${webhook.name}`, () => replay(webhook, { events: [id] }));
+  const again = () => attempt(`Resend to ${webhook.name}`, () => replay(webhook, { events: [id] }));
   const cells = [
     [
       kind ?? "an event",
       about && [" ", h("strong", null, about)],
       h("div", { class: "quiet" }, id),
     ],
-    [
-      h(Ago, { at: letter.at }),
-      h("div", { class: "quiet" }, counted(letter.tries, "attempt")),
-    ],
+    [h(Ago, { at: letter.at }), h("div", { class: "quiet" }, counted(letter.tries, "attempt"))],
     [h(Words, { text: why }), status && !why.includes(`${status}`) && ` (status ${status})`],
     h(
       "span",
       { class: "buttons" },
-      h(
-        Button,
-        { not: unchangeable(webhook), label: `Resend: ${id}`, onClick: again },
-        "Resend",
-      ),
+      h(Button, { not: unchangeable(webhook), label: `Resend: ${id}`, onClick: again }, "Resend"),
     ),
   ];
   return h(
