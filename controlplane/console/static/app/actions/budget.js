@@ -8,7 +8,8 @@ export function setBudget(tenant) {
   openForm({
     title: `Budget of ${tenant.name}`,
     verb: "Save",
-    text: "The tenant is warned at 80 %, and when the month's projected cost exceeds the budget. No " +
+    text:
+      "The tenant is warned at 80 %, and when the month's projected cost exceeds the budget. No " +
       "VMs are stopped.",
     values: { budget: tenant.budget ?? "" },
     fields: [

@@ -172,11 +172,7 @@ function NoSource({ close }) {
     { class: "button primary", href: "/library?tab=image", onClick: close },
     "Add an image",
   );
-  return h(
-    Empty,
-    { action: link },
-    "To create a VM, add an image or a template first.",
-  );
+  return h(Empty, { action: link }, "To create a VM, add an image or a template first.");
 }
 
 /**

@@ -87,11 +87,7 @@ function MadeAs({ made }) {
 function Price({ price, count }) {
   const { running, stopped, currency, unpriced } = price;
   return [
-    h(
-      "h3",
-      { key: "title" },
-      count > 1 ? "Monthly cost per VM" : "Monthly cost",
-    ),
+    h("h3", { key: "title" }, count > 1 ? "Monthly cost per VM" : "Monthly cost"),
     h(
       "p",
       { key: "price" },

@@ -167,7 +167,8 @@ function Hardware({ form, source, fault, change }) {
     }),
     h(CheckField, {
       label: "Windows guest",
-      hint: "Enables local time, a tablet pointer and Hyper-V enlightenments. The installer needs " +
+      hint:
+        "Enables local time, a tablet pointer and Hyper-V enlightenments. The installer needs " +
         "the VirtIO driver ISO.",
       checked: form.isWindows,
       onChange: (isWindows) => change({ isWindows }),
@@ -346,7 +347,7 @@ function Others({ form, source, fault, change }) {
       label: "Disable HA restart",
       hint:
         "HA restarts the VM on another node once its failed node is confirmed off. This " +
-          "requires shared storage for all disks, or replication with automatic failover.",
+        "requires shared storage for all disks, or replication with automatic failover.",
       checked: form.waitsForNode,
       onChange: (waitsForNode) => change({ waitsForNode }),
     }),

@@ -192,7 +192,11 @@ function Staying({ vm, skip }) {
         ),
       vm.placement &&
         vm.placement.candidates.length > 0 &&
-        h(Button, { look: "quiet", pressed: isOpen, onClick: () => setOpen(!isOpen) }, "Show nodes"),
+        h(
+          Button,
+          { look: "quiet", pressed: isOpen, onClick: () => setOpen(!isOpen) },
+          "Show nodes",
+        ),
     ),
     isOpen && vm.placement && h(Candidates, { placement: vm.placement, hidden: vm.node }),
   );
@@ -209,11 +213,7 @@ function Skipped({ vm, back }) {
       h("strong", null, vm.vm_name),
       h("span", { class: "reasons" }, "stays on this node"),
     ),
-    h(
-      "div",
-      { class: "buttons" },
-      h(Button, { look: "quiet", onClick: back }, "Include"),
-    ),
+    h("div", { class: "buttons" }, h(Button, { look: "quiet", onClick: back }, "Include")),
   );
 }
 

@@ -125,11 +125,7 @@ function End({ operation, node, name, onAgain }) {
   if (!node) return h("p", { class: "quiet" }, `${name} is no longer in the cluster.`);
   const open =
     node.cordoned &&
-    h(
-      Button,
-      { not: forbidden("nodes:write"), onClick: () => uncordon(node) },
-      "Uncordon",
-    );
+    h(Button, { not: forbidden("nodes:write"), onClick: () => uncordon(node) }, "Uncordon");
   if (operation.state === "cancelled") {
     return h(
       Band,
@@ -189,7 +185,11 @@ function End({ operation, node, name, onAgain }) {
     );
   }
   if (!node.cordoned) {
-    return h(Band, { look: "info" }, `No VMs are running on ${name}, but it is no longer cordoned.`);
+    return h(
+      Band,
+      { look: "info" },
+      `No VMs are running on ${name}, but it is no longer cordoned.`,
+    );
   }
   const rest = here.length
     ? `No VMs are running on ${name}: it is safe to power off. ` +

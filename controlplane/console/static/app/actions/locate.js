@@ -43,7 +43,7 @@ export function LocateDialog({ vm, close }) {
         label: "Current node",
         hint:
           "If the guest is running on that node, it keeps running. Otherwise the VM is marked " +
-            "as stopped: make sure that it is not running on a host outside the cluster.",
+          "as stopped: make sure that it is not running on a host outside the cluster.",
         value: node,
         onChange: setNode,
         autofocus: true,

@@ -58,7 +58,11 @@ export async function confirmOff(node) {
       h(
         "p",
         null,
-        h("strong", null, `If ${node.name} is still on, its VMs will run twice and corrupt their disks.`),
+        h(
+          "strong",
+          null,
+          `If ${node.name} is still on, its VMs will run twice and corrupt their disks.`,
+        ),
         " An unreachable node may still be running. Check the server or its BMC, or unplug it.",
       ),
       h(StandbyLosses, { node, action: "confirm-off" }),

@@ -47,7 +47,7 @@ export function testPower(node) {
     title: `Test fencing of ${node.name}?`,
     text:
       `${node.name} has no VMs. The test powers it off, checks that only this node becomes ` +
-        "unreachable, then powers it on again.",
+      "unreachable, then powers it on again.",
     typed: node.name,
     verb: "Power off and test",
     run: () => send("POST", `/nodes/${node.id}/actions/test-power`, undefined, { key }),

@@ -152,7 +152,9 @@ export function vmActions(vm) {
       id: "clone",
       label: "Clone…",
       icon: "copy",
-      not: notWrite || (vm.adoption ? "adopted VMs cannot be cloned: restore a backup as a new VM" : ""),
+      not:
+        notWrite ||
+        (vm.adoption ? "adopted VMs cannot be cloned: restore a backup as a new VM" : ""),
       run: () => cloneVm(vm),
     },
     {

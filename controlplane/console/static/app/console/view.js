@@ -29,11 +29,7 @@ export function ConsolePage({ reference, kind }) {
   }, [vm]);
   if (!vm) return problem && h(ProblemBand, { problem, retry: () => location.reload() });
   if (kind === "screen" && !vm.spec.display) {
-    return h(
-      "p",
-      { class: "guest-none" },
-      `${vm.name} has no display. Use the serial console.`,
-    );
+    return h("p", { class: "guest-none" }, `${vm.name} has no display. Use the serial console.`);
   }
   return [h(Console, { key: "console", vm, kind }), h(Overlays, { key: "overlays" })];
 }
@@ -116,7 +112,12 @@ function Tools({ guest, vm, kind }) {
     !IS_EMBEDDED && h("h1", { key: "name" }, vm.name),
     h(
       Button,
-      { key: "keys", opens: true, not, onClick: (event) => openMenu(event, guest.keys(), "Send keys") },
+      {
+        key: "keys",
+        opens: true,
+        not,
+        onClick: (event) => openMenu(event, guest.keys(), "Send keys"),
+      },
       "Send keys",
     ),
     "heldNames" in guest &&

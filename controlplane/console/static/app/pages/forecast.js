@@ -87,11 +87,7 @@ function WhatIf({ question }) {
       value: draft.on,
       onChange: (on) => setDraft({ ...draft, on }),
     }),
-    h(
-      Button,
-      { type: "submit", not: flavor ? "" : "add a flavor first" },
-      "Simulate",
-    ),
+    h(Button, { type: "submit", not: flavor ? "" : "add a flavor first" }, "Simulate"),
     (question.add || question.flavor || question.on) &&
       h(Button, { onClick: () => setQuery({ add: "", flavor: "", on: "" }) }, "Reset"),
   );

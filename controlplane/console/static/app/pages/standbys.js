@@ -121,6 +121,7 @@ function CoveredVms() {
         sentence(each.detail),
       ],
     }),
-    more > 0 && h("p", { class: "quiet" }, `and ${counted(more, "more VM")} (problems are listed first)`),
+    more > 0 &&
+      h("p", { class: "quiet" }, `and ${counted(more, "more VM")} (problems are listed first)`),
   );
 }

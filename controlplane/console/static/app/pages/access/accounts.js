@@ -26,7 +26,7 @@ export function Users() {
     title: "Users",
     about:
       "Users log in with a password or through single sign-on (SSO). Roles apply to a tenant " +
-        "or to the whole cluster.",
+      "or to the whole cluster.",
   });
 }
 
@@ -34,8 +34,7 @@ export function ServiceAccounts() {
   const accounts = h(Accounts, {
     kind: "service-account",
     title: "Service accounts",
-    about:
-      "Service accounts let scripts use the API with their own keys and roles.",
+    about: "Service accounts let scripts use the API with their own keys and roles.",
   });
   return h("div", null, accounts, may("identity-providers:read") && h(Trusts, {}));
 }
@@ -222,7 +221,8 @@ function itemsFor(kind, account) {
       run: () =>
         ask({
           title: `Delete ${account.name}?`,
-          text: "The account's sessions and API keys are revoked immediately. Resources it created " +
+          text:
+            "The account's sessions and API keys are revoked immediately. Resources it created " +
             "are kept.",
           verb: "Delete",
           run: () => send("DELETE", path),

@@ -34,7 +34,11 @@ export function ApiKeys() {
       answer,
       label: "API keys",
       head: ["Name", "Owner", "Tenant", "Permissions", "Expires", "Last used", ""],
-      empty: h(Empty, null, "No API keys. Create one per script, so that each can be revoked separately."),
+      empty: h(
+        Empty,
+        null,
+        "No API keys. Create one per script, so that each can be revoked separately.",
+      ),
       row: (key) => [
         key.name,
         key.owner_name || "novacron init",

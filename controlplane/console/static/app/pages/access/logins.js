@@ -28,7 +28,11 @@ export function Logins({ person, providers }) {
       answer: { data: { items }, problem: null, reload: () => undefined },
       label: "Logins",
       head: ["Provider", "Subject", "Last login"],
-      empty: h(Empty, null, "Link your company login to this account. Roles and API keys are kept."),
+      empty: h(
+        Empty,
+        null,
+        "Link your company login to this account. Roles and API keys are kept.",
+      ),
       row: (login) => [
         login.provider_name ?? "deleted provider",
         h("code", null, login.subject),

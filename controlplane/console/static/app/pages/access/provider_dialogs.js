@@ -39,7 +39,11 @@ const FIELDS = {
     ISSUER,
     { name: "client_id", label: "Client ID", required: true },
     SECRET,
-    { name: "subject_claim", label: "Subject claim", hint: "Default: sub. Cannot be changed later." },
+    {
+      name: "subject_claim",
+      label: "Subject claim",
+      hint: "Default: sub. Cannot be changed later.",
+    },
     { name: "groups_claim", label: "Groups claim", hint: "Usually “groups”." },
     { name: "scopes", label: "Scopes", hint: "Usually “openid profile email”." },
     CA,
@@ -151,7 +155,8 @@ function changeIssuer(provider) {
   openForm({
     title: `New issuer for ${provider.name}`,
     verb: "Save",
-    text: "Use this only if the same provider has a new URL: its subjects get access to the " +
+    text:
+      "Use this only if the same provider has a new URL: its subjects get access to the " +
       "existing accounts with the same subject. Rules and trusts are kept.",
     fields: [ISSUER, ...(provider.setup?.has_secret ? [{ ...SECRET, required: true }] : [])],
     send: (values, key) =>
@@ -165,7 +170,8 @@ function unlock(provider) {
   openForm({
     title: `Unlock a user of ${provider.name}`,
     verb: "Unlock",
-    text: "This clears the lockout after failed logins. More failures may lock the account in the " +
+    text:
+      "This clears the lockout after failed logins. More failures may lock the account in the " +
       "directory.",
     fields: [{ name: "user", label: "Directory user name", required: true }],
     send: ({ user }, key) =>
@@ -220,7 +226,8 @@ export function test(provider) {
 function remove(provider) {
   ask({
     title: `Delete the provider ${provider.name}?`,
-    text: "The provider's sessions, rules and trusts are removed immediately. API keys of users " +
+    text:
+      "The provider's sessions, rules and trusts are removed immediately. API keys of users " +
       "with no other login stop working. Accounts are kept, but are not linked again if you " +
       "re-add the provider.",
     typed: provider.name,

@@ -44,7 +44,8 @@ function grant(provider) {
     title: `Assign role to a group of ${provider.name}`,
     verb: "Assign",
     values: usualRole(),
-    text: "Members get the role at their next login. It replaces the group's current role in this " +
+    text:
+      "Members get the role at their next login. It replaces the group's current role in this " +
       "scope.",
     fields: [
       { name: "group", label: "Group", hint: "As the provider sends it.", required: true },
@@ -67,7 +68,8 @@ function revoke(provider, rule) {
   const { group, tenant } = rule;
   ask({
     title: `Revoke the role of ${rule.label || group}?`,
-    text: `Members lose the role ${rule.role} in ${placeOf(rule)} within seconds. Directly assigned ` +
+    text:
+      `Members lose the role ${rule.role} in ${placeOf(rule)} within seconds. Directly assigned ` +
       "roles are kept.",
     verb: "Revoke",
     run: () =>

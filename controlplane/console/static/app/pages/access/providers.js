@@ -17,7 +17,7 @@ import { Rules } from "./provider_rules.js";
 
 const ABOUT =
   "Add an identity provider for single sign-on (SSO) with company accounts, or to let CI jobs " +
-    "log in without a stored secret. See docs/sign-on.md for the steps.";
+  "log in without a stored secret. See docs/sign-on.md for the steps.";
 
 export function Providers() {
   const providers = table("identity-provider");
@@ -98,7 +98,10 @@ function Setup({ provider, setup }) {
           ["Scopes", setup.scopes.join(" ")],
           ["Servers", setup.ldap.join(", ")],
           ["Base DN", setup.base],
-          ["User DN template", kind === "directory" && (setup.person ?? "Active Directory default")],
+          [
+            "User DN template",
+            kind === "directory" && (setup.person ?? "Active Directory default"),
+          ],
           ["Trusted CAs", setup.has_ca ? "custom CA" : "system CAs"],
           ["Keys", setup.has_keys && "stored, not fetched from the issuer"],
         ],

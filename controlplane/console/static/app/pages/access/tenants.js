@@ -88,9 +88,7 @@ function usage(tenant) {
       return h("span", { class: isFull ? "warn" : "" }, text);
     },
   );
-  return parts.length
-    ? parts.flatMap((part, index) => (index ? [" · ", part] : [part]))
-    : "none";
+  return parts.length ? parts.flatMap((part, index) => (index ? [" · ", part] : [part])) : "none";
 }
 
 /** @param {TenantView} tenant */

@@ -73,10 +73,7 @@ function add() {
       .all()
       .map(({ id, name }) => ({ value: id, label: name })),
   ];
-  const tenants = () => [
-    { value: "", label: "same as account" },
-    ...tenantOptions(),
-  ];
+  const tenants = () => [{ value: "", label: "same as account" }, ...tenantOptions()];
   const scopes = (me.peek()?.permissions ?? []).map((each) => ({ value: each, label: each }));
   openForm({
     title: "Add trust",
@@ -147,7 +144,8 @@ function end(account, trust) {
   const { provider, claims } = trust;
   ask({
     title: `Revoke this trust of ${account.name}?`,
-    text: `Clients logged in with a ${trust.provider_name} token for ` +
+    text:
+      `Clients logged in with a ${trust.provider_name} token for ` +
       `${claimLines(trust).join(", ")} lose access immediately.`,
     verb: "Revoke",
     run: () =>

@@ -171,9 +171,7 @@ function Value({ value }) {
 function Verification() {
   const [answer, setAnswer] = useState(/** @type {AuditVerification | null} */ (null));
   const verify = () =>
-    attempt("Verify audit log", async () =>
-      setAnswer(await get("/audit-records/verification")),
-    );
+    attempt("Verify audit log", async () => setAnswer(await get("/audit-records/verification")));
   const button = h(
     Button,
     { not: forbidden("cluster:read"), onClick: verify },

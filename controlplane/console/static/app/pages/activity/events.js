@@ -73,13 +73,7 @@ export function Events() {
     !listed && !problem && !shown.length && h(Loading, { rows: 6 }),
     listed &&
       !shown.length &&
-      h(
-        Empty,
-        null,
-        search
-          ? `No event matches ${search}`
-          : "No events yet.",
-      ),
+      h(Empty, null, search ? `No event matches ${search}` : "No events yet."),
     h(
       "ul",
       { class: "events", "aria-label": "Events" },

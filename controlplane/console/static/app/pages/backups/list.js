@@ -121,7 +121,8 @@ function Actions({ backup }) {
     const key = newKey();
     ask({
       title: `Delete the backup of ${name}?`,
-      text: "Later backups are not affected. The vault refuses to delete backups within its minimum " +
+      text:
+        "Later backups are not affected. The vault refuses to delete backups within its minimum " +
         "retention period.",
       verb: "Delete",
       run: () => send("DELETE", path, undefined, { key }),

@@ -137,7 +137,8 @@ function Details({ backup, choice, change, problem }) {
       h(CheckField, {
         key: "at-once",
         label: "Live restore (start immediately)",
-        hint: "Disks are restored while the VM runs. The vault must stay online until the restore " +
+        hint:
+          "Disks are restored while the VM runs. The vault must stay online until the restore " +
           "completes.",
         checked: atOnce,
         onChange: (atOnce) => change({ atOnce }),
@@ -172,7 +173,9 @@ function Preview({ answer }) {
           planned.reasons.map((each) => h("li", null, each.message)),
         ),
       ),
-    !planned.reasons.length && where && h(Band, { look: "info" }, `The disks will be restored to ${where}.`),
+    !planned.reasons.length &&
+      where &&
+      h(Band, { look: "info" }, `The disks will be restored to ${where}.`),
     planned.placement && h(Candidates, { placement: planned.placement }),
   );
 }

@@ -39,7 +39,11 @@ export function Targets() {
       answer: answerOf(table("backup-target")),
       label: "Backup targets",
       head: ["Target", "Location", "Free", "", ""],
-      empty: h(Empty, null, "A target stores backups, in a directory on a vault or on an SSH host."),
+      empty: h(
+        Empty,
+        null,
+        "A target stores backups, in a directory on a vault or on an SSH host.",
+      ),
       row: (target) => [
         target.name,
         [h("code", null, target.url), ` on vault ${target.vault_name}`],
@@ -113,7 +117,8 @@ function adopt() {
   openForm({
     title: "Adopt existing target",
     verb: "Adopt",
-    text: "Recover existing backups after losing a vault or the whole cluster. If you enter the " +
+    text:
+      "Recover existing backups after losing a vault or the whole cluster. If you enter the " +
       "name of a listed target, the selected vault takes it over.",
     fields: [
       ...PLACE,

@@ -58,7 +58,8 @@ function addVault() {
   openForm({
     title: "Add vault",
     verb: "Create token",
-    text: "The Ansible role “vault” installs and enrols a vault. To enrol one manually, create a " +
+    text:
+      "The Ansible role “vault” installs and enrols a vault. To enrol one manually, create a " +
       "join token, which is valid for one use within 15 minutes.",
     fields: [{ name: "name", label: "Vault name", pointer: "/vault", required: true }],
     send: ({ name }, key) => send("POST", "/join-tokens", { vault: name }, { key }),

@@ -41,7 +41,10 @@ export function OpenRun({ run }) {
         run.state === "cancelling" ? "cancelling after active migrations" : `by ${run.by}`,
       ),
       operation &&
-        h(CancelButton, { operation, title: "Active migrations finish. Completed ones are not reverted" }),
+        h(CancelButton, {
+          operation,
+          title: "Active migrations finish. Completed ones are not reverted",
+        }),
     ),
     h(
       "ul",

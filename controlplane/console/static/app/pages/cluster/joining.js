@@ -99,7 +99,8 @@ function admissionButtons(admission, not, reload) {
     openForm({
       title: `Revoke the certificates of ${admission.name}?`,
       verb: "Revoke",
-      text: "The node loses access immediately. Its VMs keep running, but cannot be managed until " +
+      text:
+        "The node loses access immediately. Its VMs keep running, but cannot be managed until " +
         "it is enrolled again.",
       fields: [{ name: "reason", label: "Reason" }],
       send: ({ reason = "" }, key) => send("POST", `${path}/revoke`, { reason }, { key }),

@@ -13,12 +13,12 @@ const WAITS = {
   starting: ({ replica }) => `The databases on ${replica} are starting.`,
   not_installed: ({ replica }) =>
     `OVN is not installed on the leader ${replica}. Run the site playbook to install it. ` +
-      `${STEP_DOWN}.`,
+    `${STEP_DOWN}.`,
   failed: ({ replica, why }) =>
     `The databases on ${replica} failed to start${why && `: ${why}`}. See the log of novacron-controlplane there. ${STEP_DOWN}.`,
   too_new: ({ replica, release }) =>
     `OVN ${release} on ${replica} would stop all traffic on older nodes. Upgrade the nodes ` +
-      `listed on the Overview. ${STEP_DOWN}, if one has the older OVN.`,
+    `listed on the Overview. ${STEP_DOWN}, if one has the older OVN.`,
   recovering: () => "Waiting for nodes to report after the restore.",
 };
 

@@ -86,7 +86,8 @@ function changeProxy(settings, reload) {
     title: "Public URL and proxies",
     verb: "Save",
     values: { url: settings.public_url, proxies: settings.trusted_proxies.join(" ") },
-    text: "Links, consoles, SSO and alerts use this URL. If you change it, also update your " +
+    text:
+      "Links, consoles, SSO and alerts use this URL. If you change it, also update your " +
       "identity providers.",
     fields: [
       {
@@ -130,7 +131,8 @@ function changeHosts(settings, reload) {
     title: "Tenant webhooks",
     verb: "Save",
     values: { hosts: settings.webhook_hosts.join(" ") },
-    text: "Tenant webhooks can send only to these hosts. Removing a host stops deliveries to it " +
+    text:
+      "Tenant webhooks can send only to these hosts. Removing a host stops deliveries to it " +
       "until you allow it again.",
     fields: [
       {
@@ -154,7 +156,8 @@ function changeModel(settings, reload) {
     title: "Default CPU model",
     verb: "Save",
     values: { model: settings.cpu_model },
-    text: "Applies at each VM's next start. Enter “auto” for the best model that all current nodes " +
+    text:
+      "Applies at each VM's next start. Enter “auto” for the best model that all current nodes " +
       "support.",
     fields: [{ name: "model", label: "Model", pointer: "/cpu_model", required: true }],
     send: ({ model }, key) => send("PATCH", "/cluster/settings", { cpu_model: model }, { key }),

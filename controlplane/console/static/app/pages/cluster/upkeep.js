@@ -58,7 +58,9 @@ export function Maintenance() {
                 key: "go",
                 not:
                   forbidden("cluster:write") ||
-                  (cluster.upgrade_blockers.length ? "some components still run the old release" : ""),
+                  (cluster.upgrade_blockers.length
+                    ? "some components still run the old release"
+                    : ""),
                 onClick: finalize,
               },
               "Finalize upgrade",

@@ -121,7 +121,8 @@ function create() {
   openForm({
     title: "Add price list",
     verb: "Add",
-    text: "Price lists cannot be edited later. Hourly prices apply while a VM is running; monthly " +
+    text:
+      "Price lists cannot be edited later. Hourly prices apply while a VM is running; monthly " +
       "prices always apply. Leave free items empty.",
     values: { first_month: thisMonth() },
     fields: [

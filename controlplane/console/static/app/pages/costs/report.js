@@ -46,7 +46,8 @@ export function Total({ report }) {
       { class: "quiet" },
       report.is_final ? "Final. " : `Provisional, as of ${utcMinute(report.end)}. `,
       list ? `Price list: ${list}.` : "No price list applies to this month.",
-      held.lost_hours > 0 && ` ${amount(held.lost_hours)} VM hours on failed nodes are not charged.`,
+      held.lost_hours > 0 &&
+        ` ${amount(held.lost_hours)} VM hours on failed nodes are not charged.`,
     ),
   ];
 }

@@ -93,11 +93,7 @@ function Curve({ forecast }) {
 function Accuracy({ forecast }) {
   if (!forecast.horizon_days) return null;
   if (!forecast.accuracy.length) {
-    return h(
-      "p",
-      { class: "quiet" },
-      "Not enough history to measure forecast accuracy.",
-    );
+    return h("p", { class: "quiet" }, "Not enough history to measure forecast accuracy.");
   }
   return h(
     Table,

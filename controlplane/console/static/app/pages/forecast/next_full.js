@@ -34,5 +34,8 @@ export function verdictOf({ forecasts, made_on: today }) {
   const days = counted(Math.min(...horizons), "day");
   return horizons.length === forecasts.length
     ? { look: "good", text: `Nothing is likely to be full within ${days}.` }
-    : { look: "info", text: `No shortage expected within ${days}, but some resources have too little history.` };
+    : {
+        look: "info",
+        text: `No shortage expected within ${days}, but some resources have too little history.`,
+      };
 }

@@ -101,8 +101,8 @@ function confirmOff(record) {
     title: `Confirm that the source VM ${record.old_name} is off`,
     text:
       `Use this only if ${record.source_name} is unreachable and you have made sure that the ` +
-        "source VM is off and stays off. Otherwise both VMs will run with the same addresses. " +
-        "This action is audited.",
+      "source VM is off and stays off. Otherwise both VMs will run with the same addresses. " +
+      "This action is audited.",
     typed: record.name,
     verb: "Confirm power-off",
     run: () => send("POST", path, undefined, { key }),

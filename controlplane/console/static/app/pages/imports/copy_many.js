@@ -68,8 +68,7 @@ function CopyManyDialog({ source, vms, leftOut, after, close }) {
       `Copying ${bytes(data)} takes ${about(seconds)}. `,
       free !== null && `${source.target_name} has ${bytes(free)} free. `,
       "The source VMs keep running. ",
-      leftOut > 0 &&
-        `Skipped (templates, blocked or already imported): ${counted(leftOut, "VM")}.`,
+      leftOut > 0 && `Skipped (templates, blocked or already imported): ${counted(leftOut, "VM")}.`,
     ),
     h(
       "ul",

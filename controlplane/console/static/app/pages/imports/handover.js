@@ -38,13 +38,14 @@ export function StartDialog({ record, close }) {
       null,
       isOfFiles(record)
         ? "Shut down the source VM first. The remaining data is then copied and the imported VM " +
-          "starts."
+            "starts."
         : "The source VM is shut down and locked, the remaining data is copied, and the " +
-          "imported VM starts. If a step fails before the start, the source VM is restarted.",
+            "imported VM starts. If a step fails before the start, the source VM is restarted.",
     ),
     h(CheckField, {
       label: "Live import (start immediately)",
-      hint: "Disks are copied while the VM runs. The vault must stay online until the copy " +
+      hint:
+        "Disks are copied while the VM runs. The vault must stay online until the copy " +
         "completes.",
       checked: atOnce,
       onChange: setAtOnce,

@@ -69,10 +69,7 @@ function factsOf(plan) {
     ["Imported VM", `${plan.name}${node ? `, planned on ${node}` : ""}`],
     ["Size", isMeasured && `${bytes(plan.copy_bytes)} of data in ${gib(plan.size_gib)}${room}`],
     ["Copy time", isMeasured && plan.action === "import.copy" && about(plan.copy_s)],
-    [
-      "Downtime",
-      isMeasured && `${about(down)}; ${about(plan.down_at_once_s)} with live import`,
-    ],
+    ["Downtime", isMeasured && `${about(down)}; ${about(plan.down_at_once_s)} with live import`],
   ];
 }
 
@@ -99,7 +96,12 @@ function AtSource({ plan, source }) {
   return [
     h("h3", { key: "title" }, `Changes on ${source}`),
     isCopy &&
-      h("div", { key: "copy" }, "Copying does not modify the source.", lines.length > 0 && " Starting the imported VM will run:"),
+      h(
+        "div",
+        { key: "copy" },
+        "Copying does not modify the source.",
+        lines.length > 0 && " Starting the imported VM will run:",
+      ),
     h(
       "ul",
       { key: "list" },

@@ -117,7 +117,8 @@ function remove(source) {
   const key = newKey();
   ask({
     title: `Remove the source ${source.name}?`,
-    text: "The source host is not changed. Afterwards, remove the vault's key from its " +
+    text:
+      "The source host is not changed. Afterwards, remove the vault's key from its " +
       "authorized_keys.",
     verb: "Remove",
     run: () => send("DELETE", `/import-sources/${segment(source.id)}`, undefined, { key }),

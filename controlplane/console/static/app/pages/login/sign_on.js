@@ -71,11 +71,14 @@ export function takeAnswer(answer) {
   localStorage.removeItem(PREFIX + state);
   dropExpired();
   // Anybody can make a link with an error's text, so that of an unknown state is not shown.
-  if (!begun) throw refusal("this SSO login has expired or was started in another browser: log in again");
+  if (!begun)
+    throw refusal("this SSO login has expired or was started in another browser: log in again");
   const error = answer.get("error");
   if (error) {
     const why = answer.get("error_description");
-    throw refusal(`the provider ${begun.provider} rejected the login (${error})${why ? `: ${why}` : ""}`);
+    throw refusal(
+      `the provider ${begun.provider} rejected the login (${error})${why ? `: ${why}` : ""}`,
+    );
   }
   const [code, iss] = [answer.get("code") || null, answer.get("iss") || null];
   return { proof: { sign_on: { handle: begun.handle, state, code, iss } }, next: begun.next };

@@ -196,7 +196,8 @@ function release(vms) {
   const key = newKey();
   ask({
     title: vms.length === 1 ? `Release ${vms[0].name}?` : `Release ${counted(vms.length, "VM")}?`,
-    text: "NovaCron no longer lists, restarts or migrates released VMs. Their libvirt domains keep " +
+    text:
+      "NovaCron no longer lists, restarts or migrates released VMs. Their libvirt domains keep " +
       "running unchanged.",
     names: vms.length > 1 ? vms.map((vm) => vm.name) : [],
     verb: "Release",

@@ -63,9 +63,9 @@ function Fault({ fault }) {
       null,
       isSilent
         ? "Its VMs are presumed to be running. Restart libvirtd on the node; this does not stop " +
-          "VMs."
+            "VMs."
         : "The agent starts a test VM every 30 seconds. The node accepts VMs again once that " +
-          "succeeds.",
+            "succeeds.",
     ),
   );
 }
@@ -143,7 +143,9 @@ function Silent({ row }) {
       "h2",
       null,
       h(Icon, { name: "alert" }),
-      hasLeft ? `The agent of ${row.name} was stopped at ` : `${row.name} has been unreachable since `,
+      hasLeft
+        ? `The agent of ${row.name} was stopped at `
+        : `${row.name} has been unreachable since `,
       `${minute(since)} `,
       h("small", null, h(Ago, { at: since })),
     ),
@@ -187,11 +189,7 @@ function Why({ row, hold, fencing, hasLeft }) {
     );
   }
   if (hasLeft) {
-    return h(
-      "p",
-      null,
-      "This is normal during a reboot. The node reconnects automatically.",
-    );
+    return h("p", null, "This is normal during a reboot. The node reconnects automatically.");
   }
   if (!row.allocated.vms) return null;
   return h(
@@ -221,11 +219,13 @@ function stepsFor(row, hold, isFenced) {
  */
 const TEXTS = {
   look: () => ({
-    text: "Check the server or its management controller (iDRAC, iLO, IPMI). An unreachable node " +
+    text:
+      "Check the server or its management controller (iDRAC, iLO, IPMI). An unreachable node " +
       "may still be running.",
   }),
   confirm: (row) => ({
-    text: "If the node is powered off or unplugged, confirm it. HA then restarts its VMs on other " +
+    text:
+      "If the node is powered off or unplugged, confirm it. HA then restarts its VMs on other " +
       "nodes.",
     label: `Confirm that ${row.name} is off…`,
     run: () => confirmOff(row),
@@ -245,7 +245,8 @@ const TEXTS = {
     ],
   }),
   never: (row) => ({
-    text: "If the node is permanently lost, confirm that it is off. You can then review the data " +
+    text:
+      "If the node is permanently lost, confirm that it is off. You can then review the data " +
       "loss and remove it.",
     label: `Confirm that ${row.name} is off…`,
     run: () => confirmOff(row),

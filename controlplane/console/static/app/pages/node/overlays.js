@@ -14,7 +14,9 @@ export function Overlays({ node }) {
     return h(
       "p",
       null,
-      vms ? `OVN is not installed, but is required by ${vms} of this node's VMs. ` : "OVN is not installed. ",
+      vms
+        ? `OVN is not installed, but is required by ${vms} of this node's VMs. `
+        : "OVN is not installed. ",
       "To install it, set ",
       h("code", null, "agent_ovn: true"),
       " in the Ansible inventory and run the site playbook.",

@@ -36,12 +36,7 @@ export function Power({ row, node }) {
     );
   }
   return [
-    h(
-      Card,
-      { title: "Fencing status" },
-      h(Reach, { row, power }),
-      h(Proof, { row, power, not }),
-    ),
+    h(Card, { title: "Fencing status" }, h(Reach, { row, power }), h(Proof, { row, power, not })),
     h(
       Card,
       {
@@ -75,7 +70,11 @@ function Reach({ row, power }) {
     return h(
       Band,
       { look: "warn" },
-      h("strong", null, `Not ready: ${names.join("; ")} reports "off", but ${row.name} is running.`),
+      h(
+        "strong",
+        null,
+        `Not ready: ${names.join("; ")} reports "off", but ${row.name} is running.`,
+      ),
       " The address or outlet is wrong, or does not power this node. If the node fails, HA " +
         "waits for an administrator.",
     );
@@ -194,8 +193,7 @@ function Devices({ devices }) {
             .map(([name, value]) => (name === "ca" ? "custom CA" : `${name}=${value}`))
             .join(", ") || "–",
         ),
-        hasGroups &&
-          h("td", null, device.group),
+        hasGroups && h("td", null, device.group),
       ),
     ),
   );

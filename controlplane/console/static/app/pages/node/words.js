@@ -63,43 +63,58 @@ export function roomText(node, what) {
 export function powerWord(node) {
   if (!node.has_power) {
     return {
-      text: "manual", alias: "by hand",
+      text: "manual",
+      alias: "by hand",
       look: "",
       title:
         "No power devices: if the node fails, HA waits until an administrator confirms that " +
-          "it is off.",
+        "it is off.",
     };
   }
   if (node.hands_off) {
-    return { text: "disabled", alias: "not now", look: "warn", title: "Automatic fencing was disabled with the cordon." };
+    return {
+      text: "disabled",
+      alias: "not now",
+      look: "warn",
+      title: "Automatic fencing was disabled with the cordon.",
+    };
   }
   if (node.power_says_on === false) {
     return {
-      text: "misconfigured", alias: "no",
+      text: "misconfigured",
+      alias: "no",
       look: "warn",
       title: "A power device reports this running node as off, so it controls another machine.",
     };
   }
   if (node.power_faults) {
     return {
-      text: "degraded", alias: "in doubt",
+      text: "degraded",
+      alias: "in doubt",
       look: "warn",
       title: `${counted(node.power_faults, "replica")} cannot reach the power devices.`,
     };
   }
   if (node.power_says_on === null) {
     return {
-      text: "pending", alias: "not yet",
+      text: "pending",
+      alias: "not yet",
       look: "",
       title: "The power devices have not yet reported that the node is on.",
     };
   }
   if (!node.power_proven) {
     return {
-      text: "untested", alias: "untested",
+      text: "untested",
+      alias: "untested",
       look: "",
       title: "No test has confirmed that the devices power off only this node.",
     };
   }
-  return { text: "tested", alias: "yes", look: "good", title: "The power devices passed a fencing test." };
+  return {
+    text: "tested",
+    alias: "yes",
+    look: "good",
+    title: "The power devices passed a fencing test.",
+  };
 }

@@ -116,7 +116,7 @@ function consequence({ new_size: next }) {
   return next
     ? `The VM is resized to ${sizeText(next)} at its next start. It is not restarted now.`
     : "The guest is asked to shut down, and is powered off if still running after " +
-      `${SHUTDOWN_MINUTES} minutes. Its disks are kept.`;
+        `${SHUTDOWN_MINUTES} minutes. Its disks are kept.`;
 }
 
 /** The chart is drawn only once somebody looks. @param {{figures: UsageFigures, asOf: string}} props */
@@ -134,10 +134,7 @@ function Figures({ figures, asOf }) {
         { class: "columns" },
         h(Facts, {
           facts: [
-            [
-              "CPU",
-              `${Math.round(figures.busiest_cpu_percent)} % of one CPU (15-minute peak)`,
-            ],
+            ["CPU", `${Math.round(figures.busiest_cpu_percent)} % of one CPU (15-minute peak)`],
             ["CPU saturated", `in ${figures.hot_percent.toFixed(1)} % of 15-minute intervals`],
             ["Memory", memory === null ? "the guest does not report it" : `${mib(memory)} peak`],
             ["Network", `${bytes(figures.network_bytes_per_day)} on the busiest day`],

@@ -246,11 +246,7 @@ function Form({ id, base, close }) {
             field("vcpus", { type: "number", min: 1 }),
             field("memory", { type: "number", min: 0, step: "any" }),
           )
-        : h(
-            "p",
-            { class: "quiet vm-hint" },
-            "Stop the VM to change its vCPUs or memory.",
-          ),
+        : h("p", { class: "quiet vm-hint" }, "Stop the VM to change its vCPUs or memory."),
       isLater &&
         h(
           "p",

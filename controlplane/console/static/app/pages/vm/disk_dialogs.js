@@ -25,7 +25,8 @@ export function GrowDialog({ vm, disk, close }) {
     draw: (problem) =>
       h(TextField, {
         label: "New size in GiB",
-        hint: `Currently ${gib(disk.size_gib)}. Disks cannot shrink. Afterwards, extend the file ` +
+        hint:
+          `Currently ${gib(disk.size_gib)}. Disks cannot shrink. Afterwards, extend the file ` +
           "system in the guest.",
         type: "number",
         min: disk.size_gib + 1,

@@ -21,9 +21,7 @@ const CDROMS_MAX = 4;
 /** @param {VmView} vm */
 function notChangeable(vm) {
   if (vm.adoption) return "adopted VM: change its disks with virsh on its node";
-  return (
-    forbidden("vms:write") || (vm.status.migration ? "wait for the migration to finish" : "")
-  );
+  return forbidden("vms:write") || (vm.status.migration ? "wait for the migration to finish" : "");
 }
 
 /** @param {{vm: VmView, look?: "primary" | "quiet"}} props */
@@ -144,7 +142,8 @@ function Remove({ vm, disk, not }) {
     const key = newKey();
     ask({
       title: `Remove ${disk.name} from ${vm.name}?`,
-      text: "All data on the disk is deleted. Update the guest's /etc/fstab first: the device names " +
+      text:
+        "All data on the disk is deleted. Update the guest's /etc/fstab first: the device names " +
         "of later disks will change.",
       typed: disk.name,
       verb: "Remove",

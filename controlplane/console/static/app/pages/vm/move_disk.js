@@ -37,7 +37,12 @@ export function MoveDiskDialog({ vm, disk, close }) {
   const reasons = planned?.reasons ?? [];
   const move = planned?.disk_move;
   const look = move?.outlives_node_before && !move.outlives_node ? "warn" : "info";
-  const field = { label: "Pool", hint: `Currently ${disk.pool}.`, value: pool, onChange: setChosen };
+  const field = {
+    label: "Pool",
+    hint: `Currently ${disk.pool}.`,
+    value: pool,
+    onChange: setChosen,
+  };
   return h(FormDialog, {
     title: `Move ${disk.name} to another pool`,
     verb: "Move",

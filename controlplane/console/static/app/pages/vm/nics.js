@@ -147,7 +147,9 @@ function removeNic(vm, { network, mac, address }) {
  */
 function GuestNotes({ nic, before }) {
   const via = nic.gateway ? ` and the gateway ${nic.gateway}` : "";
-  const setting = nic.dhcp ? "enable DHCP on the new NIC" : `configure the address ${nic.address}${via}`;
+  const setting = nic.dhcp
+    ? "enable DHCP on the new NIC"
+    : `configure the address ${nic.address}${via}`;
   const routed = nic.overlay ? undefined : before.find((each) => each.overlay && each.gateway);
   return h(
     Band,
@@ -191,7 +193,11 @@ export function Unconnected({ vm }) {
     Band,
     { look: "warn" },
     h("strong", null, "Not connected to its overlay networks"),
-    h("div", null, `${sentence(noted.message)}. The VM reconnects automatically once this is fixed.`),
+    h(
+      "div",
+      null,
+      `${sentence(noted.message)}. The VM reconnects automatically once this is fixed.`,
+    ),
     h("small", null, noted.reason, " · ", h(Ago, { at: noted.since })),
   );
 }

@@ -107,11 +107,17 @@ function PlacementResult({ plan, title, reasons = [], vm }) {
 
 /** The moves of other VMs that make room. @param {{room: RoomMovesView, vm: VmView}} props */
 function FitsAfter({ room, vm }) {
-  if (room.under_way) return h("p", null, `Load balancing is freeing capacity on ${room.node_name}.`);
+  if (room.under_way)
+    return h("p", null, `Load balancing is freeing capacity on ${room.node_name}.`);
   const moves = `${counted(room.moves, "migration")} (${gib(room.copy_gib)})`;
   const disks = room.copy_disks ? " --copy-disks" : "";
   const command = `novacron cluster rebalance --for ${quoted(vm.name)}${disks}`;
-  return h("p", null, `The VM fits on ${room.node_name} after ${moves}: `, h("code", null, command));
+  return h(
+    "p",
+    null,
+    `The VM fits on ${room.node_name} after ${moves}: `,
+    h("code", null, command),
+  );
 }
 
 /**

@@ -68,7 +68,8 @@ function Actions({ vm, snapshot, not }) {
     const key = newKey();
     ask({
       title: `Revert to ${snapshot.name}?`,
-      text: `Data that ${vm.name} wrote after this snapshot is lost, unless a later snapshot ` +
+      text:
+        `Data that ${vm.name} wrote after this snapshot is lost, unless a later snapshot ` +
         "contains it.",
       verb: "Revert",
       run: () => send("POST", `${path}/actions/revert`, {}, { key }),
