@@ -90,7 +90,7 @@ def walk(top: click.Group, words: Sequence[str]) -> Iterator[Level]:
     context, name, start = None, PROGRAM, 0
     while command is not None:
         # click caches a command's help option, so this context must know -h, too.
-        settings = {"resilient_parsing": True, "ignore_unknown_options": True}
+        settings: dict[str, Any] = {"resilient_parsing": True, "ignore_unknown_options": True}
         context = click.Context(command, context, name, **{**command.context_settings, **settings})
         values, rest, given = command.make_parser(context).parse_args(list(words[start:]))
         yield Level(context, start, values, given, rest)

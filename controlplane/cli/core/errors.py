@@ -135,6 +135,8 @@ class ProblemError(CliError):
         reason = ": ".join(dict.fromkeys(filter(None, (title, problem.detail))))
         lines = [f"error: {reason or 'the request failed'}"]
         lines += [f"  {place_of(e.pointer)}: {e.message} ({e.code})" for e in problem.errors]
+        if reason == _INVALID and len(problem.errors) == 1:
+            lines = [f"error: {lines[1].lstrip()}"]
         facts = {"operation": self.about, "code": problem.code}
         if problem.status and not problem.code:
             facts["status"] = str(problem.status)
@@ -202,6 +204,8 @@ def exit_for(problem: Problem) -> Exit:
     return by_code or _EXIT_BY_STATUS.get(problem.status, Exit.ERROR)
 
 
+# The API's summary of field errors, which adds nothing to a single one.
+_INVALID = "the request is not valid"
 _NODES = "/nodes/"
 _EXIT_BY_CODE = {
     "unschedulable": Exit.UNSCHEDULABLE,

@@ -8,7 +8,7 @@ from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import printable
 from controlplane.cli.core.progress_line import ProgressLine
 from controlplane.cli.core.rebalance_moves import ENDED, line_of, run_of, summary_of
-from controlplane.cli.core.step_words import describe_step
+from controlplane.cli.core.step_words import MEASURED_STEPS, describe_step
 from shared.journals.rebalancing import REBALANCE
 
 # A placement that takes longer than this waits for free resources.
@@ -87,7 +87,7 @@ class OperationProgress:
 def _step_progress(operation: OperationView) -> Progress | None:
     """Return the progress of the current step; the API also repeats that of an earlier one."""
     progress = operation.progress
-    if progress is None or operation.error is not None or operation.state == "cancelling":
+    if progress is None or operation.phase not in MEASURED_STEPS:
         return None
     finished = [step.at for step in operation.steps if step.state == "done" and step.at]
     return None if finished and progress.as_of and progress.as_of < max(finished) else progress

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+# The steps that report how far they are.
+MEASURED_STEPS = frozenset(
+    {"copy", "evacuate", "fetch", "follow", "move", "read", "receive", "rest", "transfer"}
+)
 _UNDO = "undo-"
 # By step, or by the operation's kind and the step where that has a meaning of its own.
 _WORDS = {

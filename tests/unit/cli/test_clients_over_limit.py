@@ -93,7 +93,7 @@ def test_command_gives_up_after_minutes_with_the_way_out(cli: Cli, terminal: Sle
     assert cli.run("vm", "show", "web-1", terminal=terminal) == Exit.UNREACHABLE
 
     assert sum(terminal.slept) == OVER_LIMIT_S
-    assert "have the limit raised" in cli.stderr
+    assert "ask for a higher rate limit" in cli.stderr
 
 
 def test_too_many_logins_are_not_repeated(api: FakeApi, client: Client) -> None:

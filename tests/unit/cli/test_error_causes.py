@@ -66,13 +66,13 @@ def test_the_commands_say_that_a_node_cannot_run_guests(cli: Cli, api: FakeApi) 
     fault = {"kind": "libvirt_silent", "why": "libvirt does not answer", "since": None}
     api.on("GET", "nodes", listing({"id": "node-1", "state": "ready", "faults": [fault]}))
     assert cli.run("node", "ls") == 0
-    assert "ready, libvirt silent" in cli.stdout
+    assert "ready, libvirt unreachable" in cli.stdout
 
 
 def test_the_command_says_that_a_node_is_silent(cli: Cli, api: FakeApi) -> None:
     api.on("GET", "vms", listing(a_vm(node_silent_since="2026-11-20T11:00:00Z")))
     assert cli.run("vm", "ls") == 0
-    assert "Running, node silent" in cli.stdout
+    assert "Running, node unreachable" in cli.stdout
 
 
 async def test_name_of_a_vm_that_is_being_deleted_is_refused_with_the_cause() -> None:
@@ -85,7 +85,9 @@ async def test_name_of_a_vm_that_is_being_deleted_is_refused_with_the_cause() ->
         await client.delete(WEB)
         refused = (await client.post(VMS, json=new_vm())).json()
     assert refused["code"] == "name_taken"
-    assert "a VM that is being deleted: try again when that has ended" in refused["detail"]
+    assert (
+        "a VM that is being deleted: try again when the deletion has finished" in refused["detail"]
+    )
 
 
 async def test_a_weak_etag_is_named() -> None:
@@ -99,7 +101,8 @@ async def test_a_weak_etag_is_named() -> None:
 
 
 @pytest.mark.parametrize(
-    ("code", "hint"), [(9, "set the clock"), (10, "check the clock"), (18, "log in with the CA")]
+    ("code", "hint"),
+    [(9, "set the clock"), (10, "check the clock"), (18, "log in with this cluster's CA")],
 )
 def test_a_clock_that_is_wrong_is_what_is_told(
     cli: Cli, monkeypatch: pytest.MonkeyPatch, code: int, hint: str

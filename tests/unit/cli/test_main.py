@@ -239,4 +239,4 @@ def test_a_command_ends_with_the_status_that_it_asks_for(
 
 def test_a_simulated_cell_refuses_what_it_would_ignore(cli: Cli) -> None:
     assert cli.run("up", "--simulated", "--api-port", "9000") == 2
-    assert "--simulated takes no other option" in cli.stderr
+    assert "--simulated cannot be combined with other options" in cli.stderr

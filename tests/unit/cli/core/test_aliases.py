@@ -22,7 +22,7 @@ __all__ = ["api", "cell", "cli"]
         ("vm delete list --yes", "DELETE vms/list"),
         ("vm show delete", "GET vms/delete"),
         ("-- vm -- snapshot create create delete", "POST vms/create/snapshots"),
-        ("placement-rule create dmz true", "POST placement-rules"),
+        ("placement-rule create dmz true --message no", "POST placement-rules"),
     ],
 )
 def test_an_alias_runs_its_command(cli: Cli, api: FakeApi, line: str, sent: str) -> None:

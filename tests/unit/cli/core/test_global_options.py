@@ -48,8 +48,8 @@ def test_every_option_with_one_value_refuses_a_second(cli: Cli, api: FakeApi) ->
         ("--context a vm ls --context b", "--context is both 'a' and 'b'"),
         ("vm ls -oname --output table", "--output is given 2 times"),
         ("logout --at-provider --only-here", "--at-provider/--only-here is given 2 times"),
-        ("vm ls --all-tenants --tenant a", "exclude each other"),
-        ("--tenant a vm show web-1 --all-tenants", "exclude each other"),
+        ("vm ls --all-tenants --tenant a", "are mutually exclusive"),
+        ("--tenant a vm show web-1 --all-tenants", "are mutually exclusive"),
         ("vm ls --tenant=", "needs the name of a tenant"),
     ],
 )

@@ -61,10 +61,10 @@ def test_text_of_others_moves_no_cursor() -> None:
     ("state", "colour"),
     [
         ("Running, moving", "green"),
-        ("Running, node silent", "yellow"),
+        ("Running, node unreachable", "yellow"),
         ("Running, moving, node off", "yellow"),
-        ("ready, libvirt silent", "yellow"),
-        ("silent, cordoned", "red"),
+        ("ready, libvirt unreachable", "yellow"),
+        ("unreachable, cordoned", "red"),
     ],
 )
 def test_state_in_doubt_is_not_green(state: str, colour: str) -> None:

@@ -105,10 +105,15 @@ def test_a_log_gets_a_plain_line_for_each_tenth() -> None:
 
 
 def test_the_progress_of_an_earlier_step_is_not_shown(cli: Cli, api: FakeApi) -> None:
-    clone = {"kind": "vm.clone", "progress": {"percent": 97, "as_of": "2026-11-20T11:59:10Z"}}
-    copied = [{"name": "copy", "state": "done", "at": "2026-11-20T11:59:11Z"}]
-    states = an_operation(phase="copy", **clone), an_operation(phase="run", steps=copied, **clone)
+    fields = {"kind": "vm.restore", "progress": {"percent": 97, "as_of": "2026-11-20T11:59:10Z"}}
+    fetched = [{"name": "fetch", "state": "done", "at": "2026-11-20T11:59:11Z"}]
+    states = [an_operation(phase=phase, **fields) for phase in ("fetch", "run")]
+    states.append(an_operation(phase="follow", steps=fetched, **fields))
     api.on("GET", "operations/op-1", *states, an_operation("succeeded", ""))
 
     assert cli.run("op", "wait", "op-1") == 0
-    assert cli.stderr == "op-1: copying disks, 97%\nop-1: starting the guest\n"
+    assert cli.stderr.splitlines() == [
+        "op-1: restoring disks, 97%",
+        "op-1: starting the guest",
+        "op-1: copying the remaining data",
+    ]

@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from controlplane.cli.core import name_lookup
 from controlplane.cli.core.suggestions import nearest_names
 from tests.worlds.cli.fake_api import (
     Cli,
@@ -21,6 +22,12 @@ __all__ = ["api", "cell", "cli"]
 
 
 MISSING = problem(404, "not_found", "there is no VM 'db1'", request_id="q-9")
+
+
+@pytest.fixture(autouse=True)
+def _no_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(name_lookup, "LIMIT_S", 60)
+    monkeypatch.setattr(name_lookup, "CONNECT_TIMEOUT_S", 60)
 
 
 def test_a_missing_vm_suggests_the_nearest_in_its_tenant(cli: Cli, api: FakeApi) -> None:
@@ -57,7 +64,7 @@ def test_a_field_error_suggests_a_name(cli: Cli, api: FakeApi) -> None:
     api.on("GET", "flavors", listing({"name": "small"}))
 
     assert cli.run("vm", "create", "a", "--flavor", "smal") == 1
-    assert "there is no flavor 'smal'. Did you mean small?" in cli.stderr
+    assert cli.stderr.startswith("error: /flavor: there is no flavor 'smal'. Did you mean small?")
 
 
 def test_an_error_of_a_proxy_shows_its_status(cli: Cli, api: FakeApi) -> None:

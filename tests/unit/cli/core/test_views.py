@@ -56,7 +56,7 @@ def test_nodes_show_what_they_have_and_gave(cli: Cli, api: FakeApi) -> None:
     ]
     assert "2 GiB/4 GiB" in first
     assert "2/4" in first
-    assert "silent, cordoned" in second
+    assert "unreachable, cordoned" in second
 
 
 def test_a_node_is_described(cli: Cli, api: FakeApi) -> None:
@@ -157,7 +157,7 @@ def test_alarms_are_unknown_while_no_member_answers(cli: Cli, api: FakeApi) -> N
     api.on("GET", "cluster", {**CLUSTER, "members": []})
 
     assert cli.run("cluster", "status") == 0
-    assert "unknown: no member answers" in cli.stdout
+    assert "unknown: no member responds" in cli.stdout
 
 
 def test_members_are_listed(cli: Cli, api: FakeApi) -> None:
@@ -189,7 +189,7 @@ def test_the_leader_is_asked_to_step_down(cli: Cli, api: FakeApi) -> None:
     api.on("POST", "cluster/actions/step-down", CLUSTER, refused)
 
     assert cli.run("cluster", "step-down") == 0
-    assert "r1 steps down from term 1.44" in cli.stdout
+    assert "r1 is stepping down from term 1.44" in cli.stdout
     assert cli.run("cluster", "step-down") == 8
 
 
@@ -335,12 +335,12 @@ def test_top_since_a_date_shows_how_the_usage_went(cli: Cli, api: FakeApi) -> No
     head, columns, cpu, memory, *_ = cli.stdout.splitlines()
     assert api.requests[-1].query == {"since": ["1h"]}
     assert head == "web from 2026-11-20T11:00:00Z to 2026-11-20T11:59:59Z, every 0:01:00"
-    assert columns.split() == ["FIGURE", "LEAST", "MEAN", "HIGHEST", "OVER", "TIME"]
+    assert columns.split() == ["METRIC", "MIN", "MEAN", "MAX", "OVER", "TIME"]
     assert cpu.split()[:4] == ["CPU%", "10", "57", "160"]
     assert cpu.endswith("   " + "▂" * 10 + " " * 10 + "█" * 20)
     assert memory.split()[:7] == ["MEMORY", "1", "KiB", "1", "KiB", "1", "KiB"]
     assert cli.run("vm", "top", "web", "--since", "1h") == 0
-    assert cli.stdout == "web has no figures since 2026-11-20T11:00:00Z\n"
+    assert cli.stdout == "web has no metrics since 2026-11-20T11:00:00Z\n"
     assert cli.run("vm", "top", "--since", "1h") == 2
     assert "--since needs the name of a VM" in cli.stderr
 

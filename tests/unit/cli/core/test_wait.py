@@ -17,12 +17,12 @@ DONE = an_operation("succeeded", "")
 
 def test_waiting_again_ends_with_the_operation(cli: Cli, api: FakeApi) -> None:
     progress = {"percent": 41.5, "eta_s": 2.1}
-    api.on("GET", "operations/op-1", an_operation(progress=progress), DONE)
+    api.on("GET", "operations/op-1", an_operation(phase="fetch", progress=progress), DONE)
 
     assert cli.run("op", "wait", "op-1") == 0
 
     assert cli.stdout == "op-1 succeeded\n"
-    assert cli.stderr == "op-1: selecting a node, 41%, 2s left\n"
+    assert cli.stderr == "op-1: restoring disks, 41%, 2s left\n"
 
 
 def test_a_failed_operation_is_told_with_its_problem(cli: Cli, api: FakeApi) -> None:

@@ -40,7 +40,7 @@ def test_a_dry_run_says_what_each_domain_can_do(cli: Cli, api: FakeApi) -> None:
         "Old One cannot be migrated: its NIC is of type network; its disk vdb is of type block",
         "Old One cannot be backed up: its disk vdb is of type block",
         "Old One cannot be deleted: its disk vdb is of type block",
-        "NovaCron changes no size, disks or snapshots of adopted VMs: use virsh for that",
+        "NovaCron cannot change the size, disks or snapshots of adopted VMs: use virsh",
     ]
     assert not api.sent("POST")
 
@@ -110,7 +110,7 @@ def test_a_node_gives_back_what_was_adopted_only(cli: Cli, api: FakeApi) -> None
     api.on("GET", "vms", listing(*vms))
     api.on("POST", "vms/web/actions/release", Reply(DONE, 202))
     assert cli.run("node", "release", "n1", "--yes") == 0
-    assert cli.stdout == "web released; its domain is libvirt's own\n"
+    assert cli.stdout == "web released as a plain libvirt domain\n"
 
 
 def test_a_dry_run_of_a_release_lists_what_changes(cli: Cli, api: FakeApi) -> None:

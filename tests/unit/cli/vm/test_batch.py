@@ -35,7 +35,7 @@ def test_several_vms_are_one_request(cli: Cli, api: FakeApi) -> None:
     assert cli.run("vm", "stop", "a", "x", "b", "a") == 9
 
     assert cli.stdout == "a stopped\nb stopped\n"
-    assert "x: error: Not found (not_found, status 404)" in cli.stderr
+    assert "x:   code: not_found" in cli.stderr
     assert "error: 1 of 3 failed" in cli.stderr
     (request,) = api.sent("POST")
     assert request.json() == {"action": "stop", "vms": ["a", "x", "b"]}
@@ -71,7 +71,7 @@ def test_batch_with_retryable_refusals_is_sent_again_with_the_same_key(
 
     first, second = api.sent("POST")
     assert first.headers["idempotency-key"] == second.headers["idempotency-key"]
-    assert "1 of 2 wait: the cluster has no leader; trying again" in cli.stderr
+    assert "1 of 2 are waiting: the cluster has no leader; retrying" in cli.stderr
 
 
 def test_more_vms_than_a_batch_holds_are_several(cli: Cli, api: FakeApi) -> None:
@@ -121,7 +121,7 @@ def test_several_vms_get_labels(cli: Cli, api: FakeApi) -> None:
     assert cli.run("vm", "label", "a", "x", "b", "tier=gold", "old-") == 9
 
     assert cli.stdout == "a: tier=gold\nb: tier=gold\n"
-    assert "x: error: Not found" in cli.stderr
+    assert "x: error: there is no VM 'x'" in cli.stderr
     order = {"action": "label", "labels": {"tier": "gold", "old": None}, "vms": ["a", "x", "b"]}
     assert api.sent("POST")[0].json() == order
     assert cli.run("vm", "label", "tier=gold") == 2

@@ -25,7 +25,7 @@ def with_disks(vm_id: str, name: str, **pools: str) -> dict[str, Any]:
 def test_disk_is_moved_with_its_limit(cli: Cli, api: FakeApi) -> None:
     api.on("POST", "vms/web-1/disks/root/actions/move", DONE)
     assert cli.run("vm", "move-disk", "web-1", "root", "--pool", "fast", "--mib-per-s", "50") == 0
-    assert cli.stdout == "web-1 has disk root in pool fast\n"
+    assert cli.stdout == "web-1 now has disk root in pool fast\n"
     assert api.sent("POST")[0].json() == {"pool": "fast", "mib_per_s": 50}
 
 

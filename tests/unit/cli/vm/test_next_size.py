@@ -30,7 +30,7 @@ def test_set_asks_for_a_next_size_and_takes_it_back(cli: Cli, api: FakeApi) -> N
     [
         (("--next-start",), "needs a size"),
         (("--flavor", "large"), "add --next-start"),
-        (("--vcpus", "2", "--next-start", "--no-next-size"), "exclude each other"),
+        (("--vcpus", "2", "--next-start", "--no-next-size"), "are mutually exclusive"),
     ],
 )
 def test_set_refuses_options_that_make_no_size(
@@ -62,5 +62,5 @@ def test_show_says_why_a_size_still_waits(cli: Cli, api: FakeApi) -> None:
     assert "Next size" not in cli.stdout
     api.on("GET", "vms/web-1", a_vm() | {"next_size": NEXT | {"postponed": "no_room"}})
     assert cli.run("vm", "show", "web-1") == 0
-    assert "2 vCPUs, 4 GiB (flavor large), from its next start on" in cli.stdout
-    assert "its last start kept the old size: there was no room for it" in cli.stdout
+    assert "2 vCPUs, 4 GiB (flavor large), pending until the next start" in cli.stdout
+    assert "its last start kept the old size: there was not enough capacity" in cli.stdout

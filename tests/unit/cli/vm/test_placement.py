@@ -61,7 +61,7 @@ def test_show_has_the_rules(cli: Cli, api: FakeApi) -> None:
     }
     api.on("GET", "vms/web-1", vm)
     assert cli.run("vm", "show", "web-1") == 0
-    assert "zone in (a,b), x by an operator that this release does not know" in cli.stdout
+    assert "zone in (a,b), x with an operator that this release does not know" in cli.stdout
 
 
 def test_taints_are_set_removed_and_listed(cli: Cli, api: FakeApi) -> None:

@@ -118,7 +118,7 @@ def test_create_sends_what_was_given_and_waits(cli: Cli, api: FakeApi) -> None:
         },
     }
     assert api.sent("GET")[0].query == {"wait": ["2"]}
-    assert "vm.create web-1: running, run" in cli.stderr
+    assert "web-1: starting the guest" in cli.stderr
 
 
 def test_a_watchdog_is_asked_for_and_shown(cli: Cli, api: FakeApi) -> None:
@@ -141,7 +141,7 @@ def test_rebalancing_is_kept_away_and_allowed_again(cli: Cli, api: FakeApi) -> N
         assert cli.run("vm", "set", "web-1", option) == 0
         assert api.sent("PATCH")[-1].json() == {"spec": {"migration": {"rebalance": value}}}
     # Release 0.5 does not send the field.
-    for migration, says in (({"rebalance": False}, "leaves it alone"), ({}, "may move it")):
+    for migration, says in (({"rebalance": False}, "excluded"), ({}, "allowed")):
         seen = a_vm()
         seen["spec"]["migration"] = migration
         api.on("GET", "vms/web-1", seen)
@@ -289,7 +289,7 @@ def test_a_dry_run_that_cannot_be_done_says_why(cli: Cli, api: FakeApi) -> None:
     assert "web-1: has 1 GiB, needs 2 GiB" in cli.stderr
     assert cli.run("vm", "start", "a", "b", "--dry-run") == 9
     assert "BLOCKED" in cli.stdout
-    assert "b: error: State conflict" in cli.stderr
+    assert "b: error: is Running" in cli.stderr
 
 
 @pytest.mark.parametrize("command", [("explain",), ("vm", "explain")])
@@ -377,7 +377,7 @@ def test_a_guest_that_did_not_shut_down_is_told_of(cli: Cli, api: FakeApi) -> No
         operation = {**ended, "steps": [{"name": step, "state": "done"} for step in steps]}
         api.on("POST", f"vms/{name}/actions/shutdown", operation)
     assert cli.run("vm", "shutdown", "a", "b") == 0
-    assert cli.stdout == "a shut down\nb did not shut down in time, and was stopped\n"
+    assert cli.stdout == "a shut down\nb did not shut down in time, and was powered off\n"
 
 
 def test_shutdown_sends_its_deadline(cli: Cli, api: FakeApi) -> None:
