@@ -17,7 +17,7 @@ from tests.console.served_world import pin, served_world
 from tests.source_tree import ROOT
 from tests.worlds.integration.demo_process import running_demo
 
-WINDOW: Any = {"width": 1280, "height": 800}
+WINDOW: Any = {"width": 1440, "height": 810}
 # Each picture of the sample cluster: its page, and what is clicked there first.
 PICTURES: dict[str, tuple[str, ...]] = {
     "vms": ("/vms",),

@@ -14,6 +14,7 @@ async def _set_prices(builder: Builder) -> None:
         description="Internal rates",
         first_month=month_of(builder.clock.now().date()),
         backdate=True,
+        address_month="0.50",
         currency="EUR",
         vcpu_hour="0.01",
         memory_gib_hour="0.004",
@@ -23,7 +24,7 @@ async def _set_prices(builder: Builder) -> None:
 
 
 async def _set_budgets(builder: Builder) -> None:
-    for tenant, budget in (("default", "1600"), (ANALYTICS, "1000")):
+    for tenant, budget in (("default", "1600"), (ANALYTICS, "900")):
         await builder.request("PATCH", f"/tenants/{tenant}", {"budget": budget})
 
 

@@ -7,6 +7,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from shared.text.units import MIB
 from standalone.demo.builder import HISTORY_DAYS, Builder, Step
+from standalone.simulated_node import SHARED_POOL
 
 IMAGES = ("debian-13", "ubuntu-2404", "rocky-10")
 # vCPUs, memory in GiB, and root disk in GiB.
@@ -37,7 +38,7 @@ async def _create(builder: Builder) -> None:
         )
     for name, (flavor, image, network, description) in TEMPLATES.items():
         spec = {
-            "disks": [{"name": "root", "source": {"image": image}}],
+            "disks": [{"name": "root", "pool": SHARED_POOL, "source": {"image": image}}],
             "nics": [{"network": network}],
         }
         await builder.post(

@@ -1,4 +1,4 @@
-"""Adds two VLANs for the whole cluster, and an overlay network of one tenant."""
+"""Adds two VLANs for the whole cluster, and an overlay network for each tenant."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ async def _create(builder: Builder) -> None:
             subnet=f"10.0.{vlan}.0/24",
             gateway=f"10.0.{vlan}.1",
         )
+    await builder.post("/networks", name="staging", overlay=True, subnet="10.9.0.0/24")
     await builder.post("/networks", ANALYTICS, name="data", overlay=True, subnet="10.8.0.0/24")
 
 

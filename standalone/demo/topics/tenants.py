@@ -1,4 +1,4 @@
-"""Adds a second tenant besides `default`, with a quota, a member and a service account."""
+"""Adds a second tenant besides `default`, quotas, a member and a service account."""
 
 from __future__ import annotations
 
@@ -11,13 +11,19 @@ MEMBER = "analyst"
 
 
 def steps(password: str) -> tuple[Step, ...]:
-    return (Step(HISTORY_DAYS, partial(_create, password)),)
+    return (Step(HISTORY_DAYS, partial(_create, password)), Step(6, _create_key))
 
 
 async def _create(password: str, builder: Builder) -> None:
     quota = {"vms": 15, "vcpus": 48, "memory_mib": 160 * 1024, "disk_gib": 2000, "networks": 3}
     await builder.post("/tenants", name=ANALYTICS, description="Data and reporting", quota=quota)
+    quota = {"vms": 50, "vcpus": 128, "memory_mib": 320 * 1024, "disk_gib": 4000, "networks": 10}
+    await builder.request("PATCH", "/tenants/default", {"quota": quota})
     await builder.post("/users", name=MEMBER, description="Sample tenant member", password=password)
     await builder.post(f"/users/{MEMBER}/actions/grant", role="operator", tenant=ANALYTICS)
     await builder.post("/service-accounts", name="deploy", description="Deployment pipeline")
     await builder.post("/service-accounts/deploy/actions/grant", role="operator", tenant="default")
+
+
+async def _create_key(builder: Builder) -> None:
+    await builder.post("/api-keys", name="pipeline", service_account="deploy", tenant="default")

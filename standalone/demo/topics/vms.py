@@ -31,10 +31,10 @@ VMS = (
     SampleVm("shop-web-2", "medium", "web", group="shop-web"),
     SampleVm("proxy-1", "small", "web", group="proxy"),
     SampleVm("proxy-2", "small", "web", group="proxy"),
-    SampleVm("dns-1", "micro", "infra", group="dns"),
-    SampleVm("dns-2", "micro", "infra", group="dns"),
+    SampleVm("dns-1", "micro", "dns", group="dns"),
+    SampleVm("dns-2", "micro", "dns", group="dns"),
     SampleVm("erp", "xlarge", "erp"),
-    SampleVm("mail", "medium", "office"),
+    SampleVm("mail", "medium", "mail"),
     SampleVm("files", "medium", "office"),
     SampleVm("wiki", "large", "wiki"),
     SampleVm("ftp-legacy", "small", "ftp"),
@@ -63,6 +63,8 @@ async def _create(vm: SampleVm, builder: Builder) -> None:
     image, network = "debian-13", "office"
     if vm.tenant == ANALYTICS:
         image, network = "ubuntu-2404", "data"
+    elif vm.env == "test":
+        network = "staging"
     elif vm.role == "web":
         network = "dmz"
     elif vm.role in ("db", "erp"):
