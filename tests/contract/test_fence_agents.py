@@ -132,7 +132,7 @@ async def test_a_certificate_of_an_unknown_ca_is_refused(redfish: PowerDevice) -
         plug=redfish.plug,
         user=redfish.user,
     )
-    with pytest.raises(PowerFailed, match="give that CA's certificate"):
+    with pytest.raises(PowerFailed, match="specify that CA's certificate"):
         await FenceAgents(RING).off(node_behind(unknown))
 
 
@@ -171,7 +171,7 @@ async def test_a_machine_that_was_off_before_proves_nothing(
     ipmi: PowerDevice, tmp_path: Path
 ) -> None:
     (tmp_path / "power").write_text("0\n")
-    with pytest.raises(PowerFailed, match="proves nothing"):
+    with pytest.raises(PowerFailed, match="may belong to another machine"):
         await FenceAgents(RING).off(node_behind(ipmi))
 
 
@@ -188,7 +188,7 @@ async def test_an_outlet_that_is_not_there_is_never_off(version: str) -> None:
         agents = FenceAgents(RING)
         said = await agents.status(node_behind(wrong))
         assert list(said.values()) == [False], "which makes it a finding for a connected node"
-        with pytest.raises(PowerFailed, match="proves nothing"):
+        with pytest.raises(PowerFailed, match="may belong to another machine"):
             await agents.off(node_behind(wrong))
         with pytest.raises(PowerFailed, match="check the plug"):
             await agents.off(node_behind(wrong, is_online=True))
@@ -217,5 +217,5 @@ async def test_an_account_that_may_only_read_is_named(redfish: PowerDevice, tmp_
     )
     agents, node = FenceAgents(RING), node_behind(quick)
     await agents.status(node)
-    with pytest.raises(PowerFailed, match="may lack the right to switch the power: check that"):
+    with pytest.raises(PowerFailed, match="may lack permission to control power: check that"):
         await agents.off(node)

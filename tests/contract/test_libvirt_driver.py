@@ -318,7 +318,7 @@ async def test_a_pool_whose_files_are_away_holds_up_only_who_needs_it(
                 return [pool.free_gib > 0 for pool in (await driver.facts()).pools] == [True, False]
 
             await until(is_without_room, "a pool without room")
-            with pytest.raises(PoolSilent, match="'shared' does not answer"):
+            with pytest.raises(PoolSilent, match="'shared' does not respond"):
                 await driver.delete_volume("shared", "vm-1-data.qcow2")
             assert await driver.volumes("default") == ()
         # The waiting caller gets an error; libvirt stops the pool, which is started again.

@@ -60,7 +60,7 @@ async def node(
 
     async def has_given_up() -> bool:
         is_opening = fcntl.fcntl(kernel, fcntl.F_GETLEASE) != fcntl.F_WRLCK
-        return is_opening and "no answer from libvirt" in caplog.text
+        return is_opening and "no response from libvirt" in caplog.text
 
     async with agent_on(libvirtd) as made:
         with pytest.MonkeyPatch.context() as patch:

@@ -211,7 +211,7 @@ async def test_a_node_waits_until_it_is_approved(shared_world: World, tmp_path: 
     token = await token_for(shared_world, needs_approval=True)
     status, said = await node.join(token, [shared_world.replica.api_url])
     assert status == 1
-    assert "an operator has not approved this node yet" in said
+    assert "an administrator has not approved this node yet" in said
     waiting = await node.start_join(token, [shared_world.replica.api_url], 60.0)
     listed = await shared_world.api.get(AdmissionList, "/admissions?limit=500")
     assert [(a.name, a.approved) for a in listed.items if a.name == "patient"] == [

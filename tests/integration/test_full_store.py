@@ -131,7 +131,7 @@ async def test_a_follower_repairs_what_lets_nobody_lead() -> None:
         await until(nobody_leads, "the end of the lease")
         assert (await api.vms()) == ()
         # Without room there is no lease to lead under.
-        await until(lambda: _says(second, "the campaign failed"), "a campaign in vain")
+        await until(lambda: _says(second, "the leader election failed"), "a campaign in vain")
         await remove_filler(world)
         repaired = await api.send("POST", REPAIR)
         assert repaired.status_code == 200, repaired.text

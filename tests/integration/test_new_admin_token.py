@@ -46,7 +46,7 @@ async def test_a_lost_token_is_replaced_without_stopping_anything(tmp_path: Path
             config = ("--config", str(second.config_file))
             code, out, errors = await init(tmp_path, *config, "--token-ttl", "1h")
             assert code == 0, errors
-            assert "may do everything" in errors
+            assert "has full access" in errors
             async with Api(second.api_url, cell, out.strip()) as new:
                 seen = await new.get(ClusterView, "/cluster")
                 assert seen.leader == before
@@ -61,7 +61,7 @@ async def test_a_lost_token_is_replaced_without_stopping_anything(tmp_path: Path
 async def test_without_a_replicas_files_there_is_no_token(tmp_path: Path) -> None:
     for options, reason in (
         (("--config", str(tmp_path / "none.toml")), "none.toml"),
-        (("--dir", str(tmp_path)), "has no replica's certificate"),
+        (("--dir", str(tmp_path)), "has no replica certificate"),
     ):
         code, out, errors = await init(tmp_path, *options)
         assert (code, out) == (1, "")

@@ -122,7 +122,7 @@ async def test_a_deposed_leader_adds_nothing_after_its_successor(nats, monkeypat
         lease.is_lost, seqs = True, new.happen(3)
         await sent(new)
         old.happen(5)
-        await wait_for(lambda: "not sure that it leads" in str(deposed.outage.last))
+        await wait_for(lambda: "cannot confirm that it is the leader" in str(deposed.outage.last))
 
     assert await seqs_in(nats) == seqs
 
@@ -200,7 +200,7 @@ async def test_after_a_restore_the_stream_gets_a_gap_and_goes_on(nats):
     seqs += [2 * ENTRIES_PER_S, *restored.happen()]
     await sent(restored)
     async with world.leader() as original:
-        assert "later events than this cell" in await trouble_of(original)
+        assert "newer events than this cluster" in await trouble_of(original)
 
     assert await seqs_in(nats) == seqs
     assert (await nats.events(STREAM))[-2]["kind"] == GAP
@@ -213,7 +213,7 @@ async def test_a_stream_of_somebody_else_is_left_alone(nats):
     seqs += world.happen(2)
     for other in (SinkWorld(nats, name="other").leader(), world.leader(cell="abcdef")):
         async with other as sender:
-            assert "belongs to another cell or sink" in await trouble_of(sender)
+            assert "belongs to another cluster or sink" in await trouble_of(sender)
     async with nats.streams() as streams:
         await streams.publish(SUBJECT, b"hello")
         async with world.leader() as sender:
@@ -231,7 +231,7 @@ async def test_an_existing_stream_keeps_its_settings_or_is_refused(nats):
         await streams.add_stream(name=STREAM, subjects=["x"], retention=RetentionPolicy.INTEREST)
         async with world.leader() as sender:
             why = await trouble_of(sender)
-        assert all(each in why for each in ("lacks the subject", "retention", "no bound"))
+        assert all(each in why for each in ("lacks the subject", "retention", "no size or age"))
         await streams.delete_stream(STREAM)
         await streams.add_stream(
             name=STREAM, subjects=["x", SUBJECT], max_age=600, max_msg_size=4096
@@ -260,9 +260,9 @@ async def test_a_refused_connection_says_what_to_change(nats):
     untrusting = SinkWorld(nats)
     untrusting.wire = NetworkSinks(AlertSettings(hosts=(nats.origin,)))
     for world, why in (
-        (SinkWorld(nats, "wrong"), "refuses the user novacron or its password"),
-        (SinkWorld(nats, "", user=""), "wants a login"),
-        (SinkWorld(nats, url=f"nats+tcp://{nats.origin}"), "wants TLS"),
+        (SinkWorld(nats, "wrong"), "rejected the credentials of user novacron"),
+        (SinkWorld(nats, "", user=""), "requires authentication"),
+        (SinkWorld(nats, url=f"nats+tcp://{nats.origin}"), "requires TLS"),
         (SinkWorld(nats, max_bytes=2**50), "insufficient storage"),
         (untrusting, "is not trusted"),
     ):
@@ -286,7 +286,7 @@ async def test_a_hanging_server_is_given_up_and_leaves_no_task_or_socket(nats, m
         monkeypatch.setattr(jetstream, "TIME_LIMIT_S", 0.2)
         nats.freeze()
         world.happen(100, text="x" * 4000)
-        assert "has not answered" in await trouble_of(sender)
+        assert "did not respond" in await trouble_of(sender)
         await asyncio.sleep(0.1)  # it is cancelled while it connects again
 
     await wait_for(lambda: len(asyncio.all_tasks()) <= before[0])
@@ -304,7 +304,7 @@ async def test_a_server_that_lacks_something_says_what(tmp_path):
     server.settings = allowing(">")
     with server:
         async with SinkWorld(server, url=f"nats://{server.origin}").leader() as sender:
-            assert "offers no TLS" in await trouble_of(sender)
+            assert "does not offer TLS" in await trouble_of(sender)
         async with SinkWorld(server).leader() as sender:
             assert "has no JetStream" in await trouble_of(sender)
     world, jetstream = SinkWorld(server), f'jetstream {{ store_dir: "{tmp_path}" }}\n'
@@ -313,7 +313,7 @@ async def test_a_server_that_lacks_something_says_what(tmp_path):
     server.settings = jetstream + allowing("$JS.API.STREAM.>")
     with server:
         async with world.leader() as sender:
-            assert "denies the user novacron a subject" in await trouble_of(sender)
+            assert "denies the user novacron access to a subject" in await trouble_of(sender)
     server.settings = jetstream + allowing("$JS.API.STREAM.>", SUBJECT)  # as the docs say
     with server:
         await sent(world)

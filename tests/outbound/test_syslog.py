@@ -124,7 +124,7 @@ async def test_a_connection_is_finished_only_if_the_server_has_read_it(rsyslog, 
         with pytest.raises(NotDelivered, match="has not read"):
             await silent.finish()
     asyncio.get_running_loop().call_later(0.05, rsyslog.kill)
-    with pytest.raises(NotDelivered, match="has ended the connection"):
+    with pytest.raises(NotDelivered, match="closed the connection"):
         await killed.finish()
     silent.close()
 
@@ -188,6 +188,6 @@ async def test_a_test_fails_with_what_to_change(rsyslog):
     assert "may not send to" in await why(rsyslog, rsyslog.url, AlertSettings())
     name = f"logs.example.com:{rsyslog.port}"
     named = (rsyslog, f"syslog://{name}", AlertSettings(hosts=(name,)))
-    assert "means 127.0.0.1" in await why(*named, resolver=lambda _: ["127.0.0.1"])
+    assert "resolves to 127.0.0.1" in await why(*named, resolver=lambda _: ["127.0.0.1"])
     assert "see its log" in await why(rsyslog, f"syslog+tcp://{rsyslog.origin}", allowed)
     assert not rsyslog.lines("test")

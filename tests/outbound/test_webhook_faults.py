@@ -162,7 +162,7 @@ async def _check_reasons(api: Api) -> None:
         assert (delivery.status, why in str(delivery.why)) == (status, True), delivery
         assert not [each for each in ("s3cret", "[alerts]") if each in str(delivery.why)]
     assert (await delivery_in(api, "gone", DeliveryPhase.GONE)).status == 410
-    assert "means 127.0.0.1" in str((await delivery_in(api, "near", DeliveryPhase.DOWN)).why)
+    assert "resolves to 127.0.0.1" in str((await delivery_in(api, "near", DeliveryPhase.DOWN)).why)
 
 
 def _first_minute(receiver: Receiver) -> list[Request]:

@@ -179,7 +179,11 @@ async def test_a_refusal_has_its_status_and_pause(receiver, line, status, header
 
 @pytest.mark.parametrize(
     ("reply", "why"),
-    [(HANG_UP, "without an answer"), (b"s3cret\r\n", "not valid HTTP"), (SILENCE, "not answered")],
+    [
+        (HANG_UP, "without a response"),
+        (b"s3cret\r\n", "not valid HTTP"),
+        (SILENCE, "did not respond"),
+    ],
 )
 async def test_a_message_without_an_answer_has_reached(receiver, line, monkeypatch, reply, why):
     await post(line)
@@ -233,9 +237,9 @@ async def test_a_name_that_leads_to_loopback_gets_no_connection(receiver, addres
     settings = AlertSettings(hosts=(origin,), allow_http=True)
     wire = HttpWebhooks(settings, SystemClock(), lambda name: [address])
     failure = await failure_of(line_to(origin, wire))
-    assert "may not be sent" in str(failure)
+    assert "not allowed for webhooks" in str(failure)
     assert LOOPBACK not in str(failure)
-    with pytest.raises(NotDelivered, match=f"means {address}"):
+    with pytest.raises(NotDelivered, match=f"resolves to {address}"):
         await post(wire.connection(f"http://{origin}", None))
     assert (receiver.connections, failure.is_reached) == (0, False)
 

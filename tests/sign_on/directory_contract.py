@@ -28,7 +28,7 @@ class DirectoryContract:
 
     async def test_a_wrong_password_and_an_unknown_name_get_the_same_answer(self, office):
         wrong, unknown = await office.log_in("ada", "wrong"), await office.log_in("nobody")
-        assert refusal(wrong) == "wrong_password: the name or the password is wrong"
+        assert refusal(wrong) == "wrong_password: the user name or password is incorrect"
         assert refusal(unknown) == refusal(wrong)
         assert (await office.log_in("ada")).status_code == 201
 

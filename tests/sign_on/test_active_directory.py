@@ -67,13 +67,17 @@ async def test_a_name_of_two_accounts_lets_neither_in_as_the_other(ca):
         await office.log_in("margaret", password_of(each)) for each in ("margaret", "guest2")
     ]
     assert [each.status_code for each in answers] == [401, 401]
-    assert any("two accounts" in each.text for each in answers)
+    assert any("two directory accounts" in each.text for each in answers)
     assert await office.groups_of("m.hamilton@example.org", password_of("margaret")) == {"staff"}
 
 
 @pytest.mark.parametrize(
     ("name", "why"),
-    [("disabled", "is disabled"), ("expired", "has expired"), ("fresh", "must change its")],
+    [
+        ("disabled", "is disabled"),
+        ("expired", "has expired"),
+        ("fresh", "requires a password change"),
+    ],
 )
 async def test_an_account_that_cannot_log_in_gets_its_own_answer(office, name, why):
     answer = refusal(await office.log_in(name))

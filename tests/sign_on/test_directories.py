@@ -99,7 +99,7 @@ async def test_a_posix_group_counts_for_a_name_in_upper_case(slapd):
 
 async def test_what_people_write_into_their_own_entry_is_no_group(slapd):
     office = await office_at(slapd, ("ops", "unix"))
-    assert "no groups came with you" in refusal(await office.log_in("selfmade"))
+    assert "the provider sent no groups" in refusal(await office.log_in("selfmade"))
 
 
 async def test_a_rule_with_a_dn_counts_for_no_other_group(slapd):
@@ -112,7 +112,7 @@ async def test_a_rule_with_a_dn_counts_for_no_other_group(slapd):
 async def test_a_rule_with_a_name_counts_for_every_such_group_below_the_base(slapd, office):
     assert await office.groups_of("clubber") == {"ops"}
     narrow = await office_at(slapd, base=GROUPS)
-    assert "no groups came with you" in refusal(await narrow.log_in("clubber"))
+    assert "the provider sent no groups" in refusal(await narrow.log_in("clubber"))
 
 
 async def test_a_password_arrives_unchanged(office):
@@ -130,7 +130,8 @@ async def test_an_empty_password_and_a_name_with_signs_are_not_sent(slapd, offic
 
 
 @pytest.mark.parametrize(
-    ("name", "why"), [("expired", "has a password that has expired"), ("fresh", "must change")]
+    ("name", "why"),
+    [("expired", "has an expired password"), ("fresh", "requires a password change")],
 )
 async def test_the_password_policy_has_its_own_answers(office, name, why):
     for _ in range(5):
@@ -194,7 +195,7 @@ async def test_the_next_server_is_asked_if_one_is_away_or_silent(slapd, silent_u
         without = await office_at(slapd, ldap=[away, silent_url])
         answer = refusal(await without.try_provider())
     assert f"{away} cannot be reached" in answer
-    assert f"{silent_url} has not answered" in answer
+    assert f"{silent_url} did not respond" in answer
     assert not processes_for(silent_url)
 
 
@@ -220,10 +221,10 @@ async def test_a_server_that_is_not_trusted_gets_no_password(slapd, tmp_path, sc
 async def test_a_server_without_tls_gets_no_password(tmp_path):
     with running_slapd(tmp_path, settings="") as slapd:
         office = await office_at(slapd, (), ldap=[slapd.ldap])
-        assert "offers no TLS" in refusal(await office.log_in("ada"))
+        assert "does not offer TLS" in refusal(await office.log_in("ada"))
         # Nor does one that has offered it a moment ago.
         directory = Directory(urls=(slapd.ldap,), base=BASE, person=PERSON)
-        with pytest.raises(ldapsearch.ProviderFailed, match="offers no TLS"):
+        with pytest.raises(ldapsearch.ProviderFailed, match="does not offer TLS"):
             await ldapsearch.bind(directory, slapd.ca, slapd.ldap, "ada", password_of("ada"))
         assert " BIND" not in slapd.log.read_text()
 

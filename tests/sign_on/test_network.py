@@ -42,5 +42,5 @@ async def test_a_redirect_is_not_followed():
 async def test_a_body_that_is_cut_or_too_large_is_refused():
     with pytest.raises(ProviderFailed, match="ended before"):
         await fetched(b"200 OK\r\nContent-Length: 3\r\n\r\n{}")
-    with pytest.raises(ProviderFailed, match="more than 1 MiB"):
+    with pytest.raises(ProviderFailed, match="exceeds 1 MiB"):
         await fetched(b"200 OK\r\n\r\n" + b" " * (ANSWER_BYTES_MAX + 1))

@@ -41,7 +41,7 @@ LARGE_BYTES = 260 * MIB
 SMALL_BYTES = 24 * MIB
 # The guest counts its boots in the first sector of its first disk, and writes nothing else.
 SECTOR_BYTES = 512
-FROM_SEGMENT = re.compile(r"from segment (\d+) on")
+FROM_SEGMENT = re.compile(r"starting at segment (\d+)")
 
 
 @pytest.fixture(scope="module")

@@ -115,7 +115,10 @@ def test_vms_run_elsewhere_once_a_person_says_that_their_node_is_off(cell: LossC
 
     novacron("node", "confirm-off", PLAIN, "--yes")
     _assert_runs_elsewhere(cell, shared)
-    why = "its node n1 is off, and its disk data is only there; it starts when the node returns"
+    why = (
+        "its node n1 is off, and its disk data is only on that node; "
+        "it starts when the node returns"
+    )
     assert why in novacron("vm", "show", local.name)
     assert trial.witness.account().never_ran(local.id, since, trial.witness.now())
     old_node, written = trial.lab.node(PLAIN), protected.blocks.written()
@@ -236,7 +239,7 @@ def test_a_machine_whose_agent_was_stopped_in_order_is_left_alone(
     cell.trial.lab.link.stop(agent_program(LOST))
     wait_silent(cell.trial, LOST)
     time.sleep(SPARED_S)
-    assert "stopped in order" in _hold(cell)
+    assert "stopped cleanly" in _hold(cell)
     cell.trial.lab.node(LOST).start_agent(cell.trial.lab.link)
     cell.trial.settle()
     _assert_untouched(cell, vm, since)
@@ -249,7 +252,7 @@ def test_a_machine_whose_agent_was_killed_is_alive(cell: LossCell, vm: VmView) -
     cell.trial.kill(agent_program(LOST))
     wait_silent(cell.trial, LOST)
     time.sleep(SPARED_S)
-    assert "only its agent is silent" in _hold(cell)
+    assert "only its agent is unreachable" in _hold(cell)
     link.set_restart(agent_program(LOST), True)
     cell.trial.settle()
     _assert_untouched(cell, vm, since)

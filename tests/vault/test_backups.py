@@ -74,7 +74,7 @@ def test_a_new_disk_is_read_as_a_whole_and_a_lost_mark_says_so(
 
     whole = save(vault, order("backup-4", "vda", base="backup-3"), disk, marked=False)
     assert whole.mode is BackupMode.FULL
-    assert whole.why_full == "vda: the node has not marked its changes"
+    assert whole.why_full == "vda: the node has no dirty bitmap for it"
     assert whole.kept_bytes < MIB
 
 
@@ -197,7 +197,7 @@ def test_a_repository_without_its_list_of_backups_keeps_its_data(
 
     problem = vault.until(order("backup-2", "vda", vm=vm), Stage.FAILED).problem
     assert problem is not None
-    assert "has no list of its backups" in problem.detail
+    assert "has no manifest" in problem.detail
     assert segments[0].read_bytes() == content
     vault.call(EndJob(work="backup-2"), Accepted)
 
@@ -232,7 +232,7 @@ def test_deleting_frees_space_and_leaves_the_others(
     request = order("backup-8", "vda")
     vault.until(request, Stage.WAITING)
     deletion = DeleteBackups(target=TARGET, vm=VM, backups=("backup-1", "backup-0"))
-    with pytest.raises(Unavailable, match="is being made"):
+    with pytest.raises(Unavailable, match="is in progress"):
         vault.call(deletion, BackupsDeleted)
     vault.call(EndJob(work="backup-8"), Accepted)
 

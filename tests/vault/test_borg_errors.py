@@ -61,7 +61,7 @@ def test_no_error_of_borg_is_unknown(found: dict[str, tuple[str, str]]) -> None:
         ("StorageQuotaExceeded", "disk_full", "has reached its quota"),
         ("InsufficientFreeSpaceError", "disk_full", "is full"),
         ("LockTimeout", "unavailable", "ClientAliveInterval"),
-        ("PermissionError", "unavailable", "the user there may not use"),
+        ("PermissionError", "unavailable", "the remote user cannot access"),
         ("PathNotAllowed", "unfit_place", "add --restrict-to-path /srv/borg/main"),
     ],
 )

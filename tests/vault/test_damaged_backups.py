@@ -109,7 +109,7 @@ def test_extract_goes_on_only_on_demand(directory: Path, disk: Path) -> None:
     assert not out.exists()
 
     done = subprocess.run((*command, "--allow-damaged"), cwd=ROOT, capture_output=True, check=True)
-    assert b"disk vda is damaged: 1 parts of it are zeros" in done.stderr
+    assert b"disk vda is damaged: 1 parts were replaced with zeros" in done.stderr
     saved, noise = out.read_bytes(), (directory / "noise").read_bytes()
     assert saved[LOST_MIB * MIB : (LOST_MIB + 1) * MIB] == bytes(MIB)
     assert saved[2 * MIB : 4 * MIB] == noise[2 * MIB :]
@@ -132,7 +132,7 @@ def test_a_backup_is_good_only_if_no_other_one_has_to_stay(
 ) -> None:
     problem = check(vault, "verify-2").problem
     assert problem is not None
-    assert "vda.raw has parts that only later backups keep" in problem.detail
+    assert "vda.raw has parts that were lost and now exist only in later backups" in problem.detail
 
     repair(directory, directory / "backups" / VM)
     assert check(vault, "verify-6").stage is Stage.DONE

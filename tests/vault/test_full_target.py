@@ -93,5 +93,5 @@ def test_a_fault_says_how_much_room_a_deletion_lacks(
             filler.write(bytes(4096))
             filler.flush()
     deletion = DeleteBackups(target=TARGET, vm=VM, backups=("backup-1",))
-    with pytest.raises(DiskFull, match=r"too full to delete backups: free 4\.\d+ MB more beside"):
+    with pytest.raises(DiskFull, match=r"too full to delete backups: free 4\.\d+ MB more on its"):
         vault.call(deletion, BackupsDeleted)

@@ -229,7 +229,7 @@ def test_last_copy_fails_with_its_cause(
     request = order(place, fault, 1, at_rest=True)
     if fault == "runs":
         node.change(100, running=True)
-        assert "is not off for certain" in failure(vault, request)
+        assert "is not confirmed off" in failure(vault, request)
     elif fault == "added":
         node.add_vm(100, "web", {"scsi0": disk, "scsi1": make_disk(disk.with_stem("new"), 1)})
         assert "has the disks scsi0, scsi1 now" in failure(vault, request)
@@ -262,7 +262,7 @@ def test_part_with_a_wrong_checksum_is_refused(
 ) -> None:
     request = order(place, "lie", 1)
     stall(vault, host, request, rest="tr a b").touch()
-    assert "does not have its checksum" in failure(vault, request)
+    assert "has the wrong checksum" in failure(vault, request)
 
 
 @pytest.mark.long
@@ -339,7 +339,7 @@ def test_copies_are_backups_to_adoption_and_recovery(
     words = (sys.executable, "-m", "vault", "extract", url, whole.vm, "--passphrase-file", secret)
     words += ("--output", directory / "kept.raw")
     refused = subprocess.run(words, cwd=ROOT, capture_output=True, text=True, check=False)
-    assert "was copied while its guest ran" in refused.stderr
+    assert "was copied while the guest was running" in refused.stderr
     subprocess.run((*words, "--allow-many-moments"), cwd=ROOT, check=True)
     assert (directory / "kept.raw").stat().st_size == DISK_MIB * MIB
 

@@ -199,7 +199,7 @@ def test_failed_logins_name_their_remedy(
     host.authorized_keys.unlink()
     with pytest.raises(SourceFailed) as refusal:
         ask(vault, ListVms(place=place), VmsFound)
-    assert str(refusal.value).endswith(f"authorized_keys there: {line}")
+    assert str(refusal.value).endswith(f"authorized_keys on that host: {line}")
 
 
 @pytest.mark.long
@@ -218,7 +218,7 @@ def test_slow_request_is_joined_and_carried_out_once(
     node.change(100, running=False)
     node.hold("qm start")
     release = ReleaseGuest(place=place, key=KEY, decided=(1, 1), start=True)
-    with pytest.raises(Unavailable, match="ask again"):
+    with pytest.raises(Unavailable, match=r"still waiting for .*: retry"):
         vault.call(release, GuestsSeen)
     node.hold()
 

@@ -118,4 +118,4 @@ def test_work_that_hangs_holds_up_no_other(monkeypatch: pytest.MonkeyPatch) -> N
     ended.set()
 
     assert results.pop("good") is True
-    assert all("may hang" in str(each) for each in results.values())
+    assert all("may be unresponsive" in str(each) for each in results.values())

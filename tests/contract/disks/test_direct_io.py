@@ -105,7 +105,7 @@ async def test_disks_overlays_volumes_and_copies_bypass_the_page_cache(
     await driver.disks.change_cd(NAME, 1, 0, None)
     assert node.direct_files(NAME) == {ROOT, ROOT_1, DATA.files[0]}
 
-    with pytest.raises(HypervisorError, match="stop the VM, and move the disk then"):
+    with pytest.raises(HypervisorError, match="stop the VM, then move the disk"):
         await move_disk(driver, PoolFile(pool=OTHER_POOL, name=ROOT_2))
     assert await power_of(driver) is ObservedPower.RUNNING
 

@@ -81,7 +81,7 @@ async def usable_pools(driver: LibvirtDriver) -> list[str]:
     return usable
 
 
-@pytest.mark.parametrize(("mode", "cause"), [(0o755, "Permission denied"), (0o777, "to nobody")])
+@pytest.mark.parametrize(("mode", "cause"), [(0o755, "Permission denied"), (0o777, "user nobody")])
 async def test_a_pool_with_root_squash_is_unusable_until_it_is_exported_without(
     driver: LibvirtDriver, export: Export, mode: int, cause: str
 ) -> None:

@@ -137,7 +137,7 @@ async def test_overlay_nic_is_in_the_switch_while_its_guest_runs(world: OvnWorld
 async def test_guest_starts_and_stays_without_ovn_controller(world: OvnWorld) -> None:
     world.kill(CONTROLLER)
     ovn = await state_of(world.driver)
-    assert (ovn.fault, ovn.switch_down) == ("ovn-controller does not run", False)
+    assert (ovn.fault, ovn.switch_down) == ("ovn-controller is not running", False)
     await start(world.driver, guest(1))
     assert world.plugged() == {ovn_port(1).port}
 
@@ -150,7 +150,7 @@ async def test_dead_switch_refuses_only_the_start_of_overlay_guests(
     await start(driver, leaving)
     world.kill(daemon)
     ovn = await state_of(driver)
-    assert (ovn.fault, ovn.switch_down) == (f"{daemon} does not run", True)
+    assert (ovn.fault, ovn.switch_down) == (f"{daemon} is not running", True)
     with pytest.raises(SwitchUnavailable):
         await start(driver, coming)
     await start(driver, guest(3, bridge="br0" if isinstance(driver, SimulatedDriver) else BRIDGE))

@@ -174,7 +174,7 @@ async def test_service_breaks_when_a_program_runs_and_does_not_answer(
         northd.suspend()
 
         await asyncio.wait_for(changed.wait(), LIMIT_S)
-        with pytest.raises(Unavailable, match="ovn-northd did not answer within 2 s"):
+        with pytest.raises(Unavailable, match="ovn-northd did not respond within 2 s"):
             central.check()
 
 
@@ -240,7 +240,7 @@ async def test_port_in_use_is_named(ovn: RealWorld) -> None:
     port = ovn.settings["r1"].nodes_port
     with (
         socket.create_server((ovn.address, port)),
-        pytest.raises(Unavailable, match=f"another program listens at 127.0.0.1:{port}"),
+        pytest.raises(Unavailable, match=f"another program is listening on 127.0.0.1:{port}"),
     ):
         async with ovn.replicas["r1"].serve(wiring(), {}, lambda: None):
             pass

@@ -33,7 +33,7 @@ def environ_of(world: World) -> dict[str, str]:
 
 def use_terminal(environ: dict[str, str]) -> None:
     with TerminalProcess((*NOVACRON, "vm", "console", "web"), environ) as terminal:
-        terminal.shows(b"Ctrl-] leaves")
+        terminal.shows(b"Ctrl-] exits")
         terminal.shows(b"count ")
         # Ctrl-C is the guest's.
         terminal.type(b"hello\x03\r")
@@ -53,7 +53,7 @@ async def test_a_guest_that_ends_ends_its_console(world: World) -> None:
         with TerminalProcess(command, environ_of(world)) as terminal:
             await asyncio.to_thread(terminal.shows, b"count ")
             await world.api.done(await world.api.act("web", "stop"))
-            await asyncio.to_thread(terminal.shows, b"the guest has ended")
+            await asyncio.to_thread(terminal.shows, b"the guest has stopped")
             assert await asyncio.to_thread(terminal.ends) == 0
 
 

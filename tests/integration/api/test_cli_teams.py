@@ -55,7 +55,7 @@ def test_team_is_set_up_and_works_from_the_command_line(
     ada.sees("logout")
     assert ada.does("whoami") == 5
     assert "api_key.delete" in root.sees("--all-tenants", "audit", "ls", "--limit", "5")
-    assert "none is changed or missing" in root.sees("audit", "verify")
+    assert "none modified or missing" in root.sees("audit", "verify")
     root.sees("--all-tenants", "audit", "export", str(tmp_path / "audit.jsonl"))
     audited = (tmp_path / "audit.jsonl").read_text()
     assert "user.create" in audited

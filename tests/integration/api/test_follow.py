@@ -72,4 +72,4 @@ async def test_a_kill_and_a_stop_leave_no_gap_and_no_repetition(world: World) ->
     assert await following == 0
     assert len(expected) >= 9
     assert screen.seqs() == expected
-    assert "trying again" in screen.errors.getvalue()
+    assert "retrying" in screen.errors.getvalue()

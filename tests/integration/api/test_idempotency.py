@@ -108,7 +108,7 @@ async def test_a_key_and_a_join_token_outlive_a_change_of_release(tmp_path: Path
                     assert len(tokens.json()["items"]) == turn
                     await api.send("POST", f"{BASE}/join-tokens", {})
                 await asyncio.to_thread(replica.terminate)
-            assert "set aside" not in replica.log_text()
+            assert " aside" not in replica.log_text()
             assert "Traceback" not in replica.log_text()
 
 

@@ -144,7 +144,7 @@ async def test_a_replica_leads_what_etcd_of_an_older_release_has(stored, release
                 await (check_objects if level >= STORAGE_LEVEL else check_library)(api, release)
                 if (stored / "ovn").exists():
                     await check_ovn(replica)
-        assert "set aside" not in replica.log_text()
+        assert " aside" not in replica.log_text()
         assert "Traceback" not in replica.log_text()
 
 
@@ -170,7 +170,7 @@ async def check_ovn(replica) -> None:
         return "OVN's databases: serving" in replica.log_text()
 
     await until(serves, "OVN's databases")
-    assert "south database begins empty" not in replica.log_text()
+    assert "southbound database starts empty" not in replica.log_text()
 
 
 async def fill(endpoints, records) -> None:

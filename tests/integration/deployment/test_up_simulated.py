@@ -46,7 +46,7 @@ def test_a_user_without_anything_has_a_cluster_until_ctrl_c(tmp_path: Path) -> N
             assert cluster.stdout is not None
             assert "3 simulated nodes" in cluster.stdout.readline()
             assert any("novacron vm create" in line for line in iter(cluster.stdout.readline, ""))
-            assert any("In a browser" in line for line in iter(cluster.stdout.readline, ""))
+            assert any("Web console" in line for line in iter(cluster.stdout.readline, ""))
             check_link(cluster.stdout.readline().strip(), config)
             assert set(novacron("node", "ls", "-o", "name").split()) == {"n1", "n2", "n3"}
             novacron("doctor")

@@ -41,7 +41,7 @@ def test_a_deaf_node_is_told_from_a_dead_one_also_by_a_new_leader() -> None:
         stop = await act_on_vm(context, ADMIN, "web-1", VmAction.STOP)
         waiting: OperationView = await bench.ended(stop, 10)
         assert waiting.state is OperationState.RUNNING
-        assert f"libvirt on node {home} has not answered since" in waiting.waits
+        assert f"libvirt on node {home} has not responded since" in waiting.waits
         libvirtd.come_back()
         ended = await bench.ended(stop)
         assert (ended.state, ended.waits) == (OperationState.SUCCEEDED, "")

@@ -42,7 +42,7 @@ def test_a_vm_with_a_local_disk_waits_for_its_node_and_keeps_its_disk() -> None:
         await asyncio.sleep(60)
         placed = condition(bench.judge.replay.vms[vm_id], PLACED)
         assert placed is not None
-        assert "its disk root is only there" in placed.message
+        assert "its disk root is only on that node" in placed.message
         old.boot()
         await bench.settled()
         assert bench.places()["web-1"] == old.name
@@ -113,7 +113,7 @@ def test_a_node_that_was_said_to_be_off_by_mistake_raises_an_alarm(pool: str) ->
         assert len(runners) == 1
         assert (runners[0] is old) == (pool == "default")
         view = await get_node(bench.cluster.context(), ADMIN, old.name)
-        assert "another machine may have been switched off" in view.cordon_reason
+        assert "another machine may have been powered off" in view.cordon_reason
 
     run(story)
 

@@ -46,7 +46,9 @@ def test_a_migration_is_followed_over_a_change_of_leaders() -> None:
     found = [r for r in lines.records if r.__dict__.get("trace") == TRACE]
     assert {r.__dict__["operation"] for r in found} == {ended.id}
     assert {r.__dict__["vm"] for r in found} == {ended.target}
-    assert [m for m in lines.about(trace=TRACE) if "migrating to" in m or "can arrive" in m]
+    assert [
+        m for m in lines.about(trace=TRACE) if "migrating to" in m or "ready for migration" in m
+    ]
     processes = {str(r.__dict__["process"]).partition(".")[0] for r in found}
     assert {"node-1", "node-2"} < processes
     assert len(processes) == 4, "both leaders and both agents"

@@ -347,7 +347,7 @@ async def test_way_back_says_why_it_waits_after_the_guest_here_has_ended(it: Imp
     back = await it.begin_back()
     await asyncio.sleep(30)
 
-    assert "may still carry out a start" in "".join(it.judge.replay.operations[back.id].notes)
+    assert "may still retry a failed start" in "".join(it.judge.replay.operations[back.id].notes)
     assert not it.old.runs
 
 

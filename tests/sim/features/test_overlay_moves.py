@@ -92,7 +92,9 @@ def test_migration_waits_for_a_destination_that_does_not_follow(
         bench.third.ovn.deafen()
         async with bench.talking(SILENCE_S):
             operation = await bench.move()
-            await until_logged(caplog, "waits: the destination does not take in changes")
+            await until_logged(
+                caplog, "waits: the destination does not apply overlay network changes"
+            )
             assert not bench.third.state.domains
 
             bench.third.ovn.mend()
@@ -142,7 +144,7 @@ def test_migration_waits_while_the_databases_do_not_start(caplog: pytest.LogCapt
         bench.leader.ovn.kill()
         async with bench.talking(SILENCE_S):
             operation = await bench.move()
-            await until_logged(caplog, "their databases do not start")
+            await until_logged(caplog, "the OVN databases fail to start")
             bench.leader.ovn.fault = ""
             assert (await bench.ended(operation, 20)).state is OperationState.SUCCEEDED
 

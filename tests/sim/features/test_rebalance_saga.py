@@ -86,7 +86,7 @@ def test_owner_stops_a_vm_that_waits_and_cancels_the_one_that_moves() -> None:
         ended = await running.ended()
         assert (ended.state, states(ended)) == (OperationState.SUCCEEDED, [DROPPED, DROPPED, DONE])
         assert "cancelled by" in ended.moves[0].outcome
-        assert ended.notes == ("1 of 3 moves were made: 2 dropped, 0 failed",)
+        assert ended.notes == ("1 of 3 moves completed: 2 dropped, 0 failed",)
 
     run(story)
 
@@ -159,7 +159,7 @@ def test_migration_that_hangs_on_a_silent_node_holds_up_nothing() -> None:
         assert ended.state is OperationState.SUCCEEDED
         outcomes = {(move.source_name == hangs, move.state) for move in ended.moves}
         assert outcomes == {(True, DROPPED), (False, DONE)}
-        assert "ends by itself" in ended.moves[0].outcome
+        assert "is left to finish" in ended.moves[0].outcome
         bench.cluster.nodes[hangs].start_agent()
         await bench.settled()
 

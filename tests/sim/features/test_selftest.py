@@ -118,7 +118,7 @@ def test_checks_without_a_vault_or_a_neighbour_are_skipped_with_the_reason() -> 
         assert report.state is OperationState.SUCCEEDED
         assert in_state(report, CheckState.SKIPPED) == {
             "backup": "the cluster has no backup target",
-            "migrate": "no other node that takes VMs has the pool",
+            "migrate": "no other node that accepts VMs has the pool",
             "restore": "the cluster has no backup target",
         }
         assert {check.detail for check in report.cases[1].checks} == {"the node is cordoned"}

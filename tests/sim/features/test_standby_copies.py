@@ -98,7 +98,7 @@ def test_copy_is_whole_after_the_guest_was_killed_and_after_a_revert() -> None:
         await bench.succeeds(act_on_vm(context, ADMIN, "web-1", VmAction.STOP))
         await bench.next_copy()
         await bench.succeeds(revert_vm(context, ADMIN, "web-1", "s"))
-        assert "other data" in (await bench.next_copy()).why_whole
+        assert "contents were replaced" in (await bench.next_copy()).why_whole
 
     run(story)
 
@@ -198,7 +198,7 @@ def test_standby_takes_room_that_no_vm_gets_and_says_when_it_finds_none() -> Non
         await bench.create_on(bench.keeper.name, "other", ("default",), bench.vm.spec.power)
         grown = GrowOrder(size_gib=int(pool.capacity_gib))
         await bench.succeeds(grow_disk(context, ADMIN, "web-1", "root", grown))
-        await bench.until(lambda: bool(bench.series and "has room" in bench.series.problem))
+        await bench.until(lambda: bool(bench.series and "has space" in bench.series.problem))
 
     run(story, nodes=2)
 
@@ -252,7 +252,7 @@ def test_deletion_removes_the_copies_also_from_a_node_that_was_away(deleted: str
         if deleted == "VM":
             bench.cluster.observe(DeleteAsked(bench.vm_id))
             ended = await bench.succeeds(delete_vm(context, ADMIN, "web-1"))
-            assert "the copies of its standby are deleted with it" in ended.notes
+            assert "its standby copies are deleted with it" in ended.notes
         else:
             await delete_item(context, ADMIN, STANDBYS, "shops")
         await asyncio.sleep(60)

@@ -64,7 +64,7 @@ def test_no_vm_starts_from_a_copy_while_a_restore_cannot_locate_it() -> None:
         await asyncio.sleep(60)
         await confirm(bench, old)
         await disaster.until_recovered()
-        with pytest.raises(StateConflict, match="since the cluster was restored"):
+        with pytest.raises(StateConflict, match="after the cluster restore"):
             await bench.start_from()
         assert bench.files_of_standbys() == files
 
@@ -136,7 +136,7 @@ def test_node_is_not_removed_with_the_copies_of_a_vm_whose_own_node_is_away() ->
         await bench.protect()
         keeper, context = bench.keeper, bench.cluster.context()
         old = await bench.lose_node()
-        with pytest.raises(StateConflict, match="may be all that is left"):
+        with pytest.raises(StateConflict, match="may be the only remaining data"):
             await remove_node(context, ADMIN, keeper.name)
         old.boot()
         await bench.settled()

@@ -133,7 +133,7 @@ def test_no_vm_starts_from_a_copy_while_its_node_is_only_silent() -> None:
         old = bench.node
         old.lose_power()
         await until_silent(bench, old)
-        with pytest.raises(StateConflict, match="not proven off"):
+        with pytest.raises(StateConflict, match="not confirmed off"):
             await bench.start_from()
         await asyncio.sleep(300)
         assert bench.node is old
@@ -149,7 +149,7 @@ def test_vm_waits_when_its_copy_is_too_old_at_the_proof() -> None:
         await asyncio.sleep(INTERVALS_MAX * EVERY_S + 1)
         await confirm(bench, old)
         await asyncio.sleep(60)
-        assert "older than 4 intervals" in why_it_waits(bench)
+        assert "older than 4 replication intervals" in why_it_waits(bench)
 
     run(story)
 

@@ -47,7 +47,7 @@ def test_refused_start_is_no_crash_and_follows_the_switch_at_once(restart: bool)
         assert (status.fault.code, status.generation) == (SwitchUnavailable.code, 2)
         assert (status.crashes, status.failed_on, bench.record(bench.first).faults) == (0, (), ())
         assert placed is not None
-        assert "ovs-vswitchd does not run" in placed.message
+        assert "ovs-vswitchd is not running" in placed.message
         await bench.add_vm("plain", bench.first, nics=(NicSpec(network="lan"),))
 
         bench.first.ovn.mend()

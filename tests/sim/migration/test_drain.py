@@ -150,7 +150,7 @@ def test_a_drain_tells_which_node_it_waits_for_and_goes_on_once_it_is_back() -> 
         await bench.until(lambda: bench.on_the_move() == ["web-1"], look_s=0.01)
         bench.cluster.nodes[away].lose_power()
         await drain.until(lambda journal: bool(journal.left))
-        waits = f"its migration waits for node {away}, which is not connected"
+        waits = f"its migration is waiting for node {away}, which is not connected"
         assert await drain.left() == {"web-1": waits}
         bench.cluster.nodes[away].boot()
         assert (await drain.ended()).state is OperationState.SUCCEEDED

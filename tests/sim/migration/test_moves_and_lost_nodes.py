@@ -148,7 +148,7 @@ def test_a_vm_waits_for_the_lost_node_that_has_its_newest_data_and_says_so() -> 
         await bench.until(lambda: condition(vm_of(bench), LOCATED) is not None)
         noted = condition(vm_of(bench), LOCATED)
         assert noted is not None
-        assert f"switch {lost} on again" in noted.message
+        assert f"power {lost} on again" in noted.message
         (operation,) = bench.judge.replay.operations.values()
         assert operation.notes == (noted.message,)
         await asyncio.sleep(60)

@@ -102,7 +102,7 @@ class Imports:
 
     def _end_watch(self, old: OldMachine) -> None:
         operation = self.witness.operation_of(old)
-        if operation is not None and any("still runs" in note for note in operation.notes):
+        if operation is not None and any("is still running" in note for note in operation.notes):
             is_seen = self.witness.imports[old.found.key].was_running and not old.by_person
             old.stop() if is_seen else old.stop_by_hand()
 

@@ -33,11 +33,11 @@ def test_vm_comes_over_with_every_block_and_goes_back(cell: ImportCell, tmp_path
     novacron, blocks = cell.novacron, OldBlocks(cell)
     old = cell.old.define(WEB, make_boot_disk(tmp_path / "disk"))
     blocks.start(old)
-    assert "say which network" in novacron("import", "source", "vms", "old")
+    assert "map the source network" in novacron("import", "source", "vms", "old")
     cell.copy()
     copy = cell.shown().copy
     assert copy is not None
-    with pytest.raises(LabError, match="do not fit together"):
+    with pytest.raises(LabError, match="is not crash-consistent"):
         novacron("backup", "restore", copy.id, "--name", "early")
     blocks.wait_for_more()
 
@@ -52,7 +52,7 @@ def test_vm_comes_over_with_every_block_and_goes_back(cell: ImportCell, tmp_path
 
     blocks.check(old)
     assert not cell.old.is_locked(WEB)
-    with pytest.raises(LabError, match="old guest has taken over"):
+    with pytest.raises(LabError, match="rolled back to the source VM"):
         novacron("vm", "start", WEB)
     assert not cell.both.is_set()
 

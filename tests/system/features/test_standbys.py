@@ -66,7 +66,7 @@ def test_vm_with_snapshots_outlives_both_nodes_and_gets_its_minutes_back(cell: L
     time.sleep(3)  # a transfer may be under way
     older = vm.view().copies[1]
     in_older = vm.count_of(older)
-    with pytest.raises(LabError, match="not proven off"):
+    with pytest.raises(LabError, match="not confirmed off"):
         novacron("standby", "start", NAME)
 
     first = vm.lose_node()

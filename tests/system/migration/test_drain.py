@@ -30,7 +30,7 @@ KINDS = {"bare": "", "local": "default", "shared": "shared"}
 VMS = {f"{kind}-{n}": pool for n in (1, 2) for kind, pool in KINDS.items()}
 INTERRUPTED = 130
 WAIT_AGAIN = re.compile(r"^ *wait again: novacron op wait (op-\w+)$", re.MULTILINE)
-UNDO = re.compile(r"^ *undo it: *novacron op cancel (op-\w+)$", re.MULTILINE)
+UNDO = re.compile(r"^ *cancel it: *novacron op cancel (op-\w+)$", re.MULTILINE)
 
 
 @pytest.fixture(scope="module")
@@ -95,7 +95,7 @@ def _interrupted_drain(cell: MigrationCell, node: str) -> str:
     )
     assert drain.stdout is not None
     try:
-        while not (line := drain.stdout.readline()).startswith(f"node.drain {node}: "):
+        while not (line := drain.stdout.readline()).startswith(f"{node}: "):
             assert line, "the drain has ended without a word"
         wait_until(
             lambda: any(
