@@ -23,7 +23,7 @@ WEEK_S, DAY_S = 7 * 86400.0, 86400.0
 
 def build() -> Dashboard:
     """Return the dashboard."""
-    rows = {"Now": _now(), "API and scheduler": _api(), "etcd": _store()}
+    rows = {"Status": _now(), "API and scheduler": _api(), "etcd": _store()}
     return dashboard("control-plane", "control plane", rows)
 
 
@@ -32,28 +32,28 @@ def _now() -> tuple[Panel, ...]:
     return (
         number("Replicas", "count(novacron_build_info)", none="0"),
         number(
-            "One leads",
+            "Has a leader",
             "sum(novacron_is_leader)",
             colors=MUST_BE_1,
             words={0: NO, 1: YES},
             about="Without a leader nothing can be changed; guests keep running.",
         ),
         number(
-            "etcd's members that may fail",
+            "etcd failure tolerance",
             "min(novacron_store_spare_members)",
             none="one member",
             colors=MUST_BE_1,
-            about="Until nothing can be changed.",
+            about="Number of etcd members that can fail without losing quorum.",
         ),
         number(
-            "Used part of etcd's quota",
+            "etcd quota used",
             "max(novacron_store_used_percent)",
             unit="percent",
             colors=rising(85, 90),
-            about="From 90 % on, new VMs are refused.",
+            about="At 90 % or more, new VMs are refused.",
         ),
         number(
-            "Certificates end in",
+            "Certificates expire in",
             f"{ends} - time()",
             unit="s",
             colors=falling(2 * WEEK_S, WEEK_S),
@@ -71,35 +71,35 @@ def _api() -> tuple[Panel, ...]:
     rejections = rate("novacron_placement_rejections_total")
     return (
         graph(
-            "Requests by answer",
+            "Requests by status",
             {"{{status}}": f"sum by (status) ({rate(f'{ANSWERS}_count')})"},
             unit="reqps",
         ),
         graph(
-            "Time to answer",
-            {"half": quantile(0.5, ANSWERS), "99 %": quantile(0.99, ANSWERS)},
+            "API latency",
+            {"p50": quantile(0.5, ANSWERS), "p99": quantile(0.99, ANSWERS)},
             unit="s",
         ),
         graph(
-            "Operations each minute",
+            "Operations per minute",
             {
                 "{{kind}} {{state}}": "60 * "
                 f"sum by (kind, state) ({rate('novacron_operations_total')})"
             },
         ),
         graph(
-            "Delay of the event loop, 99 %",
+            "Event loop lag (p99)",
             {"{{instance}}": quantile(0.99, "novacron_event_loop_stall_seconds", "instance")},
             unit="s",
-            about="A replica that is late for long has too much to do.",
+            about="Sustained lag means that the replica is overloaded.",
         ),
         graph(
-            "Time to place a VM",
-            {"99 %": quantile(0.99, "novacron_placement_duration_seconds")},
+            "VM placement latency",
+            {"p99": quantile(0.99, "novacron_placement_duration_seconds")},
             unit="s",
         ),
         graph(
-            "Nodes refused to VMs each minute",
+            "Placement rejections per minute",
             {"{{reason}}": f"60 * sum by (reason) ({rejections})"},
         ),
     )
@@ -109,13 +109,13 @@ def _store() -> tuple[Panel, ...]:
     requests = "novacron_etcd_request_duration_seconds"
     return (
         graph(
-            "Time of etcd's answers, 99 %",
+            "etcd latency (p99)",
             {"{{method}}": quantile(0.99, requests, "method")},
             unit="s",
             about="Every change waits for etcd: a slow disk or network of a member shows here.",
         ),
         graph(
-            "Size of etcd's database",
+            "etcd database size",
             {
                 "quota": "max(novacron_store_quota_bytes)",
                 "{{member}}": "max by (member) (novacron_store_size_bytes)",

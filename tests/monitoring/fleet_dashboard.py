@@ -20,7 +20,7 @@ CAPACITY, GIVEN = "novacron_node_capacity_memory_bytes", "novacron_node_allocate
 
 def build() -> Dashboard:
     """Return the dashboard."""
-    rows = {"Now": _now(), "Use and room": _use(), "The ten highest": _highest()}
+    rows = {"Status": _now(), "Usage and capacity": _use(), "Top 10": _highest()}
     return dashboard("fleet", "fleet", rows)
 
 
@@ -31,19 +31,19 @@ def _now() -> tuple[Panel, ...]:
             f"count({FIRING})",
             none="0",
             colors=SHOULD_BE_0,
-            about="Alerts of NovaCron that fire. Their runbooks say what to do.",
+            about="Firing NovaCron alerts. Each alert has a runbook.",
         ),
-        number("Nodes that are ready", total("novacron_node_ready")),
-        number("Silent nodes", "max(novacron_silent_nodes)", colors=rising(1, 3)),
+        number("Ready nodes", total("novacron_node_ready")),
+        number("Unreachable nodes", "max(novacron_silent_nodes)", colors=rising(1, 3)),
         number("VMs", "count(max by (vm_id) (novacron_vm_info))", none="0"),
         number(
-            "VMs that are stuck",
+            "Stuck VMs",
             "sum(max by (phase) (novacron_stuck_vms))",
             colors=MUST_BE_0,
-            about="They should run and do not, or their migration makes no progress.",
+            about="VMs that should be running but are not, or whose migration has stalled.",
         ),
         number(
-            "Memory given to VMs",
+            "Memory allocated",
             percent(total(GIVEN), total(CAPACITY)),
             unit="percent",
             colors=rising(80, 95),
@@ -57,7 +57,7 @@ def _use() -> tuple[Panel, ...]:
             "CPUs",
             {
                 "available to VMs": total("novacron_node_capacity_cpus"),
-                "vCPUs of VMs": total("novacron_node_allocated_vcpus"),
+                "allocated vCPUs": total("novacron_node_allocated_vcpus"),
                 "busy": f"{total('novacron_node_usage_cpu_percent')} / 100",
             },
         ),
@@ -65,13 +65,13 @@ def _use() -> tuple[Panel, ...]:
             "Memory",
             {
                 "available to VMs": total(CAPACITY),
-                "given to VMs": total(GIVEN),
+                "allocated to VMs": total(GIVEN),
                 "used": total("novacron_node_usage_memory_bytes"),
             },
             unit="bytes",
         ),
         graph(
-            "Disks",
+            "Disk throughput",
             {
                 "read": total("novacron_node_usage_disk_read_bytes_per_second"),
                 "written": total("novacron_node_usage_disk_write_bytes_per_second"),
@@ -79,7 +79,7 @@ def _use() -> tuple[Panel, ...]:
             unit="Bps",
         ),
         graph(
-            "Networks",
+            "Network traffic",
             {
                 "received": total("novacron_node_usage_network_receive_bytes_per_second"),
                 "sent": total("novacron_node_usage_network_transmit_bytes_per_second"),
@@ -96,23 +96,23 @@ def _highest() -> tuple[Panel, ...]:
     )
     return (
         graph(
-            "Busy CPUs",
+            "CPU usage",
             {"{{node}}": highest(f"{of_nodes(busy)} / {of_nodes(cpus)}")},
             unit="percent",
             columns=8,
         ),
         graph(
-            "Waiting for memory",
+            "Memory pressure",
             {"{{node}}": highest(of_nodes("novacron_node_usage_memory_pressure_percent"))},
             unit="percent",
             columns=8,
-            about="Share of time in which a program of the node waited for memory.",
+            about="Share of time in which a process on the node waited for memory.",
         ),
         graph(
-            "Full pools",
+            "Storage pool usage",
             {"{{pool}} {{node}}": highest(f"100 - {percent(free, size)}")},
             unit="percent",
             columns=8,
-            about="A pool that nodes share has no node.",
+            about="Shared pools are shown without a node name.",
         ),
     )

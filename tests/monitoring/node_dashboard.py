@@ -23,7 +23,7 @@ NODE = 'node="$node"'
 
 def build() -> Dashboard:
     """Return the dashboard."""
-    rows = {"Now": _now(), "Use": _use(), "Agent": _agent()}
+    rows = {"Status": _now(), "Usage": _use(), "Agent": _agent()}
     choices = [choice("node", "Node", "label_values(novacron_node_ready, node)")]
     return dashboard("node", "node", rows, choices)
 
@@ -36,22 +36,22 @@ def _now() -> tuple[Panel, ...]:
     vms = selected("novacron_vm_info", NODE)
     return (
         number("Ready", _figure("ready"), colors=MUST_BE_1, words={0: NO, 1: YES}),
-        number("Takes new VMs", f"1 - {_figure('cordoned')}", words={0: NO, 1: YES}),
+        number("Accepts new VMs", f"1 - {_figure('cordoned')}", words={0: NO, 1: YES}),
         number("VMs", f"count(max by (vm_id) ({vms}))", none="0"),
         number(
             "VMs without KVM",
             _figure("emulated_vms"),
             colors=SHOULD_BE_0,
-            about="They are many times slower, although the node has KVM.",
+            about="VMs that are emulated, and much slower, although the node has KVM.",
         ),
         number(
             "Can be fenced",
             _figure("can_be_fenced"),
             words={0: NO, 1: YES},
-            about="Then its VMs start elsewhere by themselves if it fails.",
+            about="Fencing lets HA restart this node's VMs elsewhere if it fails.",
         ),
         number(
-            "Clock is off by",
+            "Clock offset",
             _figure("clock_difference_seconds"),
             unit="s",
             colors=rising(5, 30),
@@ -67,7 +67,7 @@ def _use() -> tuple[Panel, ...]:
             "CPUs",
             {
                 "available to VMs": _figure("capacity_cpus"),
-                "vCPUs of VMs": _figure("allocated_vcpus"),
+                "allocated vCPUs": _figure("allocated_vcpus"),
                 "busy": f"{_figure('usage_cpu_percent')} / 100",
             },
         ),
@@ -75,14 +75,14 @@ def _use() -> tuple[Panel, ...]:
             "Memory",
             {
                 "available to VMs": _figure("capacity_memory_bytes"),
-                "given to VMs": _figure("allocated_memory_bytes"),
+                "allocated to VMs": _figure("allocated_memory_bytes"),
                 "used": _figure("usage_memory_bytes"),
                 "free": _figure("usage_memory_available_bytes"),
             },
             unit="bytes",
         ),
         graph(
-            "Busy CPUs of the ten busiest VMs",
+            "Top 10 VMs by CPUs in use",
             {
                 "{{vm}} of {{tenant}}": highest(
                     f"{seconds} * on (domain) group_left (vm, tenant) {names}"
@@ -90,17 +90,17 @@ def _use() -> tuple[Panel, ...]:
             },
         ),
         graph(
-            "Waiting",
+            "Pressure stalls (PSI)",
             {
-                "for a CPU": _figure("usage_cpu_pressure_percent"),
-                "for memory": _figure("usage_memory_pressure_percent"),
-                "for a disk": _figure("usage_io_pressure_percent"),
+                "CPU": _figure("usage_cpu_pressure_percent"),
+                "memory": _figure("usage_memory_pressure_percent"),
+                "I/O": _figure("usage_io_pressure_percent"),
             },
             unit="percent",
-            about="Share of time in which a program of the node waited.",
+            about="Share of time in which a process on the node waited for the resource.",
         ),
         graph(
-            "Disks",
+            "Disk throughput",
             {
                 "read": _figure("usage_disk_read_bytes_per_second"),
                 "written": _figure("usage_disk_write_bytes_per_second"),
@@ -109,7 +109,7 @@ def _use() -> tuple[Panel, ...]:
             columns=8,
         ),
         graph(
-            "Networks",
+            "Network traffic",
             {
                 "received": _figure("usage_network_receive_bytes_per_second"),
                 "sent": _figure("usage_network_transmit_bytes_per_second"),
@@ -118,7 +118,7 @@ def _use() -> tuple[Panel, ...]:
             columns=8,
         ),
         graph(
-            "Free space of its own pools",
+            "Free space in local pools",
             {"{{pool}}": f"max by (pool) ({selected('novacron_pool_free_bytes', NODE)})"},
             unit="bytes",
             columns=8,
@@ -133,7 +133,7 @@ def _agent() -> tuple[Panel, ...]:
             f"max({selected('novacron_agent_session_connected', NODE)})",
             colors=MUST_BE_1,
             words={0: NO, 1: YES},
-            about="From the agent itself, which Prometheus has to reach.",
+            about="Reported by the agent, so Prometheus must be able to scrape it.",
         ),
         number(
             "Last sample",

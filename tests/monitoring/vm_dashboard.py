@@ -20,7 +20,7 @@ def build() -> Dashboard:
         choice("vm", "VM", 'label_values(novacron_vm_info{tenant="$tenant"}, vm)'),
         choice("domain", "Domain", f"label_values({named}, domain)", hidden=True),
     ]
-    return dashboard("vm", "VM", {"Now": _now(), "Use": _use()}, choices)
+    return dashboard("vm", "VM", {"Status": _now(), "Usage": _use()}, choices)
 
 
 def _figure(name: str) -> str:
@@ -48,14 +48,14 @@ def _use() -> tuple[Panel, ...]:
         graph(
             "Memory",
             {
-                "of the guest": _figure("info_maximum_memory_bytes"),
-                "taken from the node": _figure("info_memory_usage_bytes"),
+                "configured": _figure("info_maximum_memory_bytes"),
+                "used on the node": _figure("info_memory_usage_bytes"),
                 "free in the guest": _figure("memory_stats_usable_bytes"),
             },
             unit="bytes",
         ),
         graph(
-            "Disks",
+            "Disk throughput",
             {
                 "read": _rate("block_stats_read_bytes"),
                 "written": _rate("block_stats_write_bytes"),
@@ -63,7 +63,7 @@ def _use() -> tuple[Panel, ...]:
             unit="Bps",
         ),
         graph(
-            "Disk requests",
+            "Disk IOPS",
             {
                 "reads": _rate("block_stats_read_requests"),
                 "writes": _rate("block_stats_write_requests"),
@@ -71,7 +71,7 @@ def _use() -> tuple[Panel, ...]:
             unit="iops",
         ),
         graph(
-            "Networks",
+            "Network traffic",
             {
                 "received": _rate("interface_stats_receive_bytes"),
                 "sent": _rate("interface_stats_transmit_bytes"),
@@ -81,6 +81,6 @@ def _use() -> tuple[Panel, ...]:
         graph(
             "Node",
             {"{{node}}": f"max by (node) ({selected('novacron_vm_info', DOMAIN)})"},
-            about="A line for each node that it was on.",
+            about="One line for each node that the VM ran on.",
         ),
     )
