@@ -21,7 +21,7 @@
           - groups['novacron_etcd'] | difference(novacron_member.split(',')) | length > 0
         fail_msg: >-
           Specify some, but not all, members of the inventory's group novacron_etcd: -e novacron_member=NAME or
-          NAME,NAME. If all are lost, restore a backup (docs/backup.md)
+          NAME,NAME. If all are lost, restore a backup (docs/disaster-recovery.md)
         quiet: true
 
     # Before anything is changed on the others: the member cannot start without certificates.
@@ -45,7 +45,7 @@
     - name: Check that at least one member is healthy
       ansible.builtin.assert:
         that: novacron_serving | length > 0
-        fail_msg: No other member is healthy. The other members must be a majority; otherwise restore a backup (docs/backup.md)
+        fail_msg: No other member is healthy. The other members must be a majority; otherwise restore a backup (docs/disaster-recovery.md)
         quiet: true
 
     - name: Remove the member

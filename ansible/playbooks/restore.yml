@@ -4,7 +4,7 @@
 #     ansible-playbook -i mine novacron.cluster.restore -e novacron_backup=/backup/novacron-20261127T100000.backup
 #
 # etcd must run and be empty; -e novacron_replace=true deletes the cluster that it contains. Read
-# docs/backup.md first. Name nodes that joined after the backup: -e '{"novacron_also_await": ["n4"]}'.
+# docs/disaster-recovery.md first. Name nodes that joined after the backup: -e '{"novacron_also_await": ["n4"]}'.
 - name: Stop the control plane
   hosts: novacron_controlplane
   gather_facts: false

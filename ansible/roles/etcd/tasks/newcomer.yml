@@ -13,7 +13,7 @@
       them (unreachable, or with data: {{ etcd_unsure | sort | join(', ') | default('none', true) }}). If this member
       is new or has lost its data, add it with `ansible-playbook novacron.cluster.replace_etcd_member -e
       novacron_member={{ inventory_hostname }}`; where etcd_data_dir was changed, change it back. If most members have
-      lost their data, restore a backup (docs/backup.md)
+      lost their data, restore a backup (docs/disaster-recovery.md)
     quiet: true
   vars:
     etcd_others: "{{ etcd_members | difference([inventory_hostname]) }}"

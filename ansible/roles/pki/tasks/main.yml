@@ -29,7 +29,7 @@
     that: pki_others | length == 0
     fail_msg: >-
       {{ inventory_hostname }} has lost {{ pki_dir }}, which contained the CAs of the cluster that {{ pki_others |
-      join(', ') }} belong to. Restore your copy of that directory, and run this playbook again (docs/backup.md)
+      join(', ') }} belong to. Restore your copy of that directory, and run this playbook again (docs/disaster-recovery.md)
     quiet: true
   vars:
     pki_others: "{{ pki_traces.results | default([]) | selectattr('matched', 'defined') | selectattr('matched') | map(attribute='item') }}"
