@@ -89,7 +89,7 @@ def test_the_previous_release_names_the_settings_that_it_refuses(tmp_path: Path)
         task
         for play in safe_load((COLLECTION / "playbooks" / "rollback.yml").read_text())
         for task in play.get("tasks", ())
-        if task["name"] == "Stop if it refuses any"
+        if task["name"] == "Stop if any configuration is invalid"
     )
 
     accepted = play(tmp_path, [*checks, stop])

@@ -243,7 +243,7 @@ def machines(tmp_path: Path) -> Iterator[tuple[Machine, Machine]]:
     ("prefix", "dropped", "fault"),
     [
         ("192.0.2.", "udp dport 6081", "UDP port 6081 is blocked from a (192.0.2.1) to b (192.0.2"),
-        ("fd00::", "meta length 1500", "Packets of 1500 bytes do not get from a (fd00::1) to b"),
+        ("fd00::", "meta length 1500", "Packets of 1500 bytes are lost from a (fd00::1) to b"),
     ],
 )
 def test_the_probe_finds_what_a_firewall_drops_while_the_port_is_held(
@@ -275,5 +275,5 @@ def test_a_name_that_means_the_loopback_is_no_address_for_tunnels(
 
     said = machines[0].probe("send", "localhost")["msg"]
 
-    assert "none of its network cards has the address localhost (127.0.0.1" in said
+    assert "no network interface has the address localhost (127.0.0.1" in said
     assert "set agent_ovn_address" in said

@@ -90,7 +90,7 @@ def test_an_upgrade_begins_with_members_that_do_not_serve(
     """Then one after the other: the second play stops at the first one that does not come back."""
     three.kill(1)
     plays = {play["name"]: play for play in safe_load(UPGRADE.read_text())}
-    look, each = plays["Find etcd members that do not serve"], plays["Upgrade etcd's units"]
+    look, each = plays["Find unhealthy etcd members"], plays["Upgrade etcd's units"]
     tasks = [
         {"ansible.builtin.include_tasks": str(ROLE / f"tasks/{included['tasks_from']}.yml")}
         if (included := task.get("ansible.builtin.include_role"))

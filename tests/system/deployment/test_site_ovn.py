@@ -96,7 +96,7 @@ def test_a_node_of_another_ovn_is_refused_before_any_machine_is_changed(site: Si
     assert refused.status != 0
     assert set(refused.changed.values()) == {0}
     for words in (
-        "n2 cannot get OVN: it serves another OVN: its ovn-remote is tcp:127.0.0.1:6642",
+        "set up on n2: it belongs to another OVN: its ovn-remote is tcp:127.0.0.1:6642",
         "its system-id is x",
         "br-int has the ports theirs",
         "another program listens on TCP port 6642",
@@ -216,7 +216,7 @@ def test_a_node_boots_and_starts_guests_while_open_vswitch_hangs(
     began_s = started_s(n3, "novacron-agent") - started_s(n3, "systemd-journald")
     print(f"while {daemon} hangs, the agent starts {began_s:.0f} s after the boot")
     assert began_s < BOOT_DELAY_MAX_S
-    assert "does not run" in site.asked("node show n3")["inventory"]["ovn"]["fault"]
+    assert "is not running" in site.asked("node show n3")["inventory"]["ovn"]["fault"]
 
     # Nobody starts anything by hand when it works again.
     with losing_nothing(*bystanders(site)):
@@ -312,7 +312,7 @@ def test_site_names_blocked_tunnels_and_databases(site: Site) -> None:
         assert outcome.status != 0
         assert f"UDP port 6081 is blocked from {three} to {one}" in outcome.text
         assert f"blocked from {one}" not in outcome.text
-        assert f"Packets of 1500 bytes do not get from {three} to {two}" in outcome.text
+        assert f"Packets of 1500 bytes are lost from {three} to {two}" in outcome.text
         assert "TCP port 6642 is blocked from n3 to the replica n1" in outcome.text
 
 
@@ -343,18 +343,18 @@ def test_ovn_is_not_taken_away_from_under_a_vm(site: Site) -> None:
     def refusal() -> str:
         outcome = site.play("site", "--limit", "n3", "--tags", "agent")
         assert (outcome.status, outcome.changed) == (2, {"n3": 0}), outcome.text
-        assert "OVN stays on n3" in outcome.text
+        assert "OVN cannot be removed from n3" in outcome.text
         return outcome.text
 
     with losing_nothing(*overlay_talks(site)):
         assert "its libvirt has domains on br-int" in refusal()
     site.novacron("vm stop app-3")
-    assert "VMs in overlay networks are on it or on their way to it (1)" in refusal()
+    assert "VMs in overlay networks are on it or migrating to it (1)" in refusal()
     site.novacron("vm rm app-3 --yes")
     token = "/etc/novacron/pki/admin.token"
     n1.run(f"mv {token} {token}.away")
     try:
-        assert "the cluster could not be asked" in refusal()
+        assert "cannot query the cluster" in refusal()
     finally:
         n1.run(f"mv {token}.away {token}")
 
@@ -378,7 +378,7 @@ def test_ovn_stays_for_a_vm_that_is_placed_after_the_first_check(site: Site) -> 
         outcome = playing.result()
 
     assert outcome.status != 0
-    assert "VMs in overlay networks are on it or on their way to it (1)" in outcome.text
+    assert "VMs in overlay networks are on it or migrating to it (1)" in outcome.text
     wait_for_ovn(site, n3)
     talk(site, "late-3", APP["app-1"]).mark()
     site.novacron("vm rm late-3 --yes")

@@ -62,10 +62,10 @@ def test_the_passphrase_of_a_target_is_printed_once(cli: Cli, api: FakeApi) -> N
     api.on("POST", "backup-targets", TARGET | {"passphrase": "wet owls"}, TARGET)
     assert cli.run(*create) == 0
     assert cli.stdout == "nightly created: /backup on vault cellar\nwet owls\n"
-    assert "write this passphrase down" in cli.stderr
+    assert "store this passphrase outside the cluster" in cli.stderr
     assert api.sent("POST")[0].json() == {"name": "nightly", "url": "/backup"}
     assert cli.run(*create, "--vault", "cellar") == 0
-    assert "delete nightly, and create it again" in cli.stderr, "the first answer was lost"
+    assert "delete nightly and create it again" in cli.stderr, "the first answer was lost"
     assert api.sent("POST")[1].json()["vault"] == "cellar"
     api.on("POST", "backup-targets", TARGET | {"passphrase": "wet owls"})
     assert cli.run(*create, "-o", "name") == 0
@@ -82,7 +82,7 @@ def test_a_target_is_adopted_with_the_passphrase_of_a_file(
     assert cli.run(*adopt, "--passphrase-file", str(file)) == 0
     assert api.sent("POST")[0].json()["passphrase"] == "wet owls"
     assert cli.run(*adopt) == 2
-    assert "give --passphrase-file" in cli.stderr
+    assert "use --passphrase-file" in cli.stderr
     assert cli.run(*adopt, terminal=FakeTerminal(typed=("dry owls",))) == 0
     assert api.sent("POST")[1].json()["passphrase"] == "dry owls"
 
@@ -97,9 +97,9 @@ def test_targets_and_vaults_are_listed_and_removed(cli: Cli, api: FakeApi) -> No
     ]
     api.on("DELETE", "backup-targets/nightly", TARGET)
     assert cli.run("backup", "target", "rm", "nightly") == 2
-    assert "the backups stay" in cli.stderr
+    assert "The backups are kept" in cli.stderr
     assert cli.run("backup", "target", "rm", "nightly", "--yes") == 0
-    assert cli.stdout == "nightly forgotten; its backups stay in /backup on vault cellar\n"
+    assert cli.stdout == "nightly removed; its backups remain in /backup on vault cellar\n"
     vault = {"id": "vault-1", "name": "cellar", "address": "10.0.0.9:8446", "version": "0.5.0"}
     api.on("GET", "vaults/cellar", vault)
     assert cli.run("backup", "vault", "show", "cellar") == 0
@@ -164,26 +164,26 @@ def test_a_plan_is_changed_paused_and_shown(cli: Cli, api: FakeApi) -> None:
     assert "gold   paused   2     all " in cli.stdout
     api.on("GET", "backup-plans/gold", PLAN)
     assert cli.run("backup", "plan", "show", "gold") == 0
-    assert "every 7 days and by starting a guest" in cli.stdout
+    assert "every 7 days, with a boot test" in cli.stdout
 
 
 def test_backups_are_listed_shown_made_checked_and_deleted(cli: Cli, api: FakeApi) -> None:
     api.on("GET", "backups", listing(BACKUP))
     assert cli.run("backup", "ls", "--vm", "web-1", "--target", "nightly") == 0
     assert cli.stdout.splitlines() == [
-        "ID         VM      TARGET    AGE   READ          DISKS    ADDED   CHECKED",
-        "backup-1   web-1   nightly   3h    incremental   25 GiB   1 KiB   started",
+        "ID         VM      TARGET    AGE   READ          DISKS    ADDED   VERIFIED",
+        "backup-1   web-1   nightly   3h    incremental   25 GiB   1 KiB   booted",
     ]
     assert api.sent("GET")[0].query["vm"] == ["web-1"]
     api.on("GET", "backups/backup-1", BACKUP)
     assert cli.run("backup", "show", "backup-1") == 0
-    assert "good, started a guest" in cli.stdout
+    assert "good, booted a guest" in cli.stdout
     api.on("POST", "vms/web-1/actions/backup", DONE)
     assert cli.run("backup", "run", "web-1", "--target", "nightly") == 0
     assert cli.stdout == "web-1 backed up\n"
     api.on("POST", "backups/backup-1/actions/verify", DONE)
     assert cli.run("backup", "verify", "backup-1", "--boot") == 0
-    assert (cli.stdout, api.sent("POST")[-1].json()) == ("backup-1 is good\n", {"boot": True})
+    assert (cli.stdout, api.sent("POST")[-1].json()) == ("backup-1 verified\n", {"boot": True})
     api.on("DELETE", "backups/backup-1", BACKUP)
     assert cli.run("backup", "rm", "backup-1") == 2
     assert cli.run("backup", "rm", "backup-1", "--yes") == 0
@@ -197,7 +197,7 @@ def test_a_check_that_could_not_be_made_is_shown(cli: Cli, api: FakeApi) -> None
     assert cli.stdout.splitlines()[1].endswith("failed")
     api.on("GET", "backups/backup-1", unchecked)
     assert cli.run("backup", "show", "backup-1") == 0
-    assert "the target is not mounted, which says nothing about its data" in cli.stdout
+    assert "the target is not mounted (this does not mean that the data is damaged)" in cli.stdout
 
 
 @pytest.mark.parametrize(
@@ -284,18 +284,18 @@ def test_a_restore_says_what_it_makes(
 @pytest.mark.parametrize(
     ("options", "says"),
     [
-        ((), "say what to restore"),
-        (("--name", "a", "--over", "web-1"), "say what to restore"),
+        ((), "specify how to restore"),
+        (("--name", "a", "--over", "web-1"), "specify how to restore"),
         (("--over", "web-2"), "is a backup of web-1, not of web-2"),
         (("--over", "web-1"), "Replace the disks of web-1"),
-        (("--name", "a", "--disk", "root"), "--disk is for --volume and --over"),
-        (("--name", "a", "--attach", "web-1"), "--attach is for --volume"),
-        (("--volume", "a", "--at-once"), "are for VMs"),
-        (("--over", "web-1", "--pool", "fast"), "leaves the disks in their pools"),
-        (("--over", "web-1", "--nic", "lan"), "--nic: only for --name"),
-        (("--over", "web-1", "--cpu", "none", "--no-devices"), "--cpu, --no-devices: only for"),
-        (("--name", "a", "--device", "gpu", "--no-devices"), "exclude each other"),
-        (("--volume", "a", "--disk", "root", "--disk", "data"), "give --disk once"),
+        (("--name", "a", "--disk", "root"), "--disk requires --volume or --over"),
+        (("--name", "a", "--attach", "web-1"), "--attach requires --volume"),
+        (("--volume", "a", "--at-once"), "cannot be used with --volume"),
+        (("--over", "web-1", "--pool", "fast"), "keeps the disks' pools"),
+        (("--over", "web-1", "--nic", "lan"), "--nic: valid only with --name"),
+        (("--over", "web-1", "--cpu", "none", "--no-devices"), "--cpu, --no-devices: valid only"),
+        (("--name", "a", "--device", "gpu", "--no-devices"), "are mutually exclusive"),
+        (("--volume", "a", "--disk", "root", "--disk", "data"), "specify --disk only once"),
     ],
 )
 def test_a_restore_that_cannot_be_meant_is_not_sent(
@@ -318,9 +318,9 @@ def test_a_restore_can_be_planned(cli: Cli, api: FakeApi) -> None:
 def test_options_of_which_one_would_be_ignored_are_refused(cli: Cli, api: FakeApi) -> None:
     for options, reason in (
         (("--label", "env=prod", "--label", "env=test"), "env has two values"),
-        (("--every-vm", "--label", "env=prod"), "--every-vm and --label exclude each other"),
-        (("--every-day", "--day", "monday"), "--every-day and --day exclude each other"),
-        (("--no-verify", "--boot"), "--no-verify and --boot exclude each other"),
+        (("--every-vm", "--label", "env=prod"), "--every-vm and --label are mutually exclusive"),
+        (("--every-day", "--day", "monday"), "--every-day and --day are mutually exclusive"),
+        (("--no-verify", "--boot"), "--no-verify and --boot are mutually exclusive"),
     ):
         assert cli.run("backup", "plan", "set", "gold", *options) == 2
         assert reason in cli.stderr

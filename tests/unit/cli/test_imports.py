@@ -133,7 +133,7 @@ def test_source_is_created_only_with_a_confirmed_host_key(
     assert api.world.state.named(ImportSource, "kvm7") is None
     assert cli.run(*create, "--host-key", fingerprint) == 0
     assert cli.stdout.splitlines()[1] == AUTHORIZED_LINE
-    assert "remove it when the last import has ended" in cli.stderr
+    assert "remove it after ending the last import" in cli.stderr
     assert cli.run("import", "source", "ls") == 0
     assert "a=b=lan" in cli.stdout
 
@@ -161,7 +161,7 @@ def test_vms_of_a_source_have_verdicts_and_first_reasons(cli: Cli, api: RealApi)
 def test_source_that_is_away_is_asked_once(cli: Cli, api: RealApi) -> None:
     api.world.there.is_away = True
     assert cli.run("import", "copy", "old", "100", "101") == 1
-    assert "that the vault reaches it by ssh" in cli.stderr
+    assert "that the vault can reach it over SSH" in cli.stderr
     assert len(api.requests) == 1
 
 
@@ -192,7 +192,7 @@ def test_one_fault_among_named_vms_copies_none(cli: Cli, api: RealApi) -> None:
     api.world.there.add(ENCRYPTED)
     api.world.there.add(replace(DB, name="web shop"))
     assert cli.run("import", "copy", "old", "100", "safe", "gone", "101") == 1
-    for text in ("it is encrypted", "has no VM 'gone'", "becomes 'web-shop', too"):
+    for text in ("it is encrypted", "has no VM 'gone'", "would also be named 'web-shop'"):
         assert text in cli.stderr
     assert cli.stderr.endswith("error: nothing was copied\n")
     assert api.imported() == []
@@ -205,7 +205,7 @@ def test_all_copies_the_vms_that_can_come_and_names_the_others(cli: Cli, api: Re
     assert cli.run("import", "copy", "old", "--all") == 9
     copy_id = cli.stdout.split()[2].rstrip(",")
     for text in (
-        "Web Shop is left out: it has been started here",
+        "Web Shop is skipped: it was already started",
         "db: loses TPM: BitLocker asks for its key",
         f"novacron backup verify {copy_id} --boot",
         "novacron import start db",
@@ -213,11 +213,11 @@ def test_all_copies_the_vms_that_can_come_and_names_the_others(cli: Cli, api: Re
     ):
         assert text in cli.stderr
     assert cli.run("import", "show", "db") == 0
-    assert f"{copy_id}, of many moments" in cli.stdout
+    assert f"{copy_id}, not consistent" in cli.stdout
     assert cli.run("backup", "ls") == 0
-    assert "full, many moments" in cli.stdout
+    assert "full, not consistent" in cli.stdout
     assert cli.run("backup", "show", copy_id) == 0
-    assert "it can be tried, but not restored" in cli.stdout
+    assert "it can be tested, but not restored" in cli.stdout
 
 
 def test_template_is_copied_only_by_name(cli: Cli, api: RealApi) -> None:
@@ -225,7 +225,7 @@ def test_template_is_copied_only_by_name(cli: Cli, api: RealApi) -> None:
     assert cli.run("import", "source", "vms", "old") == 0
     assert "Proxmox VE template" in cli.stdout
     assert cli.run("import", "copy", "old", "--all") == 0
-    assert ("db is left out: it is a template" in cli.stderr, api.imported()) == (
+    assert ("db is skipped: it is a template" in cli.stderr, api.imported()) == (
         True,
         ["web-shop"],
     )
@@ -300,11 +300,11 @@ def test_failing_start_shows_steps_notes_and_error(cli: Cli, api: RealApi) -> No
     assert cli.run("import", "start", "web-shop", "--shutdown-timeout", "2m") == 4
     assert api.sent("POST")[0].json()["shutdown_timeout_s"] == 120
     told = (
-        "the old guest shuts down",
-        "web-shop is being undone: it did not go off",
+        "shutting down the source VM",
+        "web-shop is being rolled back: it did not go off",
         f"web-shop: {by_hand}",
         "web-shop: the old guest was started again",
-        "error: vm.import of web-shop",
+        "operation: vm.import of web-shop",
     )
     places = [cli.stderr.index(text) for text in told]
     assert places == sorted(places)
@@ -313,7 +313,7 @@ def test_failing_start_shows_steps_notes_and_error(cli: Cli, api: RealApi) -> No
 def test_confirm_off_during_a_start_follows_the_same_operation(cli: Cli, api: RealApi) -> None:
     asyncio.run(api.world.copy())
     assert cli.run("import", "start", "web-shop", "--confirm-off", "--dry-run") == 1
-    assert "its old guest runs" in cli.stdout
+    assert "source VM is running" in cli.stdout
     assert cli.run("import", "start", "web-shop", "--no-wait") == 0
     operation_id = cli.stdout.strip()
     assert cli.run("import", "rm", "web-shop", "--confirm-off") == 4
@@ -344,6 +344,6 @@ def test_removal_needs_an_old_guest_that_is_off_or_confirmed(cli: Cli, api: Real
     assert cli.run(*remove, "--confirm-off", "--dry-run") == 0
     assert api.world.record.confirmed_at is None
     assert cli.run(*remove, "--confirm-off") == 0
-    assert "stays at old, locked" in cli.stdout
-    assert "copies at rest stay as backups" in cli.stdout
+    assert "remains at old, locked" in cli.stdout
+    assert "consistent copies are kept as backups" in cli.stdout
     assert api.imported() == []

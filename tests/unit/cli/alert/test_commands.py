@@ -44,7 +44,7 @@ def test_alerts_are_listed_and_shown(cli: Cli, api: FakeApi) -> None:
     assert (query["severity"], query["label"]) == (["critical"], ["node=n1"])
     assert cli.run("alert", "show", SILENT["id"]) == 0
     page = "docs/runbooks/node-silent.md"
-    assert f"What to do:     {page} <{cli.api.url}/{page}>\n" in cli.stdout
+    assert f"Runbook:        {page} <{cli.api.url}/{page}>\n" in cli.stdout
 
 
 @pytest.mark.parametrize(
@@ -62,7 +62,7 @@ def test_alert_silence_creates_a_silence_for_one_alert(
         "comment": "new fans",
     }
     assert cli.stdout == (
-        "node-silent-n1 created: no messages about node=n1,rule=node_silent until "
+        "node-silent-n1 created: no notifications for node=n1,rule=node_silent until "
         "2026-11-20T14:00:00Z\n"
     )
 
@@ -72,7 +72,7 @@ def test_a_broad_silence_needs_a_yes(cli: Cli, api: FakeApi) -> None:
     api.on("POST", "silences", SILENCE)
     for words in (("node_silent",), ("-l", "severity=critical")):
         assert cli.run("alert", "silence", *words) == 2
-        assert "whatever they are about (1 now)" in cli.stderr
+        assert "for every object (1 firing now)" in cli.stderr
     assert cli.run("alert", "silence") == 2
     assert api.sent("POST") == []
     assert cli.run("alert", "silence", "node_silent", "--yes") == 0

@@ -59,10 +59,10 @@ def test_the_secret_of_a_webhook_is_printed_once(cli: Cli, api: FakeApi, tmp_pat
         "pager created: alerts with severity=critical go to https://hooks.example.com/in",
         "whsec_new",
     ]
-    assert "keep this secret" in cli.stderr
+    assert "save this secret" in cli.stderr
     assert api.sent("POST")[0].json()["match"] == {"severity": "critical"}
     assert cli.run(*CREATE, "pager", *url) == 0
-    assert "delete pager, and create it again" in cli.stderr, "the first answer was lost"
+    assert "delete pager and create it again" in cli.stderr, "the first answer was lost"
     file = tmp_path / "secret"
     file.write_text("whsec_own\n")
     assert cli.run(*CREATE, "pager", *url, "--secret-file", str(file)) == 0
@@ -73,7 +73,7 @@ def test_the_secret_of_a_webhook_is_printed_once(cli: Cli, api: FakeApi, tmp_pat
 def test_a_test_says_whether_it_has_arrived(cli: Cli, api: FakeApi) -> None:
     api.on("POST", "alert-routes/ops/actions/test", OPS, {**OPS, "undelivered": "bob is refused"})
     assert cli.run("alert", "route", "test", "ops") == 0
-    arrived = "ops: the test has reached ada@example.com, bob@example.com"
+    arrived = "ops: test message delivered to ada@example.com, bob@example.com"
     assert cli.stdout == f"{arrived}\n"
     assert cli.run("alert", "route", "test", "ops") == 0
     assert cli.stdout == f"{arrived}, but bob is refused\n"

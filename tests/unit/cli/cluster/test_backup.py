@@ -54,7 +54,7 @@ def test_a_file_that_is_there_stays_unless_forced(cli: Cli, api: FakeApi, target
     api.on("GET", "cluster/backup", Reply(a_file(), headers=OF_BYTES))
     target.write_bytes(b"yesterday")
     assert cli.run("cluster", "backup", str(target)) == 1
-    assert "exists already" in cli.stderr
+    assert "already exists" in cli.stderr
     assert api.requests == []
     assert target.read_bytes() == b"yesterday"
     assert cli.run("cluster", "backup", "--force", str(target)) == 0
@@ -95,7 +95,7 @@ def test_a_place_that_is_taken_meanwhile_stays_taken(target: Path) -> None:
         target.write_bytes(b"another's")
         yield a_file()
 
-    with pytest.raises(CliError, match="exists already"):
+    with pytest.raises(CliError, match="already exists"):
         write_backup(target, pieces(), force=False)
     assert target.read_bytes() == b"another's"
     assert beside(target) == [target.name]

@@ -55,7 +55,7 @@ def test_findings_are_shown_with_their_time_and_remedy(cli: Cli, api: FakeApi) -
     ]
     assert remedy.strip() == "novacron vm logs web-1"
     assert second.split(maxsplit=1) == ["ok", "leader: r1 leads"]
-    assert api_port.startswith("ok      replica r1: answers at 127.0.0.1:")
+    assert api_port.startswith("ok      replica r1: responds at 127.0.0.1:")
     assert agents_port.startswith("ok      replica r1: accepts agents")
 
 
@@ -100,8 +100,8 @@ def test_a_replica_of_an_older_release_is_told_plainly(cli: Cli, api: FakeApi) -
 
     assert cli.run("doctor") == 1
 
-    assert "this replica has a release before 0.5" in cli.stdout
-    assert "ask an upgraded replica" in cli.stdout
+    assert "this replica runs a release before 0.5" in cli.stdout
+    assert "connect to an upgraded replica" in cli.stdout
     assert "accepts agents" in cli.stdout
 
 
@@ -110,7 +110,7 @@ def test_a_clock_that_is_wrong_here_is_told(cli: Cli, api: FakeApi) -> None:
     api.on("GET", "cluster", a_cluster(api))
 
     assert cli.run("doctor") == 0
-    assert "that of this machine differs by 300 s" in cli.stdout
+    assert "this machine's clock differs by 300 s" in cli.stdout
 
 
 def test_a_certificate_is_reported_once(cli: Cli, api: FakeApi) -> None:

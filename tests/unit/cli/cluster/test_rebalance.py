@@ -64,18 +64,18 @@ def test_plan_shows_nodes_moves_broken_rules_and_why_vms_stay(cli: Cli) -> None:
     assert cli.run(*COMMAND, "--dry-run", "--copy-disks") == 0
 
     assert cli.stdout.splitlines() == [
-        "NODE   MEMORY        CPUS AT BUSIEST   NOTE",
+        "NODE   MEMORY        PEAK CPU      NOTE",
         "n1      90% -> 50%   110% -> 60%",
         "n2      10% -> 50%   -",
-        "n3      20%          -                 neither gives nor gets VMs",
+        "n3      20%          -             excluded from balancing",
         "",
-        "VM      FROM   TO   TO COPY   BRINGS",
-        "web-1   n1     n2   1.5 GiB   repairs: needs ssd=yes",
-        "web-2   n1     n2   1.5 GiB   unevenness -0.250",
+        "VM      FROM   TO   TO COPY   BENEFIT",
+        "web-1   n1     n2   1.5 GiB   fixes: needs ssd=yes",
+        "web-2   n1     n2   1.5 GiB   imbalance -0.250",
         "",
-        "2 moves, 3 GiB to copy; unevenness goes from 0.600 to 0.100.",
+        "2 moves, 3 GiB to copy; imbalance goes from 0.600 to 0.100.",
         "",
-        "Rules that stay broken:",
+        "Remaining rule violations:",
         "  gpu on n1: needs a=b; has a device",
         "",
         "Why the other VMs stay:",
@@ -117,7 +117,7 @@ def test_plan_without_room_for_the_vm_is_printed_and_fails(cli: Cli, form: str) 
     assert cli.run(*COMMAND, "--dry-run", "--for", "big", "-o", form) == Exit.UNSCHEDULABLE
 
     assert "have local disks" in cli.stdout
-    assert "no moves make room for big" in cli.stderr
+    assert "no moves free enough capacity for big" in cli.stderr
 
 
 def test_run_tells_each_move_once_when_it_has_ended(cli: Cli) -> None:

@@ -32,14 +32,14 @@ def test_the_cell_is_on_one_screen(cli: Cli, api: FakeApi) -> None:
     assert cli.run("status") == 0
 
     assert fields(cli) == {
-        "VMs": "5 running, 2 pending; 2 not as wanted",
-        "Operations": "1 open, 2 failed in the last day",
-        "Nodes": "3 ready, 1 silent",
-        "CPU": "12 of 48 vCPUs promised to VMs",
-        "Memory": "10 GiB of 12 GiB promised to VMs",
+        "VMs": "5 running, 2 pending; 2 not in the desired state",
+        "Operations": "1 in progress, 2 failed in the last day",
+        "Nodes": "3 ready, 1 unreachable",
+        "CPU": "12 of 48 vCPUs allocated to VMs",
+        "Memory": "10 GiB of 12 GiB allocated to VMs",
         "Storage": "san (shared): 400 of 500 GiB free",
         "Largest VM that fits": "4 vCPUs, 2 GiB, on n2",
-        "Any node can fail": "no: VMs of n1, n3 could not all start elsewhere",
+        "Tolerates node failure": "no: VMs of n1, n3 could not all start elsewhere",
         "Problems": "failed: VM web-1: has crashed",
     }
     assert "and 4 more" in cli.stdout
@@ -58,8 +58,8 @@ def test_programs_get_the_apis_answer(cli: Cli, api: FakeApi) -> None:
     ("can_lose", "cannot", "says"),
     [
         (True, [], "yes"),
-        (False, [], "no: there is no other one"),
-        (None, [], "unknown: the cell is too large"),
+        (False, [], "no: there is no other node"),
+        (None, [], "unknown: the cluster is too large"),
     ],
 )
 def test_status_says_whether_any_node_can_fail(
@@ -69,7 +69,7 @@ def test_status_says_whether_any_node_can_fail(
     api.on("GET", "findings", findings(0))
 
     assert cli.run("status") == 0
-    assert fields(cli)["Any node can fail"].startswith(says)
+    assert fields(cli)["Tolerates node failure"].startswith(says)
     assert fields(cli)["Problems"] == "none"
 
 
@@ -84,5 +84,5 @@ def test_a_tenants_user_sees_their_vms(cli: Cli, api: FakeApi) -> None:
 
 def test_an_older_replica_is_named_as_the_reason(cli: Cli, api: FakeApi) -> None:
     assert cli.run("status") == 1
-    assert "has a release before 0.5" in cli.stderr
+    assert "runs a release before 0.5" in cli.stderr
     assert "novacron cluster status" in cli.stderr

@@ -104,7 +104,7 @@ def test_a_past_month_gets_prices_after_a_confirmation(admin):
     assert admin.run(*create.split()) == 2
     assert f"Change the costs from 2025-05 until {PRICES.first_month} begins?" in admin.stderr
     admin.does(f"{create} --yes")
-    assert "warning: ERU is no currency" in admin.stderr
+    assert "warning: ERU is not an ISO 4217 currency code" in admin.stderr
     assert "Price list: old" in admin.does("cost show --month 2025-06")
 
 
@@ -124,13 +124,13 @@ disks in fast   116.67 GiB months   14.00
 disks in slow   500 GiB months      no price
 total                               195.92
 
-UNUSED ROOM     QUANTITY            COST
-vCPUs           4080 vCPU hours     40.80
-memory          19200 GiB hours     76.80
-disks in fast   883.33 GiB months   106.00
-total                               223.60
+UNUSED CAPACITY   QUANTITY            COST
+vCPUs             4080 vCPU hours     40.80
+memory            19200 GiB hours     76.80
+disks in fast     883.33 GiB months   106.00
+total                                 223.60
 
-* Without what has no price.
+* Excludes resources that have no price.
 """
 
 
@@ -170,7 +170,7 @@ def test_amounts_are_shown_without_a_price_list(admin):
     admin.api.world.state.put(replace(PRICES, first_month="2026-12"), 99)
     seen = json.loads(admin.does(f"{SHOW} -o json"))
     assert (seen["total"], seen["held"]["vcpu_hours"]) == (None, 7440)
-    assert "No price list counts in this month" in admin.does(SHOW)
+    assert "No price list applies to this month" in admin.does(SHOW)
     assert {row["cost"] for row in rows_of(admin.does(EXPORT))} == {""}
 
 
@@ -188,7 +188,7 @@ def test_export_replaces_a_file_only_with_force(admin, tmp_path):
     file.write_text("mine")
     assert "--force" in admin.fails(1, "cost export --month 2026-11", str(file))
     admin.fails(1, "cost export --force --month 2027-01", str(file))
-    assert "no folder" in admin.fails(1, "cost export", str(tmp_path / "none" / "costs.csv"))
+    assert "does not exist" in admin.fails(1, "cost export", str(tmp_path / "none" / "costs.csv"))
     assert file.read_text() == "mine"
     admin.does("cost export --force --month 2026-11", str(file))
     assert len(rows_of(file.read_text())) == 4
@@ -196,25 +196,25 @@ def test_export_replaces_a_file_only_with_force(admin, tmp_path):
 
 def test_time_before_the_ledger_is_named(admin):
     del admin.api.world.context.ports[LedgerReader].days[:2]
-    gap = "from 2026-11-01T00:00:00Z to 2026-11-03T00:00:00Z: the ledger begins later"
+    gap = "from 2026-11-01T00:00:00Z to 2026-11-03T00:00:00Z: usage recording began later"
     assert gap in admin.does(SHOW)
     assert rows_of(admin.does(EXPORT))[0]["hours_not_counted"] == "48.0000"
 
 
 def test_all_wrong_options_are_named_at_once(admin):
     said = admin.fails(1, "cost show --month 11 --by node --split 1,5")
-    assert all(each in said for each in ("a month, as 2027-01", "label:app", "4199.90"))
+    assert all(each in said for each in ("a month, such as 2027-01", "label:app", "4199.90"))
     assert "correct --by, --month, --split" in said
     said = admin.fails(1, "cost show --month 2027-01 --split 0.005")
     assert "2026-12 or an earlier month" in said
-    assert "at most 2 digits" in said
+    assert "at most 2 decimal places" in said
 
 
 def test_bill_is_not_divided_without_prices_or_costs(admin):
-    assert "no price list counts in 2025-12" in admin.fails(
+    assert "no price list applies to 2025-12" in admin.fails(
         1, "cost show --month 2025-12 --split 9"
     )
-    assert "no bill can be divided" in admin.fails(4, "cost show --month 2026-10 --split 9")
+    assert "no costs in 2026-10" in admin.fails(4, "cost show --month 2026-10 --split 9")
 
 
 def test_replica_of_the_previous_release_is_named_as_the_cause(admin):

@@ -30,10 +30,10 @@ def test_prices_are_sent_and_shown_as_they_were_typed(cli: Cli, api: FakeApi) ->
     assert cli.run("price-list", "show", "2027") == 0
     shown = {" ".join(line.split()) for line in cli.stdout.splitlines()}
     assert shown >= {
-        "vCPU: 0.010 EUR an hour",
+        "vCPU: 0.010 EUR per hour",
         "Memory: no price",
-        "Disks in fast: 0.12 EUR a GiB and month",
-        "Label os=windows: 0.02 EUR an hour",
+        "Disks in fast: 0.12 EUR per GiB-month",
+        "Label os=windows: 0.02 EUR per hour",
     }
 
 
@@ -48,7 +48,7 @@ def test_the_table_says_which_list_counts(cli: Cli, api: FakeApi) -> None:
 def test_all_malformed_pairs_are_named_before_a_request(cli: Cli, api: FakeApi) -> None:
     options = "--device-hour l4=1 --device-hour l4=2 --disk-gib-month 0.12 --label-hour os=1"
     assert cli.run(*CREATE, *options.split()) == 2
-    for fault in ("give l4 one price", "write POOL=PRICE", "write KEY=VALUE=PRICE"):
+    for fault in ("l4 has more than one price", "expected POOL=PRICE", "expected KEY=VALUE=PRICE"):
         assert fault in cli.stderr
     assert api.sent("POST") == []
 
@@ -59,7 +59,7 @@ def test_a_dry_run_of_vm_create_tells_the_price(cli: Cli, api: FakeApi) -> None:
     planned["made_as"] = {"spec": {"vcpus": 1, "memory_mib": 1024}}
     api.on("POST", "vms", {"kind": "vm.create", "vms": [planned]})
     assert cli.run("vm", "create", "web-1", "--vcpus", "1", "--memory", "1GiB", "--dry-run") == 0
-    assert "22.60 EUR a month if it runs, 8.20 if it is stopped" in cli.stdout
+    assert "22.60 EUR per month running, 8.20 stopped" in cli.stdout
     assert "no price for memory" in cli.stdout
 
 
@@ -71,4 +71,4 @@ def test_a_budget_is_set_shown_and_removed(cli: Cli, api: FakeApi) -> None:
         assert cli.run("tenant", "set", "web", "--budget", budget) == 0
     assert [each.json() for each in api.sent("PATCH")] == [{"budget": "500"}, {"budget": None}]
     assert cli.run("tenant", "show", "web") == 0
-    assert "500 a month" in cli.stdout
+    assert "500 per month" in cli.stdout

@@ -83,7 +83,10 @@ def test_users_are_listed_shown_disabled_and_deleted(cli: Cli, api: FakeApi) -> 
     api.on("GET", "api-keys", listing(*keys))
     assert cli.run("user", "enable", "ada") == 0
     assert cli.stdout == "ada enabled\n"
-    assert "work again: laptop (key-1); novacron api-key rm" in cli.stderr
+    assert (
+        "work again: laptop (key-1); delete any that may be compromised with novacron api-key rm"
+        in cli.stderr
+    )
     assert [each.json() for each in api.sent("PATCH")] == [{"disabled": True}, {"disabled": False}]
     assert cli.run("user", "rm", "ada") == 2
     assert cli.run("user", "rm", "ada", "--yes") == 4
@@ -213,7 +216,7 @@ def test_an_object_is_shared_with_named_tenants(cli: Cli, api: FakeApi) -> None:
     api.on("PUT", "shares/image/debian", shared)
     place = ("tenant", "share", "image", "debian")
     assert cli.run(*place) == 0
-    assert "the rule for its kind" in cli.stdout
+    assert "default sharing" in cli.stdout
     assert cli.run(*place, "--with", "web", "--with", "shop") == 0
     assert cli.run(*place, "--with-none") == 0
     assert cli.run(*place, "--reset") == 0
@@ -252,7 +255,7 @@ def test_a_broken_chain_fails_and_names_the_record(cli: Cli, api: FakeApi) -> No
     sound = {"complete": True, "checked": 900, "faults": []}
     api.on("GET", "audit-records/verification", sound)
     assert cli.run("audit", "verify") == 0
-    assert "900 records checked" in cli.stdout
+    assert "900 records verified" in cli.stdout
     fault = {"seq": 17, "message": "is missing"}
     api.on("GET", "audit-records/verification", sound | {"faults": [fault]})
     assert cli.run("audit", "verify") == 1

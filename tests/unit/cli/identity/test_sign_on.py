@@ -86,13 +86,13 @@ def test_create_prints_the_addresses_and_warns_of_a_wrong_secret(admin, file):
     shown = admin.does(f"{COMPANY} --client-secret-file", file("secret", "outdated"))
     assert re.search(r"Redirect URI: +https://\S+/login\n", shown)
     assert "/identity-providers/company/back-channel-logout" in shown
-    assert "warning: company is created, but its test fails" in admin.stderr
-    assert "refuses the client's id or secret" in admin.fails(1, "identity-provider test company")
+    assert "warning: company was created, but its test failed" in admin.stderr
+    assert "rejected the client ID or secret" in admin.fails(1, "identity-provider test company")
 
     as_notepad_saves = codecs.BOM_UTF16_LE + f"{CLIENT_SECRET}\r\n".encode("utf-16-le")
     admin.does("identity-provider set company --client-secret-file", file("new", as_notepad_saves))
     assert "warning" not in admin.stderr
-    assert "answers, and has 1 key" in admin.does("identity-provider test company")
+    assert "responds, and has 1 key" in admin.does("identity-provider test company")
     assert ISSUER in admin.does("identity-provider ls")
     assert "cannot be changed" in admin.fails(2, "identity-provider set company --client-id x")
     move = "identity-provider set company --issuer https://sso.example.test"
@@ -108,14 +108,14 @@ def test_a_user_is_renamed_and_gets_a_login(admin):
     assert admin.does("user rename Person ivan") == "Person renamed to ivan\n"
     admin.does("user set-login ivan office:guid-ivan")
     assert "office:guid-ivan" in admin.does("user show ivan")
-    assert "no wrong passwords" in admin.fails(3, "identity-provider unlock office ivan")
+    assert "no failed logins" in admin.fails(3, "identity-provider unlock office ivan")
 
 
 def test_a_trust_with_names_alone_is_created_with_a_warning(admin):
     admin.does(f"identity-provider create github --issuer {ISSUER}")
     admin.does("service-account create ci")
     admin.does("service-account trust ci github --claim repository=acme/infra")
-    assert "warning: the trust goes by a name" in admin.stderr
+    assert "warning: the trust matches a name" in admin.stderr
     assert "add the claim repository_id" in admin.does("service-account show ci")
 
 
@@ -137,9 +137,9 @@ def test_only_the_certificates_of_a_ca_file_are_sent(admin, api, cell, file):
     key = (cell.root / "replicas" / "r1" / "controlplane.key").read_text()
     admin.does(f"{OFFICE} --ca", file("both.pem", key + cell.ca_file.read_text()))
     assert all(b"PRIVATE KEY" not in each.body for each in api.requests)
-    assert re.search("CA: +its own", admin.does("identity-provider show office"))
+    assert re.search("CA: +custom", admin.does("identity-provider show office"))
     admin.does("identity-provider set office --ca", "")
-    assert re.search("CA: +the system's", admin.does("identity-provider show office"))
+    assert re.search("CA: +system CAs", admin.does("identity-provider show office"))
 
 
 def test_device_grant_outlasts_an_election_and_slows_down_as_told(ada, api, provider):
@@ -153,7 +153,7 @@ def test_device_grant_outlasts_an_election_and_slows_down_as_told(ada, api, prov
     assert shown == "logged in as ada, as context 'default'\n"
     assert f"{ISSUER}/confirm" in ada.stderr
     assert (ada.terminal.sleeps[0], ada.terminal.sleeps[-1]) == (1, 6)
-    assert re.search("Signed on at: +company", ada.does("whoami"))
+    assert re.search("Logged in with: +company", ada.does("whoami"))
     # Commands of 0.5 refuse a file with another field.
     saved = tomllib.loads(config_path(ada.environ).read_text())["contexts"]["default"]
     assert saved.keys() == {"endpoints", "ca", "login"}
@@ -171,8 +171,8 @@ def test_sign_on_that_does_not_finish_saves_nothing(ada, api, provider):
     ctrl_c.sleeps_left = 2
     ada.fails(130, line, terminal=ctrl_c)
     assert "access_denied" in ada.fails(5, line, steps=[confirms(provider, None)])
-    assert "has taken too long" in ada.fails(5, line, steps=[too_late])
-    assert "leave out --user" in ada.fails(2, f"{line} --user ada", typed=("never asked",))
+    assert "timed out" in ada.fails(5, line, steps=[too_late])
+    assert "omit --user" in ada.fails(2, f"{line} --user ada", typed=("never asked",))
     assert "try: novacron login --provider company," in ada.fails(3, "login --provider compny")
     ada.fails(8, line, steps=[cell_is_down])
     assert not config_path(ada.environ).exists()
@@ -182,7 +182,7 @@ def test_person_without_a_role_gets_in_by_the_command_of_the_refusal(admin, ada,
     refused = ada.fails(5, "login --provider company", steps=[confirms(provider, "bob")])
     assert "log in again" not in refused
     admin.does(re.search("novacron (user create USER [^,]+),", refused)[1].replace("USER", "rob"))
-    assert "company:sub-bob, no sign-on yet" in admin.does("user show rob")
+    assert "company:sub-bob, never logged in" in admin.does("user show rob")
     admin.does("user grant rob viewer --in web")
     assert "as rob," in ada.does("login --provider company", steps=[confirms(provider, "bob")])
     assert "PROVIDER:SUBJECT" in admin.fails(2, "user create eve --login company")
@@ -192,12 +192,12 @@ def test_roles_by_hand_and_by_group_are_told_apart(admin, ada, provider):
     sign_on(ada, provider)
     admin.does("user grant ada viewer --in web")
     shown = admin.does("user show ada")
-    assert "viewer in web, by hand\n" in shown
-    assert "operator in web, by group ops (Operations) of company\n" in shown
+    assert "viewer in web, granted directly\n" in shown
+    assert "operator in web, through group ops (Operations) of company\n" in shown
     assert re.search("ada +company +viewer@web,operator@web", admin.does("user ls"))
-    assert re.search("ada +user +operator +by a group", admin.does("tenant members web"))
-    assert admin.does("user revoke ada --in web") == "ada has no role by hand in web\n"
-    assert "still operator there, by the group ops" in admin.stderr
+    assert re.search("ada +user +operator +through a group", admin.does("tenant members web"))
+    assert admin.does("user revoke ada --in web") == "ada has no direct role in web\n"
+    assert "still operator there, through group ops" in admin.stderr
     assert admin.does("user revoke ada --cluster") == "ada has no role in the whole cluster\n"
 
     ada.does("vm ls")
@@ -208,15 +208,15 @@ def test_roles_by_hand_and_by_group_are_told_apart(admin, ada, provider):
 def test_ended_sign_on_says_how_to_log_in_again(admin, ada, api, provider):
     sign_on(ada, provider)
     ada.does("api-key create laptop")
-    assert "STOPS" in ada.does("api-key ls")
-    assert "until ada signs on at a provider again" in ada.does("api-key show laptop")
+    assert "SUSPENDED FROM" in ada.does("api-key ls")
+    assert "until ada logs in through SSO again" in ada.does("api-key show laptop")
     api.world.clock.at += timedelta(hours=11)
     ada.does("vm ls")
     api.world.clock.at += timedelta(hours=2)
     assert "try: novacron login --provider company" in ada.fails(5, "vm ls")
 
     sign_on(ada, provider)
-    assert "all sessions" in admin.fails(2, "identity-provider rm company")
+    assert "all related sessions" in admin.fails(2, "identity-provider rm company")
     admin.does("identity-provider rm company --yes")
     assert "--provider NAME" in ada.fails(5, "vm ls")
 
@@ -243,7 +243,7 @@ def test_logout_ends_the_session_while_the_provider_is_away(ada, api, provider):
     provider.away = "it does not answer"
     api.world.clock.at += timedelta(minutes=1)
     assert ada.does("logout --at-provider") == "ada is logged out of context 'default'\n"
-    assert re.search("you stay logged in at the provider: .*it does not answer", ada.stderr)
+    assert re.search("you are still logged in at the provider: .*it does not answer", ada.stderr)
     assert api.requests[-1].method == "DELETE"
 
 
@@ -262,7 +262,7 @@ def test_directory_login_asks_for_password_and_second_factor(admin, ada, api, fi
     admin.does("identity-provider grant office ops operator --in web")
     line, right = "login --provider office --user ada", "ada's own"
     assert "password is wrong" in ada.fails(5, line, typed=("another",))
-    assert "give it with --user" in ada.fails(2, "login --provider office")
+    assert "pass it with --user" in ada.fails(2, "login --provider office")
     ada.does(f"{line} --password-file", file("password", f"{right}\r\n"))
 
     app = pyotp.TOTP(json.loads(ada.does("api POST me/actions/begin-second-factor {}"))["secret"])
@@ -270,17 +270,17 @@ def test_directory_login_asks_for_password_and_second_factor(admin, ada, api, fi
     ada.does("api POST me/actions/confirm-second-factor", first)
     api.world.clock.at += timedelta(minutes=1)
     ada.does(line, typed=(right, app.at(api.world.clock.at)))
-    assert ada.terminal.questions == ["Password of ada at office", "One-time password"]
+    assert ada.terminal.questions == ["Password for ada at office", "One-time password"]
 
 
 @pytest.mark.parametrize(
-    ("flag", "said"), [("", "has ended"), ("--keep-password", "goes on working\n")]
+    ("flag", "said"), [("", "was removed"), ("--keep-password", "still works\n")]
 )
 def test_add_login_saves_its_session_and_tells_of_the_password(admin, ada, provider, flag, said):
     with_password(admin, ada)
     line = f"me add-login company {flag}"
     assert said in ada.does(line, typed=(PASSWORD,), steps=[confirms(provider)])
-    assert re.search("Name: +ada\n(.*\n)*Signed on at: +company", ada.does("whoami"))
+    assert re.search("Name: +ada\n(.*\n)*Logged in with: +company", ada.does("whoami"))
     assert ada.run("login", "--user", "ada", typed=(PASSWORD,)) == (0 if flag else 5)
 
 
@@ -290,7 +290,7 @@ def test_last_administrator_keeps_the_password_beside_a_directory(admin, ada, ap
     with_password(admin, ada, "cluster-admin --cluster")
     ada.does(f"api-key rm --yes {api.world.token.split('_')[1]}")
     shown = ada.does("me add-login office", typed=(PASSWORD, "ada", "ada's own"))
-    assert "you are the last administrator" in shown
+    assert "you are the last cluster administrator" in shown
 
 
 def test_without_the_device_grant_the_console_is_named(admin, ada, provider):
@@ -310,7 +310,7 @@ def id_token(admin, api, file):
     issuer = api.world.provider
     keys = file("keys.json", issuer.key_set())
     shown = admin.does(f"identity-provider create github --issuer {ISSUER} --keys-file", keys)
-    assert f"Audience of tokens: novacron:{CELL}\n" in shown
+    assert f"Token audience: novacron:{CELL}\n" in shown
     admin.does("service-account create ci")
     admin.does("service-account grant ci operator --in web")
     admin.does("service-account trust ci github --claim repo=a/b --in web --scope vms:read")

@@ -275,7 +275,7 @@ def test_logging_out_of_a_token_only_deletes_it_here(fresh: Cli, api: FakeApi) -
 
     assert fresh.run("logout") == 0
     assert "nck_a_b" not in path.read_text()
-    assert "stays valid" in fresh.stderr
+    assert "remains valid" in fresh.stderr
     assert api.requests == []
 
 

@@ -14,7 +14,7 @@ __all__ = ["api", "cell", "cli"]
 DRAINED = an_operation("succeeded", "", kind="node.drain", target="node-2")
 INCOMPLETE = {"title": "The drain is incomplete", "code": "drain_incomplete"}
 PLAN = {"kind": "node.drain", "vms": [], "blocked": 0}
-LEFT = "it runs domains that NovaCron does not manage, and that a drain leaves there: billing."
+LEFT = "it runs unmanaged domains, which a drain does not move: billing."
 
 
 def a_node(*running: str) -> dict[str, Any]:
@@ -31,7 +31,7 @@ def test_a_drain_names_guests_that_it_leaves(
     api.on("POST", "nodes/n2/actions/drain", PLAN if words == ("--dry-run",) else Reply(DRAINED))
     api.on("GET", "nodes/n2", a_node("billing"))
     assert cli.run("node", "drain", "n2", *words) == 0
-    assert f"do not switch n2 off yet: {LEFT}" in cli.stderr
+    assert f"do not power off n2 yet: {LEFT}" in cli.stderr
 
 
 def test_failed_drain_names_foreign_domains_that_it_leaves(cli: Cli, api: FakeApi) -> None:
@@ -48,11 +48,11 @@ def test_drain_of_a_node_without_foreign_domains_prints_no_warning(cli: Cli, api
     api.on("GET", "nodes/n2", a_node())
     assert cli.run("node", "drain", "n2") == 0
     assert cli.stdout == "n2 drained; it stays cordoned\n"
-    assert "switch" not in cli.stderr
+    assert "power off" not in cli.stderr
 
 
 def test_drain_says_when_a_nodes_other_domains_are_unknown(cli: Cli, api: FakeApi) -> None:
     api.on("POST", "nodes/n2/actions/drain", Reply(DRAINED))
     api.on("GET", "nodes/n2", Reply({"title": "Forbidden", "code": "forbidden"}, 403))
     assert cli.run("node", "drain", "n2") == 0
-    assert "it is unknown whether n2 runs other domains" in cli.stderr
+    assert "could not check n2 for unmanaged domains" in cli.stderr

@@ -23,11 +23,11 @@ def test_fencing_asks_first_and_waits_for_the_devices(cli: Cli, api: FakeApi) ->
     api.on("GET", "operations/op-1", fencing())
 
     assert cli.run("node", "fence", "n1") == 2
-    assert "Switch n1 off, with all VMs that still run there?" in cli.stderr
+    assert "Power off n1, including any VMs still running there?" in cli.stderr
     assert [each.query for each in api.requests] == [{"dry_run": ["true"]}]
 
     assert cli.run("node", "fence", "n1", "--yes") == 0
-    assert cli.stdout == "n1 was switched off\n"
+    assert cli.stdout == "n1 was powered off\n"
 
 
 def test_a_node_that_stays_on_is_an_error(cli: Cli, api: FakeApi) -> None:
@@ -46,7 +46,7 @@ def test_each_node_is_asked_for(cli: Cli, api: FakeApi) -> None:
     api.on("GET", "operations/op-1", fencing())
 
     assert cli.run("node", "fence", "n1", "n2", "--yes") != 0
-    assert cli.stdout == "n2 was switched off\n"
+    assert cli.stdout == "n2 was powered off\n"
     assert "node 'n1' is connected" in cli.stderr
 
 
@@ -69,8 +69,8 @@ def test_a_silent_node_shows_why_it_is_not_switched_off(cli: Cli, api: FakeApi) 
     api.on("GET", "cluster", {"id": "c", "not_switched_off": [{"node": "n1", "why": WHY}]})
 
     assert cli.run("node", "show", "n1") == 0
-    assert "Not switched off" in cli.stdout
-    assert "cordoned, and never switched off" in cli.stdout
+    assert "Not fenced" in cli.stdout
+    assert "cordoned, fencing disabled" in cli.stdout
     assert "stopped at 2026-11-01" in cli.stdout
     assert cli.run("cluster", "status") == 0
     assert f"n1: {WHY}"[:40] in cli.stdout

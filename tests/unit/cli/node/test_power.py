@@ -53,7 +53,7 @@ def test_devices_are_set_with_passwords_from_a_file(cli: Cli, api: FakeApi, tmp_
         ("fence_ipmilan,address", "is not of the form key=value"),
         ("fence_ipmilan,address=a,port=x", "port must be a number"),
         ("fence_ipmilan,address=a,address=b", "address is given twice"),
-        ("fence_ipmilan,address=a,password=b", "leave the password out"),
+        ("fence_ipmilan,address=a,password=b", "omit the password"),
         ("fence_redfish,address=a,ca=/no/such/file", "there is no such file"),
     ],
 )
@@ -70,7 +70,7 @@ def test_each_device_needs_its_password(cli: Cli, tmp_path: Path) -> None:
     file.write_text("one\ntwo\n")
     command = ("node", "power", "set", "n1", "--device", IPMI)
     assert cli.run(*command, "--password-file", str(file)) == 2
-    assert "has 2 lines: give one password" in cli.stderr
+    assert "has 2 lines: expected one password" in cli.stderr
     assert cli.run(*command) == 2
     assert "--password-file" in cli.stderr
 
@@ -83,14 +83,14 @@ def test_a_node_says_which_replica_cannot_fence_it(cli: Cli, api: FakeApi) -> No
     for command in (("node", "power", "show", "n1"), ("node", "show", "n1")):
         assert cli.run(*command) == 0
         assert "not by r2: wrong password" in cli.stdout
-        assert "mapping not proven" in cli.stdout
+        assert "mapping not verified" in cli.stdout
 
 
 @pytest.mark.parametrize(
     ("says_on", "word", "detail"),
     [
-        (False, "no", "no: fence_ipmilan at 10.0.0.11 says that the node is off"),
-        (None, "not yet", 'has not said "on" while the node was connected'),
+        (False, "no", "no: fence_ipmilan at 10.0.0.11 reports that the node is off"),
+        (None, "not yet", 'has not reported "on" while the node was connected'),
         (True, "yes", "yes"),
     ],
 )
@@ -119,4 +119,4 @@ def test_a_test_of_the_devices_has_to_be_asked_for_by_off(cli: Cli, api: FakeApi
     assert cli.run("node", "power", "test", "n1") == 2
     assert api.requests == []
     assert cli.run("node", "power", "test", "n1", "--off") == 0
-    assert cli.stdout == "power devices of n1 proven; it boots\n"
+    assert cli.stdout == "power devices of n1 verified; the node is booting\n"

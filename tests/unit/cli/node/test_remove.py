@@ -20,7 +20,7 @@ def test_a_lost_node_is_removed_after_a_list_and_a_question(cli: Cli, api: FakeA
     api.on("GET", "nodes/node-2", N2, problem(404, "not_found", "there is no node node-2"))
     assert cli.run("node", "rm", "--lost", "n2", "--yes") == 0
     assert cli.stdout == "n2 removed\n"
-    for part in ("are deleted: web-1", "other nodes: db-1", "web-1/root   default   20 GiB"):
+    for part in ("will be deleted: web-1", "other nodes: db-1", "web-1/root   default   20 GiB"):
         assert part in cli.stderr
     assert [each.query for each in api.sent("DELETE")] == [
         {"lost": ["true"], "dry_run": ["true"]},

@@ -104,20 +104,23 @@ def test_samples_of_30_days_on_two_replicas_become_a_size_and_a_shutdown(admin):
 
     replicas.r1.peers["r2"] = None
     assert admin.does("recommendation ls -o name").split()[0].startswith("unattached-")
-    assert "No figures came from replica r2" in admin.stderr
-    assert "2 VMs that ran all the time lack more than a day" in admin.stderr
+    assert "Replica r2 returned no metrics" in admin.stderr
+    assert "2 continuously running VMs lack more than a day" in admin.stderr
 
     replicas.r1.peers["r2"] = replicas.r2
     replicas.send(2, replicas.r1, usual)
     listing = admin.does("recommendation ls")
     assert not admin.stderr
     # December has 744 hours: 6 vCPUs at 0.01, 12 GiB at 0.004, and 100 GiB at 0.12.
-    assert "free 6 vCPUs, 12 GiB of memory, 100 GiB of disks and save 92.35 EUR a month" in listing
+    assert (
+        "free 6 vCPUs, 12 GiB of memory, 100 GiB of disk space and save 92.35 EUR per month"
+        in listing
+    )
     shown = admin.does(f"recommendation show {large}")
     assert "at most 2.7 of 8 vCPUs and 1.5 GiB of 8 GiB in 30 days" in shown
 
     applied = admin.does(f"recommendation apply {large}")
-    assert applied == "shop-1: it gets 4 vCPUs and 4 GiB at its next start\n"
+    assert applied == "shop-1: it will have 4 vCPUs and 4 GiB at its next start\n"
     next_size = world.state.vms[shop].record.next_size
     assert (next_size.vcpus, next_size.memory_mib) == (4, 4096)
     assert "outdated" in admin.fails(3, f"recommendation apply {large}")
@@ -139,12 +142,12 @@ def test_wrong_uses_say_what_to_do(admin):
     unattached = made.volume("export").replace("volume", "unattached", 1)
     admin.api._client = admin.api.world.client(token=None)
     assert admin.does("recommendation ls").startswith("No recommendations, as of")
-    assert "The ledger lacks 30 of the last 30 days" in admin.stderr
+    assert "need 30 days of history (30 days missing)" in admin.stderr
     made.pass_month()
 
     assert "recommendation ls for their ids" in admin.fails(3, "recommendation show export")
     assert "default volume rm export" in admin.fails(4, f"recommendation apply {unattached}")
-    assert "exclude" in admin.fails(2, f"recommendation dismiss {unattached} --undo --reason x")
+    assert "exclusive" in admin.fails(2, f"recommendation dismiss {unattached} --undo --reason x")
     admin.does(f"recommendation dismiss {unattached} --reason", "for the tax office")
     assert "by admin: for the tax office" in admin.does(f"recommendation show {unattached}")
     assert admin.does("recommendation ls -o name") == ""

@@ -17,10 +17,10 @@ def test_people_see_what_is_free_what_may_fail_and_what_waits(cli: Cli, api: Fak
     assert cli.run("capacity", "show") == 0
 
     lines = cli.stdout.splitlines()
-    assert "CPU:                       12 of 48 vCPUs promised to VMs" in lines
-    assert "Nodes that cannot be lost: 2" in lines
-    assert "VMs that wait for room:    8" in lines
-    assert f"n1     db                   {WHY}" in lines
+    assert "CPU:                    12 of 48 vCPUs allocated to VMs" in lines
+    assert "Nodes without failover: 2" in lines
+    assert "VMs awaiting capacity:  8" in lines
+    assert f"n1     db                      {WHY}" in lines
     assert "n1     2 more" in lines
     assert "n3     1 of other tenants" in lines
     (waiting,) = (line for line in lines if line.startswith("web-1"))
@@ -88,4 +88,4 @@ def test_a_vm_that_is_held_back_is_not_said_to_be_placed_now(cli: Cli, api: Fake
 
     assert cli.run("vm", "explain", "big") == 0
 
-    assert cli.stdout.splitlines()[-1] == "It fits on n2, but waits: room for a loss"
+    assert cli.stdout.splitlines()[-1] == "It fits on n2, but is waiting: room for a loss"

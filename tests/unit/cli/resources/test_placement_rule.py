@@ -52,7 +52,7 @@ def test_an_expression_is_tried_on_each_node(cli: Cli, api: FakeApi) -> None:
         "n1     allowed   -",
         "n2     refused   -",
         "n3     refused   the expression fails: divide by zero",
-        "1 of 3 nodes could take web-1.",
+        "1 of 3 nodes could run web-1.",
     ]
     assert cli.run(*check, "-o", "name") == 0
     assert cli.stdout == "n1\n"

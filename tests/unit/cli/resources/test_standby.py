@@ -68,7 +68,7 @@ def test_showing_a_standby_lists_its_vms_the_worst_first(cli: Cli, world: World)
     assert current.split()[:4] == ["web-1", "current", "n2", "2"]
     assert cli.run("standby", "create", "own", "--vm", "web-1") == 0
     assert cli.run("standby", "show", "gold") == 0
-    assert cli.stdout.endswith("Other standbys count for 1 of its VMs.\n")
+    assert cli.stdout.endswith("Other standbys take precedence for 1 of its VMs.\n")
 
 
 def test_showing_a_vm_has_its_copies_and_its_missing_minutes(cli: Cli, world: World) -> None:
@@ -81,7 +81,7 @@ def test_showing_a_vm_has_its_copies_and_its_missing_minutes(cli: Cli, world: Wo
     assert "(4m 10s) is missing" in cli.stdout
     assert "volume web-1-root-old, its disk root before that start (n2 has not" in cli.stdout
     assert cli.run("volume", "show", "web-1-root-old") == 0
-    assert "disk root of web-1, until that started from its standby; its node" in cli.stdout
+    assert "disk root of web-1, from before its failover to a standby copy; its node" in cli.stdout
 
 
 def test_deleting_a_vm_asks_about_its_copies_too(
@@ -93,7 +93,7 @@ def test_deleting_a_vm_asks_about_its_copies_too(
     for name in ("web-1", "web-2"):
         assert cli.run("vm", "rm", name, terminal=FakeTerminal(typed=("n",))) != 0
     assert questions == [
-        "Delete web-1 and all disks, with the copies that standbys keep of them?",
+        "Delete web-1 and all disks, including standby copies?",
         "Delete web-2 and all disks?",
     ]
 
@@ -105,10 +105,10 @@ def test_losses_are_told_before_a_node_is_confirmed_off(cli: Cli, world: World) 
     silence(world, "n1")
 
     assert cli.run("node", "confirm-off", "n1") == 2
-    assert "web-1 starts from its copy on n2: what it wrote from" in cli.stderr
-    assert "web-2 waits: its newest copy is older than 4 intervals" in cli.stderr
+    assert "web-1 starts from its copy on n2: the data written from" in cli.stderr
+    assert "web-2 waits: its newest copy is older than 4 replication intervals" in cli.stderr
     assert cli.run("vm", "explain", "web-2") == 0
-    assert "once its node is proven off: novacron standby start web-2" in cli.stdout
+    assert "once its node is confirmed off: novacron standby start web-2" in cli.stdout
     assert f"--copy {stamp(earlier.at)}" in cli.stdout
 
     assert cli.run("node", "confirm-off", "n1", "--yes") == 0
@@ -127,13 +127,13 @@ def test_node_is_confirmed_off_at_a_replica_that_has_no_plans(cli: Cli, api: Fak
 
 def test_showing_a_vm_with_a_local_disk_promises_no_restart(cli: Cli, world: World) -> None:
     assert cli.run("vm", "show", "web-1") == 0
-    assert "On node loss:  waits for n1: its disk root is only there\n" in cli.stdout
+    assert "On node loss:  waits for n1: its disk root is only on that node\n" in cli.stdout
 
 
 def test_removing_a_node_names_the_vms_that_lose_their_copies(cli: Cli, world: World) -> None:
     keep_copies(world, "web-1", "n2", 100)
     assert cli.run("node", "rm", "n2") == 2
-    assert "VMs that lose their only standby copies: web-1" in cli.stderr
+    assert "VMs that will lose their only standby copies: web-1" in cli.stderr
     assert world.state.node_id_by_name("n2")
 
 
