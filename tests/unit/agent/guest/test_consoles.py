@@ -110,6 +110,6 @@ def test_a_guest_that_does_not_answer_holds_up_no_other_query(
             assert (await leader.expect(Answer)).query_id == "size"
             answer = unpack((await leader.expect(Answer)).data, GuestAnswer)
             assert answer.facts is None
-            assert "too slow" in answer.silence
+            assert "timed out" in answer.silence
 
     run_virtual(main())

@@ -121,7 +121,7 @@ async def test_a_cut_is_told_and_the_next_connection_works(
         assert await exchange(reader, writer, b"x") == b"x"
         vault.cut()
         assert await the_rest(reader) == b""
-    await until(lambda: "broke" in exports.fault(NAME))
+    await until(lambda: "was lost" in exports.fault(NAME))
     async with connected(path) as again:
         assert await exchange(*again, b"again") == b"again"
 

@@ -142,7 +142,7 @@ async def test_start_ends_the_capture_of_a_stopped_vm() -> None:
         acts = pair.source.hooks.acts
         assert acts.index("end_capture") < acts.index("define")
         assert pair.source.power() is ObservedPower.RUNNING
-        assert "the VM starts" in detail(await finish(pair.source, order))
+        assert "the VM is starting" in detail(await finish(pair.source, order))
 
 
 async def test_stop_goes_on_if_the_capture_cannot_be_ended() -> None:
@@ -190,8 +190,8 @@ async def test_merge_ends_a_capture_unless_it_was_refused_before(is_refused: boo
     ("changes", "why"),
     [
         ({"vm": "vm-2"}, "not on this node"),
-        ({"generation": 2}, "started again"),
-        ({"generation": 0}, "the VM starts"),
+        ({"generation": 2}, "has restarted"),
+        ({"generation": 0}, "the VM is starting"),
         ({"disks": DiskState(change=1)}, "its disks have changed"),
     ],
 )

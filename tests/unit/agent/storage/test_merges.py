@@ -65,7 +65,7 @@ async def test_denied_merge_is_tried_once_in_a_run_and_its_fault_stays() -> None
         assert it.hooks.acts.count("merge_files") == 1
         assert report.power is ObservedPower.RUNNING
         assert report.fault is not None
-        for text in ("taking 2.0 GiB", "Permission denied", "AppArmor", "Stop the VM"):
+        for text in ("still use 2.0 GiB", "Permission denied", "AppArmor", "Stop the VM"):
             assert text in report.fault.detail
         it.hooks.refuse.clear()
         it.state.guest_crashes(VM)
@@ -102,7 +102,7 @@ async def test_other_failures_of_a_live_merge_are_tried_again() -> None:
         it.hooks.refuse["merge_files"] = HypervisorError("No space left on device")
         report = await it.wants(revision=11, disks=recorded(A, B, C), **RUNS)
         assert report.fault is not None
-        assert "taking 1.0 GiB: No space left" in report.fault.detail
+        assert "still use 1.0 GiB: No space left" in report.fault.detail
         it.hooks.refuse.clear()
         await it.later()
         assert (await it.later()).merged_files == (file(B),)

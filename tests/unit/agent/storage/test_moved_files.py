@@ -77,5 +77,5 @@ def test_backing_path_needs_a_qcow2_header_with_enough_room() -> None:
     assert backing_name(qcow2()) is None
     with pytest.raises(HypervisorError, match="qcow2"):
         backing_name(b"something else, and long enough to have a header in it")
-    with pytest.raises(HypervisorError, match="room"):
+    with pytest.raises(HypervisorError, match="no space"):
         with_backing(laid_over("/a.qcow2"), "/" + 1100 * "a")

@@ -43,7 +43,7 @@ def shown(text):
             "SSH key a&b was created",
             "/library?tab=ssh-key&q=a%26b",
         ),
-        (event("alert.fired", summary="n1 is full"), "An alert fires (n1 is full)", "/"),
+        (event("alert.fired", summary="n1 is full"), "An alert is firing (n1 is full)", "/"),
         (event("cluster.backed_up", ""), "The cluster was backed up", "/cluster"),
         (event("vm.snapshot_requested"), "VM web has a snapshot request", "/vms/web"),
         (event("gpu_pool.ran_dry", why=[1]), "Gpu pool web reports “ran dry”", EVENTS),
@@ -60,7 +60,7 @@ def test_an_event_is_a_sentence_with_its_page(happened, text, page):
 
 def test_events_of_one_object_are_one_sentence_as_in_the_docs():
     events = event("vm.created"), event("vm.placed", node="node-1"), event("vm.running")
-    text = "VM web of tenant shop was created, was placed on n1 and runs"
+    text = "VM web of tenant shop was created, was placed on n1 and is running"
     assert line(*events, names={"node-1": "n1", "t": "shop"}) == (text, "/vms/web")
     assert f"{text} {LINK}" in (ROOT / "docs" / "webhooks.md").read_text()
 
@@ -126,7 +126,7 @@ def test_ordinary_text_stays_as_it_is():
 
 
 def test_teams_gets_an_adaptive_card_with_a_button():
-    message = json.loads(chat_body(Form.TEAMS, "VM web runs", LINK))
+    message = json.loads(chat_body(Form.TEAMS, "VM web is running", LINK))
     (attachment,) = message["attachments"]
     card = attachment["content"]
     assert message["type"] == "message"

@@ -39,7 +39,7 @@ ALERT = Alert(
     id="alert-1",
     rule="node_silent",
     severity=Severity.CRITICAL,
-    summary="Node n1 is silent",
+    summary="Node n1 is unreachable",
     began_at=BORN,
     labels={"node": "n1"},
     value=1.0,
@@ -114,7 +114,7 @@ async def test_a_webhook_gets_a_signed_message_over_tls(ca: Path) -> None:
                 "id": "alert-1",
                 "rule": "node_silent",
                 "severity": "critical",
-                "summary": "Node n1 is silent",
+                "summary": "Node n1 is unreachable",
                 "labels": {"node": "n1"},
                 "value": 1.0,
                 "began_at": "2026-11-01T12:00:00Z",
@@ -145,14 +145,14 @@ async def test_a_storm_fits_into_one_message() -> None:
     [
         ("500 Broken", "status 500", 0, False),
         ("302 There\r\nLocation: /other", "create the route with the final URL", 0, False),
-        ("410 Gone", "no more messages", 0, True),
+        ("410 Gone", "no longer accepts messages", 0, True),
         ("429 Slowly", "status 429", 60, False),
         ("503 Busy\r\nRetry-After: 120", "status 503", 120, False),
         ("503 Busy\r\nRetry-After: Sun, 01 Nov 2026 13:00:00 GMT", "status 503", 3600, False),
         ("503 Busy\r\nRetry-After: 99999999999999", "status 503", 86400, False),
         ("503 Busy\r\nRetry-After: soon", "status 503", 0, False),
         ("503 Busy\r\nRetry-After: 1 Jan 99999999999 13:00:00", "status 503", 0, False),
-        ("", "not answered within 0.2 s", 0, False),
+        ("", "did not respond within 0.2 s", 0, False),
         ("what?", "not valid HTTP", 0, False),
     ],
 )
@@ -223,24 +223,24 @@ async def test_a_mail_reaches_several_people_over_starttls(ca: Path, tmp_path: P
         people = ("ada@example.com", "eve@example.com", "bob@example.com")
         sent = message(*many(60), ALERT)
         problem = await receivers(mail=settings, ca=ca).deliver(route(mail=people), sent)
-        assert problem == "bob@example.com is refused: 550 no such user"
+        assert problem == "bob@example.com was rejected: 550 no such user"
         ((recipients, received),) = server.mails
         assert recipients == ["ada@example.com", "eve@example.com"]
-        assert received["Subject"] == "[NovaCron] critical: Node n1 is silent, and 60 more"
+        assert received["Subject"] == "[NovaCron] critical: Node n1 is unreachable, and 60 more"
         assert received["Message-ID"] == f"<{sent.id}@example.com>"
         lines = received.get_content().splitlines()
         assert lines[:6] == [
-            "CRITICAL: Node n1 is silent",
+            "CRITICAL: Node n1 is unreachable",
             "  Since 2026-11-01 12:00 UTC",
             "  What to do: docs/runbooks/node-silent.md",
             "  https://r1:8443/docs/runbooks/node-silent.md",
             "  To silence it: novacron alert silence alert-1",
             "",
         ]
-        assert "11 more are left out here: novacron alert ls" in lines
+        assert "11 more are not shown: novacron alert ls" in lines
 
         password.write_text("wrong")
-        with pytest.raises(DeliveryFailed, match="refuses the user novacron and its password: 535"):
+        with pytest.raises(DeliveryFailed, match="rejected the credentials of user novacron: 535"):
             await receivers(mail=settings, ca=ca).deliver(route(mail=people), sent)
         password.unlink()
         with pytest.raises(DeliveryFailed, match="password for the mail server is missing"):
@@ -267,7 +267,7 @@ async def test_a_mail_goes_by_tls_or_in_the_clear(ca: Path) -> None:
             )
             assert await to_them.deliver(route(mail=("ada@example.com",)), resolved) == ""
             received = server.mails[0][1]
-            assert received["Subject"] == "[NovaCron] resolved: Node n1 is silent"
+            assert received["Subject"] == "[NovaCron] resolved: Node n1 is unreachable"
             assert "From 2026-11-01 12:00 UTC to 2026-11-01 13:00 UTC" in received.get_content()
 
 
@@ -296,7 +296,7 @@ async def test_a_password_is_never_sent_in_the_clear(tmp_path: Path) -> None:
 
 
 async def test_no_text_becomes_a_header_or_ends_the_mail() -> None:
-    text = "Node n1\r\nBcc: eve@example.com\r\n.\r\nis silent"
+    text = "Node n1\r\nBcc: eve@example.com\r\n.\r\nis unreachable"
     async with mailbox() as server:
         settings = MailSettings(server=server.address, sender="n@example.com", tls="none")
         sly = Alert(**{**_fields(ALERT), "summary": text})
@@ -305,7 +305,8 @@ async def test_no_text_becomes_a_header_or_ends_the_mail() -> None:
         assert recipients == ["ada@example.com"]
         assert received["Bcc"] is None
         assert (
-            received["Subject"] == "[NovaCron] critical: Node n1 Bcc: eve@example.com . is silent"
+            received["Subject"]
+            == "[NovaCron] critical: Node n1 Bcc: eve@example.com . is unreachable"
         )
         dots = mail.composed("n@example.com", ("a@example.com",), "s", ".\n..\nend\n", "1", BORN)
         await mail.Mailer(settings, certificates()[0]).send(("a@example.com",), dots)
@@ -327,5 +328,5 @@ async def test_a_mail_server_has_to_answer(
     monkeypatch.setattr(mail, "TIME_LIMIT_S", 0.1)
     async with hook() as server:  # waits for a request, and says nothing by itself
         silent = MailSettings(server=server.origin, sender="n@example.com", tls="none")
-        with pytest.raises(DeliveryFailed, match="has not taken the mail"):
+        with pytest.raises(DeliveryFailed, match="did not accept the email"):
             await receivers(mail=silent).deliver(route(mail=("a@example.com",)), message(ALERT))

@@ -238,7 +238,7 @@ async def test_vaults_and_targets_are_written_only_when_they_change() -> None:
         await world.watch.reconcile()
     vault = world.state.find(Vault, "vault-1")
     assert vault is not None
-    assert "does not answer" in vault.problem
+    assert "does not respond" in vault.problem
     world.vault.is_away, world.vault.problem = False, ""
     await world.watch.reconcile()
     vault = world.state.find(Vault, "vault-1")

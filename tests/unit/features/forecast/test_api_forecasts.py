@@ -136,7 +136,7 @@ async def test_young_ledger_says_so_and_days_without_figures_are_named() -> None
         "not enough history for a forecast"
     }
     assert bridged["forecasts"][0]["past"][9:14] == [100 * GIB, None, None, None, 100 * GIB]
-    assert any(note.startswith("Days without figures: 3") for note in bridged["notes"])
+    assert any(note.startswith("Days without data: 3") for note in bridged["notes"])
 
 
 async def test_spare_node_and_lead_days_count_at_once() -> None:

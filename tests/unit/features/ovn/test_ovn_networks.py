@@ -96,7 +96,7 @@ async def test_overlay_network_cannot_be_shared(world: OvnApiWorld) -> None:
     network = await world.overlay(by="default")
 
     await world.call("PUT shares/network/app", {"tenants": ["red"]}, by="default", status=409)
-    with pytest.raises(StateConflict, match="its tenant alone"):
+    with pytest.raises(StateConflict, match="private to its tenant"):
         world.apply(SetShare(kind="network", object_id=network.id, tenants=(), by=SYSTEM))
 
 

@@ -161,7 +161,7 @@ async def test_the_last_administrator_without_a_provider_keeps_role_and_password
 
     assert (await world.get(secret_in(await add_login(world, session)))).json()["has_password"]
     answer = await world.send("POST", "/users/ada/actions/revoke", {}, by_group)
-    assert "nobody could administer" in refusal(answer)[1]
+    assert "without an administrator" in refusal(answer)[1]
 
 
 async def test_a_token_for_accounts_takes_over_no_administrator_by_group(world):

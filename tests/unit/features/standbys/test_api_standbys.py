@@ -217,7 +217,7 @@ async def test_plan_of_confirm_off_says_which_vms_lose_how_much_and_changes_noth
         ("old", "wait", 1300),
         ("patient", "wait", 60),
     ]
-    assert "older than 4 intervals" in vms[1]["notes"][0]
+    assert "older than 4 replication intervals" in vms[1]["notes"][0]
     assert "novacron standby start patient" in vms[2]["notes"][0]
 
 

@@ -84,11 +84,11 @@ async def test_tenant_and_cell_have_limits_and_a_tenant_with_webhooks_stays() ->
     cell = Cell()
     for number in range(WEBHOOKS_OF_TENANT_MAX):
         add_webhook(cell, f"w{number}", cell.red_id)
-    assert "tenant has 20" in (await cell.create())["detail"]
+    assert "tenant has reached the limit of 20" in (await cell.create())["detail"]
     assert (await cell.call("", "DELETE tenants/red"))["code"] == "in_use"
     for number in range(WEBHOOKS_MAX - WEBHOOKS_OF_TENANT_MAX):
         add_webhook(cell, f"c{number}", "")
-    assert "has 200" in (await cell.call("", "POST webhooks", name="x", url=URL))["detail"]
+    assert "limit of 200" in (await cell.call("", "POST webhooks", name="x", url=URL))["detail"]
 
 
 async def test_the_clusters_own_is_hidden_from_tenants_and_changed_only_by_its_admins() -> None:

@@ -88,7 +88,7 @@ def test_a_guest_that_starts_while_it_is_undefined_is_not_taken_for_removed(star
     domain.isActive.return_value = False
     connection.lookupByName.side_effect = [domain, domain if starts else gone]
     if starts:
-        with pytest.raises(HypervisorError, match="has started"):
+        with pytest.raises(HypervisorError, match="started while"):
             undefine(connection, "vm-a", 2)
     else:
         undefine(connection, "vm-a", 2)

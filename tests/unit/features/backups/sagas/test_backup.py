@@ -133,7 +133,7 @@ def vault_away(world: BackupWorld) -> None:
 STRIKES: dict[str, tuple[Callable[[BackupWorld], None], str]] = {
     "agent": (BackupWorld.restart_agent, ""),
     "vault": (lambda world: world.vault.restart(), ""),
-    "vault away": (vault_away, "cellar:8446 does not answer"),
+    "vault away": (vault_away, "cellar:8446 does not respond"),
     "node off": (node_off, ""),
 }
 

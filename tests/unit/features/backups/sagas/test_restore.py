@@ -96,7 +96,7 @@ async def test_vm_actions_are_refused_while_its_disks_are_restored() -> None:
     operation_id = there.over()
 
     for action in (VmAction.START, VmAction.DELETE):
-        with pytest.raises(StateConflict, match=f"{operation_id} is restoring its disks"):
+        with pytest.raises(StateConflict, match=f"{operation_id} restores its disks"):
             there.act(there.vm_id, action)
 
 
@@ -364,7 +364,7 @@ async def test_disks_that_no_operation_fetches_any_more_are_deleted_or_restored_
         there.state.remove(Operation, operation_id)
     (new_id,) = (vm_id for vm_id in there.state.vms if vm_id != there.vm_id)
 
-    with pytest.raises(StateConflict, match="is restoring its disks"):
+    with pytest.raises(StateConflict, match="restores its disks"):
         there.act(there.vm_id, VmAction.START)
     there.apply(DeleteVm(vm_id=new_id, by=USER))
     ended = await there.play(there.over())

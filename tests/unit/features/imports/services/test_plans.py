@@ -128,8 +128,8 @@ async def test_plan_says_what_a_partition_table_has_decided() -> None:
 
     firmware, system = (await plan(world))["notes"]
 
-    assert "partition table decides: UEFI" in firmware
-    assert "partition table decides: Windows" in system
+    assert "inferred from the partition table: UEFI" in firmware
+    assert "inferred from the partition table: Windows" in system
     assert (await plan(world, choices={"firmware": "bios", "windows": True}))["notes"] == []
 
 

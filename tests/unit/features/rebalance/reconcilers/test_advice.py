@@ -68,7 +68,7 @@ async def test_a_broken_rule_is_a_warning_until_it_is_mended(world: BalancerWorl
     await world.pass_time(hours=1)
 
     assert detail.startswith("1 VM violating a hard rule (load-0 on n1: ")
-    assert "1 move (2 GiB) would leave 0 broken rules" in detail
+    assert "1 move (2 GiB) would leave 0 rule violations" in detail
     assert await found(world) == {}
 
 

@@ -22,7 +22,7 @@ async def test_what_happens_within_ten_seconds_is_one_message():
         chat.vm("stopped", "web")
         await asyncio.sleep(60)
 
-    assert chat.taken == ["VM web was created and runs", "VM web stopped"]
+    assert chat.taken == ["VM web was created and is running", "VM web stopped"]
     assert chat.is_at_end()
 
 
@@ -67,7 +67,10 @@ async def test_a_message_that_is_refused_for_its_content_arrives_as_counts(code)
         chat.vm("running", "web")
         await asyncio.sleep(15)
 
-    assert [each.rpartition("UTC: ")[2] for each in chat.taken] == ["VM crashed (1)", "VM web runs"]
+    assert [each.rpartition("UTC: ")[2] for each in chat.taken] == [
+        "VM crashed (1)",
+        "VM web is running",
+    ]
 
 
 @pytest.mark.parametrize(

@@ -79,7 +79,7 @@ async def test_a_password_is_sealed_resealed_and_never_shown(world):
 @pytest.mark.parametrize(
     ("body", "faults"),
     [
-        ({"url": "nats://ada:s3cret@nats.example.com"}, {"/url": "no password"}),
+        ({"url": "nats://ada:s3cret@nats.example.com"}, {"/url": "not contain a user or password"}),
         ({"url": "https://logs.example.com"}, {"/url": "must be syslog://HOST"}),
         ({"url": "syslog://logs.example.com:99999"}, {"/url": "must be syslog://HOST"}),
         ({"url": "syslog://logs.example.com:514"}, {"/url": '"logs.example.com:514"]'}),
