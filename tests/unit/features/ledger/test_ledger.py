@@ -165,7 +165,7 @@ async def test_a_leader_whose_date_is_years_ahead_closes_nothing_and_stops_nothi
     world.nodes_s = nodes_s
     world.go_to(11 * 365 * 24)
     world.stop(first)
-    with pytest.raises(Unavailable, match="nodes' clocks|no node confirms"):
+    with pytest.raises(Unavailable, match=r"nodes' clocks|no node confirms"):
         await world.lead(world.a)
     assert world.closed() is None
 
