@@ -215,7 +215,7 @@ def test_sink_is_added_tested_replayed_and_deleted(
     assert sink.max_bytes == 2 * GIB
 
     press(page, "Test lake")
-    expect(form).to_contain_text("This replica sends to no sinks")
+    expect(form).to_contain_text("This replica does not send to sinks")
     press(form, "Done")
     choose(page, "logs", "Resend since…")
     press(form, "Resend")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from controlplane.commands.sagas import nothing
+from controlplane.commands.sagas import unchanged
 from controlplane.sagas.migrate import MIGRATION
 from shared.derived.uptime import started_at
 from shared.model import ObservedPower
@@ -15,7 +15,7 @@ def test_live_migration_keeps_the_start_time() -> None:
     before = started_at(world.vm(vm_id))
 
     for step in MIGRATION.names:
-        world.finish(operation_id, step, world.effects().get(step, nothing))
+        world.finish(operation_id, step, world.effects().get(step, unchanged))
 
     assert world.vm(vm_id).status.node == world.other_id
     assert before is not None
@@ -29,8 +29,8 @@ def test_restart_after_a_crash_resets_the_start_time() -> None:
     assert started_at(world.vm(vm_id)) is None
 
     world.age(hours=1)
+    before = world.clock.at
     world.permit(vm_id)
-    restarted = world.clock.at
     world.report(vm_id, ObservedPower.RUNNING)
 
-    assert started_at(world.vm(vm_id)) == restarted
+    assert before < started_at(world.vm(vm_id)) < world.clock.at

@@ -527,7 +527,7 @@ function lossText({ can_lose_any_node: canLose, cannot_lose: cannot, nodes }) {
     h("strong", { class: "warn" }, "Insufficient."),
     " Some VMs could not restart after a failure of ",
     cannot.map((name, index) => [
-      index > 0 && ", ",
+      index > 0 && (index < cannot.length - 1 ? ", " : " or "),
       h("a", { href: `/nodes/${encodeURIComponent(name)}` }, name),
     ]),
     ": the other nodes lack capacity, or the disks are local.",

@@ -42,7 +42,7 @@ import { Icon } from "./icon.js";
  */
 
 const ROW_PX = { dense: 28, roomy: 36, card: 62 };
-const BEYOND = 6;
+const BEYOND = 4;
 const NARROW_PX = 560;
 
 /**

@@ -54,7 +54,7 @@ export const LAST_BACKUP = {
   id: "backup",
   title: "Last backup",
   from: 900,
-  width: "92px",
+  width: "98px",
   right: true,
   order: (vm) => Date.parse(lastBackups.value.get(vm.id) ?? "") || 0,
   cell(vm) {
