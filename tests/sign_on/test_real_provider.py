@@ -225,7 +225,7 @@ def test_the_provider_is_killed_between_two_steps(site, page):
     finally:
         site.provider.start()
 
-    assert "begin again" in finish(page, posted).json()["detail"]
+    assert "start again" in finish(page, posted).json()["detail"]
     page.unroute_all(behavior="ignoreErrors")
     to_provider(site, page)
     say_name(page, "ada")

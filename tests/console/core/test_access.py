@@ -33,7 +33,7 @@ def test_a_new_user_logs_in_with_their_role(
     other.get_by_label("Name").fill("ada")
     other.get_by_label("Password").fill("a wrong one")
     other.get_by_role("button", name="Log in", exact=True).click()
-    expect(other.get_by_role("alert")).to_contain_text("The name or the password is wrong")
+    expect(other.get_by_role("alert")).to_contain_text("The user name or password is incorrect")
     other.get_by_label("Password").fill(PASSWORD)
     other.keyboard.press("Enter")
     expect(other.get_by_role("heading", name="VMs")).to_be_visible()

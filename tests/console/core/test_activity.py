@@ -52,7 +52,7 @@ def test_a_migration_says_what_it_waits_for(cell: ServedWorld, open_page: Open) 
     page = open_page(cell, "/activity")
 
     expect(page.locator(".operation", has_text="Migrate db-1")).to_contain_text(
-        "waiting for an answer"
+        "waiting for a response"
     )
 
 

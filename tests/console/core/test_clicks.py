@@ -58,7 +58,7 @@ def test_open_a_console(cell: ServedWorld, open_page: Open) -> None:
     page = open_page(cell, "/vms?q=web")
     mouse = Mouse(page)
 
-    mouse.press("Open the screen of web-5")
+    mouse.press("Open the console of web-5")
 
     expect(page).to_have_url(re.compile(r"/vms/web-5\?tab=console"))
     expect(page.frame_locator("iframe").locator("canvas").first).to_be_visible()

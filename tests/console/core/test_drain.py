@@ -119,7 +119,7 @@ def test_a_drain_goes_on_without_its_dialog(site: SimulatedSite, open_page: Open
     expect(drain).to_contain_text("Done", timeout=MOVES_MS)
     failed = page.locator(".operation", has_text="Drain n2").first
     expect(failed).to_contain_text("drain_incomplete")
-    expect(failed).to_contain_text("Fix: Correct the reasons, and drain again.")
+    expect(failed).to_contain_text("Fix: Fix the reported problems, then drain again.")
     with site.client() as client:
         (node,) = [each for each in rows(client, "nodes") if each["name"] == "n1"]
     assert (node["cordoned"], node["allocated"]["vms"]) == (True, 0)

@@ -153,7 +153,7 @@ def test_a_password_goes_only_where_it_was_typed_for(
     page.get_by_label("Name").fill("ada")
     page.get_by_label("Password").fill("ada's own")
     page.keyboard.press("Enter")
-    expect(page.get_by_role("alert")).to_contain_text("The name or the password is wrong")
+    expect(page.get_by_role("alert")).to_contain_text("The user name or password is incorrect")
     assert site.world.provider.calls == []
 
     page.get_by_label("Realm").select_option("office")

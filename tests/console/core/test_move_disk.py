@@ -21,4 +21,4 @@ def test_disk_is_moved_after_the_dialog_has_shown_its_plan(
     expect(dialog).to_be_hidden()
 
     page.get_by_role("button", name="Move root").click()
-    expect(dialog).to_contain_text("moves one of its disks: wait for that, or cancel it")
+    expect(dialog).to_contain_text("moves one of its disks: wait for it to finish, or cancel it")

@@ -64,7 +64,9 @@ def test_power_devices_show_faults_at_their_fields_and_never_a_password(
     dialog.get_by_label("Password").fill("secret")
     page.keyboard.press("Enter")
     field = dialog.locator(".field", has_text="Address")
-    expect(field.get_by_role("alert")).to_have_text("must have no port: give that as port")
+    expect(field.get_by_role("alert")).to_have_text(
+        "must not include a port: set the port separately"
+    )
 
     dialog.get_by_label("Address").fill("10.0.0.11")
     page.keyboard.press("Enter")

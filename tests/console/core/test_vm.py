@@ -24,7 +24,7 @@ def test_page_of_a_waiting_vm_says_why_it_waits_and_what_each_node_lacks(
     page = open_page(sights, "/vms/report-1")
     expect(page.get_by_text("no node has 585.9 GiB free")).to_be_visible()
 
-    page.get_by_role("link", name="See every node with its reasons").click()
+    page.get_by_role("link", name="See why each node was rejected").click()
 
     expect(page.get_by_role("heading", name="None of 4 nodes can run this VM now.")).to_be_visible()
     nodes = page.get_by_role("list", name="Nodes by rank").locator("> li")
@@ -40,7 +40,7 @@ def test_page_of_a_waiting_vm_names_the_moves_after_which_it_fits(
     plan: object = {"node": None, "candidates": [], "refusals": {}, "fits_after": room}
 
     page.route("**/placement", lambda route: route.fulfill(json=plan))
-    page.get_by_role("link", name="See every node with its reasons").click()
+    page.get_by_role("link", name="See why each node was rejected").click()
 
     expect(page.get_by_text("The VM fits on n2 after 2 migrations (80 GiB)")).to_contain_text(
         "novacron cluster rebalance --for report-1 --copy-disks"

@@ -74,7 +74,7 @@ def test_plan_says_what_keeps_vms_and_its_run_evens_them_out(
     expect(page.get_by_text("No migrations are planned.")).to_be_visible()
     assert large_vms_by_node(site) == [2, 2, 2]
     page.goto(f"{site.url}/activity?tab=events")
-    expect(page.get_by_text(re.compile(r"was rebalanced: \d+ moved, 0 dropped"))).to_be_visible()
+    expect(page.get_by_text(re.compile(r"was rebalanced: \d+ migrated, 0 skipped"))).to_be_visible()
 
 
 @pytest.mark.long

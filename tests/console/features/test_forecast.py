@@ -104,4 +104,4 @@ def test_page_says_that_an_older_replica_lacks_its_route(
 
     page.goto(sights.url + path)
 
-    expect(page.get_by_text("It comes with the upgrade.")).to_be_visible()
+    expect(page.get_by_text("not available until this replica is upgraded")).to_be_visible()

@@ -93,7 +93,7 @@ def test_vms_are_listed_after_a_changed_host_key_is_confirmed(
     expected.append("422 for GET")
     machine_of(cell.world).host_key = "ssh-ed25519 b3RoZXI="
     page = open_page(cell, "/imports?source=old")
-    expect(page.get_by_text("shows another host key")).to_be_visible()
+    expect(page.get_by_text("presents a different host key")).to_be_visible()
 
     page.get_by_role("button", name="Check host key").click()
     page.get_by_role("button", name="Trust new key").click()
@@ -178,7 +178,7 @@ def test_start_waits_for_a_plan_without_faults(
 
     machine_of(cell.world).is_away = False
     dialog.get_by_label("I confirm that the source VM is off").check()
-    expect(dialog).to_contain_text("Its old guest runs")
+    expect(dialog).to_contain_text("Its source VM is running")
     expect(start).to_be_disabled()
 
     dialog.get_by_label("I confirm that the source VM is off").uncheck()

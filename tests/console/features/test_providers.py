@@ -46,7 +46,7 @@ def test_a_provider_is_added_mended_and_given_a_rule(
     choose(page, "Actions for staff", "Change secret")
     fill_in(page, "Save", {"Client secret": CLIENT_SECRET})
     page.get_by_role("button", name="Test staff").click()
-    expect(dialog).to_contain_text(f"{ISSUER} answers")
+    expect(dialog).to_contain_text(f"{ISSUER} responds")
     dialog.get_by_role("button", name="Done").click()
 
     page.get_by_role("button", name="Add rule").click()
@@ -159,7 +159,9 @@ def test_a_trust_in_an_issuer_of_programs_is_added_and_ended(
 @pytest.mark.long
 def test_an_event_of_a_provider_leads_to_its_page(site: ServedWorld, open_page: Open) -> None:
     page = open_page(site, "/")
-    event = page.locator(".event", has_text="identity provider office gives its group ops a role")
+    event = page.locator(
+        ".event", has_text="identity provider office now grants a role to group ops"
+    )
 
     event.get_by_role("link", name="office").click()
 

@@ -70,7 +70,7 @@ def test_vm_starts_from_a_chosen_copy_after_its_node_is_confirmed_off(
     cell.call(partial(salvage, cell.world, "db-4", "n1", waits=True))
     expect(page.get_by_text("(4 min) is missing")).to_be_visible()
     page.get_by_role("link", name="db-4-root-old").click()
-    expect(page.get_by_text("salvaged from db-4; its node is away")).to_be_visible()
+    expect(page.get_by_text("salvaged from db-4; its node is offline")).to_be_visible()
 
 
 def test_pages_say_that_the_node_of_the_copies_cannot_start_the_vm(
