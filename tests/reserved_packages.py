@@ -43,6 +43,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/simulated": "the incarnations of what shares this process",
     },
     "threading": {
+        "controlplane/cli/core/name_lookup.py": "limits the time of a whole lookup, including DNS",
         "controlplane/features/alerts/lookups.py": "a slow lookup must not block others",
         "agent/libvirt/connection.py": "libvirt's event loop wants a thread",
         "agent/libvirt/connection_pool.py": "libvirt's calls block, and share connections",

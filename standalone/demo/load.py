@@ -42,7 +42,7 @@ PROFILES = {
     "web": Profile(base=0.14, peak=0.6, peak_hour=16, weekend=0.8, network_mib=9),
     "db": Profile(base=0.18, peak=0.58, peak_hour=15, weekend=0.7, memory=0.8, disk_mib=12),
     "batch": Profile(base=0.1, peak=0.68, peak_hour=3, weekend=1, disk_mib=20, network_mib=5),
-    "monitoring": Profile(base=0.38, peak=0.46, weekend=1, disk_mib=6),
+    "ops": Profile(base=0.38, peak=0.46, weekend=1, disk_mib=6),
     "mail": Profile(base=0.1, peak=0.55, peak_hour=8, disk_mib=4),
     "dns": Profile(base=0.03, peak=0.07),
     "vpn": Profile(base=0.03, peak=0.22, network_mib=40),

@@ -23,7 +23,7 @@ PICTURES: dict[str, tuple[str, ...]] = {
     "vms": ("/vms",),
     "vm": ("/vms/shop-web-1",),
     "create": ("/vms", "button:has-text('Create VM')"),
-    "drain": ("/nodes/n3", "button:has-text('Drain')"),
+    "drain": ("/nodes/n3?tab=vms", "button:has-text('Drain')"),
     "overview": ("/",),
     "backups": ("/backups",),
     "forecast": ("/forecast",),

@@ -43,7 +43,7 @@ VMS = (
     SampleVm("etl-1", "large", "batch", tenant=ANALYTICS),
     SampleVm("reports", "medium", "office", tenant=ANALYTICS),
     SampleVm("git", "medium", "office", 170),
-    SampleVm("monitoring", "medium", "monitoring", 156),
+    SampleVm("monitoring", "medium", "ops", 156),
     SampleVm("ci-runner", "medium", "ci", 143, env="dev"),
     SampleVm("airflow", "small", "batch", 131, ANALYTICS),
     SampleVm("shop-cache", "medium", "db", 115),
