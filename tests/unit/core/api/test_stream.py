@@ -204,7 +204,7 @@ async def test_a_stream_whose_history_cannot_be_read_says_where_to_go_on(world: 
         last = (await reader.chunks.get()).decode()
         await reader.task
     assert last.startswith(f"event: resume\nid: e1.{begun}\n")
-    assert "the copy of history" in last
+    assert "the history database" in last
 
 
 async def test_events_since_forgotten_history_are_refused_in_streams_and_lists(

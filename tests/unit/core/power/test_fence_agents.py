@@ -95,7 +95,7 @@ async def test_device_results_are_logged_for_their_operation_without_passwords(
             await agents.off(heard_node(IPMI, SECOND))
     done, failed = lines.about(operation="op-1")
     assert done.endswith("fence_ipmilan at 10.0.0.11, off: done")
-    assert "10.0.0.12, off: not done: Connection timed out" in failed
+    assert "10.0.0.12, off: failed: Connection timed out" in failed
     assert PASSWORD not in failed
 
 
@@ -127,7 +127,9 @@ async def test_off_proves_nothing_before_a_device_has_said_on(
 ) -> None:
     node = replace(node_with(IPMI), state=NodeState.SILENT)
     answer(tmp_path, "10.0.0.11", IS_OFF)
-    with pytest.raises(PowerFailed, match=r"proves nothing.*novacron node confirm-off kvm1"):
+    with pytest.raises(
+        PowerFailed, match=r"may belong to another machine.*novacron node confirm-off kvm1"
+    ):
         await agents.off(node)
     assert actions(tmp_path) == ["status 11"]
 
@@ -170,7 +172,7 @@ async def test_a_device_of_another_machine_is_neither_switched_off_nor_on(
     node = replace(heard_node(IPMI), power=heard(IPMI, is_on=False))
     with pytest.raises(PowerFailed, match="address or plug is wrong"):
         await agents.off(node)
-    with pytest.raises(PowerFailed, match="by hand"):
+    with pytest.raises(PowerFailed, match="power it on manually"):
         await agents.on(node)
     assert not (tmp_path / "given").exists()
 
@@ -339,7 +341,7 @@ def test_every_fault_of_a_device_is_found_at_once() -> None:
     ("device", "expected"),
     [
         (replace(IPMI, agent="ipmilan"), "did you mean fence_ipmilan"),
-        (replace(IPMI, agent="fence_nothing_like_it"), "there are fence_ipmilan, "),
+        (replace(IPMI, agent="fence_nothing_like_it"), "supported agents: fence_ipmilan, "),
         (replace(IPMI, options={}), "/options/cipher: fence_ipmilan needs a number from 0 to 17"),
         (replace(IPMI, address="10.0.0.1:623"), "/address: must not include a port"),
         (replace(IPMI, options={"cipher": "17", "method": "cycle"}), "/options/method: is no"),

@@ -117,7 +117,7 @@ def test_the_vms_without_a_place_are_named_with_reasons() -> None:
         ("old", True),
         ("pinned", False),
     ]
-    assert loss.stranded[0].why == "its disk d0 is only there"
+    assert loss.stranded[0].why == "its disk d0 is only on that node"
     assert loss.stranded[1].why == "no other node can run it: insufficient_memory"
     assert loss.stranded[2].why == "no other node can run it: node_labels"
 

@@ -18,7 +18,7 @@ async def test_vm_that_has_not_started_is_not_as_wanted() -> None:
     async with cell.client() as client:
         await client.post("/api/v1/vms", json=new_vm("new"))
 
-    assert await detail(cell, "vms") == "1 of 2 is as wanted"
+    assert await detail(cell, "vms") == "1 of 2 is in the desired state"
 
 
 async def test_vm_that_still_has_to_stop_is_not_as_wanted() -> None:
@@ -39,4 +39,4 @@ async def test_etcd_member_that_was_not_asked_is_not_reached() -> None:
     cell = Cell()
     cell.set_members(MEMBER, replace(MEMBER, endpoint="", reachable=False))
 
-    assert (await detail(cell, "etcd") or "").startswith("1 member reached")
+    assert (await detail(cell, "etcd") or "").startswith("1 member reachable")

@@ -264,7 +264,7 @@ async def test_a_node_is_asked_through_the_leader() -> None:
     with pytest.raises(NodeUnreachable, match="not connected"):
         await world.link.ask("node-1", QUERY)
     world = World(fails(OutcomeUnknown("lost")))
-    with pytest.raises(NodeUnreachable, match="did not answer"):
+    with pytest.raises(NodeUnreachable, match="did not respond"):
         await world.link.ask("node-1", QUERY)
 
 

@@ -80,7 +80,7 @@ async def test_a_network_behind_the_nodes_keeps_out_of_what_they_use(world: Worl
         {
             "pointer": "/subnet",
             "code": "duplicate",
-            "message": "overlaps with 192.168.122.0/24, which node n2 and 1 more uses already "
+            "message": "overlaps with 192.168.122.0/24, which node n2 and 1 more already uses "
             "(libvirt's network 'default')",
         }
     ]

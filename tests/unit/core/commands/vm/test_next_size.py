@@ -282,4 +282,6 @@ async def test_the_vms_of_a_lost_node_get_room_before_one_of_them_grows(
 
 async def test_a_release_says_that_the_next_size_is_dropped(world: SizeWorld) -> None:
     world.ask_for(memory_mib=2048)
-    assert any("pending size" in note for note in release_notes(world.state, world.vm))
+    assert any(
+        "pending resize is discarded" in note for note in release_notes(world.state, world.vm)
+    )

@@ -259,7 +259,7 @@ def test_a_start_that_nobody_heard_of_may_have_written_to_its_disks() -> None:
     request = RequestMigration(
         vm_id=vm_id, destination=None, by=USER, steps=MIGRATION.names, no_return=frozenset()
     )
-    assert "its disk root is only there" in str(world.refused(world.rebind(vm_id)))
+    assert "its disk root is only on that node" in str(world.refused(world.rebind(vm_id)))
     assert world.apply(request) == stopped_move_of(world.vm(vm_id)), "its disk is copied"
 
 
@@ -321,7 +321,7 @@ async def test_a_silent_nodes_vm_starts_elsewhere_if_it_is_proven_stopped() -> N
     world.silence()
     await world.passes()
     assert world.permitted_on(proven) in (world.other, world.third)
-    for vm_id, why in ((waits, "on_node_loss"), (local, "its disk root is only there")):
+    for vm_id, why in ((waits, "on_node_loss"), (local, "its disk root is only on that node")):
         assert world.vm(vm_id).status.node == world.node_id
         placed = condition(world.vm(vm_id), PLACED)
         assert placed is not None

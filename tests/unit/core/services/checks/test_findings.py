@@ -144,7 +144,7 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
             *("warning", "releases_differ", "releases", f"0.4.0 and {VERSION}"),
         ),
         (upgrade, "warning", "upgrade_not_finalized", "releases", "finalize-upgrade"),
-        (restore, "failed", "restore_waits", "restore", "until n1 reported"),
+        (restore, "failed", "restore_waits", "restore", "reports arrive from n1"),
         (
             lambda cell: cell.set_members(replace(MEMBER, reachable=False)),
             *("failed", "etcd_member_unreachable", "etcd at m1:2379", "restart"),
@@ -248,7 +248,12 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
             lambda cell: cell.state.put(
                 replace(PLAN, targets=("t1", "t2"), schedule=Schedule(timezone="Mars/Base")), 1
             ),
-            *("failed", "backup_time_zone", "backup plan gold", "not know its time zone Mars/Base"),
+            *(
+                "failed",
+                "backup_time_zone",
+                "backup plan gold",
+                "not recognize its time zone Mars/Base",
+            ),
         ),
     ],
 )

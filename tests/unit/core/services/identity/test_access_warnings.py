@@ -102,7 +102,7 @@ async def test_a_key_that_stopped_with_its_provider_is_reported_without_a_time(t
     async with team.client() as admin:
         assert (await admin.delete("/api/v1/identity-providers/company")).status_code == 200
     (finding,) = await team.found("chief")
-    assert finding["detail"].endswith("has stopped: its provider was deleted")
+    assert finding["detail"].endswith("is suspended: its provider was deleted")
     assert finding["since"] is None
     assert [each.data["at"] for each in await team.announced(52)] == [None]
 
@@ -161,7 +161,7 @@ async def test_who_sees_the_cell_is_told_why_a_provider_does_not_work(team: Team
     team.clock.at = day(1)
     (finding,) = await team.found("watcher", "provider")
     assert (finding["verdict"], finding["subject"]) == ("failed", "identity provider company")
-    assert "as replica r1 sees it: its certificate has expired" in finding["detail"]
+    assert "is failing on replica r1: its certificate has expired" in finding["detail"]
     assert await team.found("red-admin", "provider") == []
     team.provider.away = ""
     await check.reconcile()

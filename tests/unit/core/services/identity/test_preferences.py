@@ -69,7 +69,7 @@ async def test_a_change_can_depend_on_what_was_seen() -> None:
         (b"[" * 10_000, 400, "is not JSON"),
         (b'{"a": "\xff"}', 400, "is not UTF-8"),
         (b"[1]", 422, "must be of type object"),
-        (b'{"a": "%s"}' % (b"x" * BYTES_MAX), 413, f"{BYTES_MAX} are the most"),
+        (b'{"a": "%s"}' % (b"x" * BYTES_MAX), 413, f"the limit is {BYTES_MAX}"),
     ],
     ids=range(6),
 )

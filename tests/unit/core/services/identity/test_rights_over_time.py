@@ -89,5 +89,5 @@ async def test_an_old_session_without_a_password_cannot_add_a_login(world: Compa
     await world.sign_on("ada")  # in another terminal
     async with world.client(token=token) as client:
         answer = await client.post(f"{API}/me/actions/add-login", json={"provider": "office"})
-    assert (answer.status_code, "log in again" in answer.text) == (403, True)
+    assert (answer.status_code, "sign on again" in answer.text) == (403, True)
     await world.post(await world.sign_on("ada"), "/me/actions/add-login", provider="office")

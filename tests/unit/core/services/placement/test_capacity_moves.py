@@ -102,7 +102,10 @@ async def test_no_moves_are_named_before_the_upgrade_is_finalized() -> None:
     [
         ({}, f"{LINE}web-1"),
         ({"copy_disks": True}, f"{LINE}web-1 --copy-disks"),
-        ({"under_way": True}, "web-1 gets room on n1: a rebalancing makes it (novacron op ls)"),
+        (
+            {"under_way": True},
+            "web-1 will fit on n1 after the current rebalancing (novacron op ls)",
+        ),
     ],
 )
 def test_vm_explain_names_the_command(

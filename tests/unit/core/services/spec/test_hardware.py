@@ -124,7 +124,7 @@ def test_command_switches_and_refuses_words_that_do_not_fit(cli: Cli, api: FakeA
     api.on("PATCH", "vms/web-1", a_vm())
     for word in ("virtio", "original"):
         assert cli.run("vm", "set", "web-1", "--hardware", word) == 0
-    for words, why in (("ide", "'ide': choose from"), ("sata,pvscsi", "exclude each other")):
+    for words, why in (("ide", "'ide': choose from"), ("sata,pvscsi", "mutually exclusive")):
         assert cli.run("vm", "set", "web-1", "--hardware", words) == 2
         assert why in cli.stderr
     sent = [each.json()["spec"]["hardware"] for each in api.sent("PATCH")]

@@ -78,7 +78,7 @@ def test_every_kind_that_guests_read_passes_whole(text: str) -> None:
     ("text", "reason"),
     [
         ("# cloud-config\nusers: []", "line 1 must be #cloud-config, without spaces"),
-        ("# mine\n#cloud-config\na: 1", "line 1 stands before #cloud-config in line 2"),
+        ("# mine\n#cloud-config\na: 1", "line 1 comes before #cloud-config in line 2"),
         ("\n\nusers: []\n", "line 3 does not declare the format: begin with #cloud-config"),
         ("## template:jinja\n#cloud-config\n", "line 1 must be ## template: jinja"),
         ("## template: jinja\nusers: []\n", "line 2 does not declare the format"),
@@ -98,7 +98,7 @@ def test_every_kind_that_guests_read_passes_whole(text: str) -> None:
         ("#cloud-config\na: {b: 1, b: 2}\n", "line 2: 'b' is repeated in line 2"),
         ("#cloud-config\na: 1\n---\nb: 1\n", "line 3 begins a second document"),
         ("#cloud-config\nhostname: {{ name }}\n", "put quotes around it"),
-        ("#cloud-config\na: *b\n", "line 2 names *b"),
+        ("#cloud-config\na: *b\n", "line 2 refers to *b"),
         ("#cloud-config\na: !vault b\n", "line 2 has the tag !vault"),
         ("#cloud-config\na: \x07\n", "line 2 has a character that YAML does not allow (U+0007)"),
     ],
