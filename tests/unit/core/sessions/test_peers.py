@@ -201,7 +201,7 @@ async def test_a_ticket_is_used_up_where_it_was_issued() -> None:
     elsewhere = PeerTickets(lambda: addresses, one.call)
     ticket = two.tickets.issue(ALLOWED, asyncio.get_running_loop().time())
     assert await elsewhere.redeem("r2", ticket) == ALLOWED
-    for replica, reason in (("r2", "used"), ("r3", "does not answer"), ("r4", "is not running")):
+    for replica, reason in (("r2", "used"), ("r3", "does not respond"), ("r4", "is not running")):
         with pytest.raises(Unauthenticated, match=reason):
             await elsewhere.redeem(replica, ticket)
 
