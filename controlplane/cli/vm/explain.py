@@ -122,4 +122,4 @@ def _detail(candidate: CandidateView, plan: PlacementView) -> str:
 
 
 def _words(code: str) -> str:
-    return code.replace("_", " ")
+    return code.replace("_", " ").replace("silent", "unreachable")

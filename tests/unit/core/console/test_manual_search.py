@@ -43,7 +43,7 @@ FIRST_RESULTS = {
     "chargeback": "costs",
     "syslog": "sinks",
     "troubleshooting": "troubleshooting",
-    "idempotency_key_reused": "problems",
+    "error codes": "problems",
 }
 
 
