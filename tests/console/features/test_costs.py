@@ -149,7 +149,7 @@ def test_budget_is_refused_set_and_removed(
     row.get_by_role("button", name="Budget").click()
     page.get_by_label("Monthly budget").fill("lots")
     page.keyboard.press("Enter")
-    expect(page.locator(".wrong")).to_contain_text("Budget")
+    expect(page.locator(".wrong")).to_contain_text("Monthly budget")
 
     for typed, shown in (("1200.50", "1,200.50"), ("", "–")):
         page.get_by_label("Monthly budget").fill(typed)

@@ -220,5 +220,5 @@ def test_only_roles_in_the_whole_cluster_see_imports(cell: ServedWorld, open_pag
 
     cookie = cell.user_cookie("max", Role.OPERATOR, DEFAULT_TENANT)
     member = open_page(cell, "/imports", cookie=cookie)
-    expect(member.get_by_text("Imports require a cluster-wide role")).to_be_visible()
+    expect(member.get_by_text("role viewer of the whole cluster")).to_be_visible()
     expect(member.get_by_role("link", name="Imports")).to_have_count(0)

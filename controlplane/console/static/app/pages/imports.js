@@ -4,21 +4,13 @@ import { h } from "../../vendor/ui.js";
 import { place } from "../core/router.js";
 import { may } from "../core/session.js";
 import { table } from "../core/store.js";
-import { Empty, PageHead } from "../parts/page.js";
+import { PageHead } from "../parts/page.js";
 import { ImportList } from "./imports/list.js";
 import { useRefresh } from "./imports/refresh.js";
 import { SourceVms } from "./imports/source_vms.js";
 import { Sources } from "./imports/sources.js";
 
 export default function Imports() {
-  if (!may("imports:read")) {
-    const text = "Imports require a cluster-wide role. Ask an administrator.";
-    return [h(PageHead, { key: "head", title: "Imports" }), h(Empty, { key: "text" }, text)];
-  }
-  return h(Whole, {});
-}
-
-function Whole() {
   useRefresh();
   const sources = table("import-source");
   const source = sources.find(place.value.query.get("source") ?? "");
