@@ -83,7 +83,7 @@ def test_operator_of_a_tenant_adds_and_deletes_only_overlay_networks(
     page = open_page(teams, NETWORKS, cookie=member(teams, Role.OPERATOR))
     form, row = page.get_by_role("dialog"), page.get_by_role("row").filter(has_text="back")
     page.get_by_role("button", name="Add network").click()
-    expect(form.get_by_role("option")).to_have_text([re.compile("overlay")])
+    expect(form.get_by_role("option")).to_have_text([re.compile("Overlay")])
 
     form.get_by_label("Name", exact=True).fill("app")
     form.get_by_label("MTU", exact=True).fill("9000")

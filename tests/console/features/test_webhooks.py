@@ -96,7 +96,9 @@ def test_state_follows_without_an_event_and_dead_letters_are_sent_again(
 
     page.get_by_role("link", name="3 dead letters").click()
     letters = page.get_by_role("region", name="Dead letters").get_by_role("row")
-    expect(letters.filter(has_text="spare-1")).to_contain_text("10 attemptsThe receiver answered 500")
+    expect(letters.filter(has_text="spare-1")).to_contain_text(
+        "10 attemptsThe receiver answered 500"
+    )
     letters.filter(has_text="spare-1").get_by_role("button").click()
     expect(letters).to_have_text([re.compile(each) for each in ("Event", "db-1", "report-1")])
     press(page, "Resend all")

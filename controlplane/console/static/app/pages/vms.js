@@ -121,7 +121,8 @@ export default function Vms() {
   const all = vms.all();
   const hidden = new Set(chosen("vmColumnsHidden", HIDDEN));
   const columns = COLUMNS.filter((each) => ALWAYS.has(each.id) || !hidden.has(each.id));
-  const columnData = useColumnData(columns);
+  // The rows load first.
+  useColumnData(vms.state.value === "ready" ? columns : []);
 
   const shown = useMemo(() => {
     const test = filter(search, FIELDS, (vm) =>
@@ -129,7 +130,7 @@ export default function Vms() {
     );
     const found = sorted(all.filter(test), COLUMNS, sort);
     return group ? found.sort((one, other) => group[1](one).localeCompare(group[1](other))) : found;
-  }, [all, search, sort, group, ...columnData]);
+  }, [all, search, sort, group]);
 
   // What the search hides is neither selected nor open: nobody would see what happens to it.
   const picked = shown.filter((vm) => selected.has(vm.id));

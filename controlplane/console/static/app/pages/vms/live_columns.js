@@ -64,12 +64,10 @@ export const LAST_BACKUP = {
   },
 };
 
-/** Poll the data of those columns that are enabled, and return it. @param {Column[]} columns */
+/** Poll the data of those columns that are enabled. @param {Column[]} columns */
 export function useColumnData(columns) {
-  return [
-    usePolled(cpuPercent, readCpu, columns.includes(CPU_USE) && may("metrics:read")),
-    usePolled(lastBackups, readBackups, columns.includes(LAST_BACKUP)),
-  ];
+  usePolled(cpuPercent, readCpu, columns.includes(CPU_USE) && may("metrics:read"));
+  usePolled(lastBackups, readBackups, columns.includes(LAST_BACKUP));
 }
 
 /** Return the use of all its vCPUs in percent. @param {VmRow} vm */
@@ -141,5 +139,4 @@ function usePolled(values, read, isEnabled) {
       values.value = new Map();
     };
   }, [isEnabled]);
-  return values.value;
 }
