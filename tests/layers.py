@@ -283,7 +283,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     # Files for browsers, and nothing of the cluster.
-    "controlplane/console": (),
+    "controlplane/console": ("shared.text.manual_pages",),
     "controlplane/api": (
         # What the headers of a write come to.
         "controlplane.commands.preconditions",
