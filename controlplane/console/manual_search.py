@@ -24,7 +24,7 @@ _TOPICS = "title topics"
 _TIERS = ("title", _TOPICS, "heading", "title topics heading body")
 # Tiers added by folder: guides come before runbooks, and design decisions come last.
 _PENALTIES = {"runbooks": 1.5, "decisions": len(_TIERS)}
-_STOP_WORDS = re.compile("a|an|the|to|of|in|for|do|does|i|my|is|can|how|what|why")
+_STOP_WORDS = re.compile("a|an|the|to|of|in|for|do|does|i|my|is|can|how|what|why|enable|configure")
 # A word; `disk_missing` and `cloud-init` are searched as phrases.
 _WORD = re.compile(r"[^\W_]+(?:[-_./][^\W_]+)*")
 # SQLite's Porter stemmer would find "has" for "HA".
@@ -69,7 +69,8 @@ class SearchIndex:
 
     def search(self, query: str) -> list[SearchResult]:
         """Return the pages with a section that contains all words of the query, best first."""
-        words = [word for word in _WORD.findall(query.lower()) if not _STOP_WORDS.fullmatch(word)]
+        words = _WORD.findall(query.lower())
+        words = [word for word in words if not _STOP_WORDS.fullmatch(word)] or words
         if not words:
             return []
         terms = " AND ".join(map(_term, words[:MAX_WORDS]))
@@ -100,6 +101,8 @@ class SearchIndex:
 
 
 def _term(word: str) -> str:
-    """Return the FTS5 term for a word: a prefix query for its stem, unless the word is short."""
+    """Return the FTS5 term for a word: a prefix of its stem, or a short word and its plural."""
     stem = _STEM.fullmatch(word)
-    return f'"{stem[1]}"*' if stem else f'"{word}"'
+    if stem:
+        return f'"{stem[1]}"*'
+    return f'"{word}"' if word == "ha" else f'("{word}" OR "{word}s")'

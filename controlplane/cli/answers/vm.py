@@ -246,6 +246,7 @@ class VmRow(Struct, frozen=True):
     node_off_since: datetime | None = None
     adoption: str | None = None
     on_node_loss: str = ""
+    started_at: datetime | None = None
 
 
 class ConsoleTicketView(Struct, frozen=True):

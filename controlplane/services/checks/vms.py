@@ -45,7 +45,7 @@ _REMEDIES = {
     CONNECTED: "it is connected automatically once the cause is fixed; see docs/networks.md",
     PLACED: f"novacron vm explain {NAME} shows what each node lacks",
     LOCATED: f"novacron vm show {NAME}",
-    RECOVERED: f"novacron vm show {NAME}; see docs/backup.md",
+    RECOVERED: f"novacron vm show {NAME}; see docs/disaster-recovery.md",
     ON_ITS_NODE: f"migrate it back, or novacron vm locate {NAME} NODE; see docs/adoption.md",
     AS_RECORDED: "see docs/adoption.md",
 }
@@ -79,7 +79,7 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         remedy = f"novacron vm show {NAME}"
         yield _issue(vm, FindingCode.VM_FAULT, detail, remedy, FindingVerdict.WARNING, None)
     elif (noted := condition(vm, RECOVERED)) is not None and not noted.status:
-        remedy = f"see docs/backup.md; novacron vm start {NAME} clears the note"
+        remedy = f"see docs/disaster-recovery.md; novacron vm start {NAME} clears the note"
         yield _issue(
             vm,
             FindingCode.VM_CHANGED_BY_RESTORE,

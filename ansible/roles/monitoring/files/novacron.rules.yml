@@ -3,7 +3,7 @@
 groups:
   - name: novacron
     rules:
-      # The leader's figures count. Another replica may be cut off, and export old ones.
+      # Use the leader's metrics: a disconnected replica may export stale values.
       - record: novacron:trusted_replica
         expr: |-
           last_over_time(novacron_is_leader[3m]) == 1
@@ -68,14 +68,14 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "No replica leads: nothing can be changed, and lost VMs are not started elsewhere"
+          summary: "The cluster has no leader: changes and HA restarts are not possible"
           runbook_url: docs/runbooks/no-leader.md
       - alert: NovaCronStoreFull
         expr: novacron:store_full > 0
         labels:
           severity: critical
         annotations:
-          summary: "etcd refuses all changes: it is full, or its members differ"
+          summary: "etcd rejects all writes: it is full, or its members are inconsistent"
           runbook_url: docs/runbooks/store-full.md
       - alert: NovaCronNodesSilent
         expr: novacron:silent_nodes > 2
@@ -83,7 +83,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value | printf `%.0f` }} nodes are silent at once, so NovaCron switches none of them off by itself"
+          summary: "{{ $value | printf `%.0f` }} nodes are unreachable at once, so automatic fencing is paused"
           runbook_url: docs/runbooks/nodes-silent.md
       - alert: NovaCronNodeSilent
         expr: novacron:node_silent > 0
@@ -91,7 +91,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Node {{ $labels.node }} is silent: until it is proven off, its VMs start nowhere else"
+          summary: "Node {{ $labels.node }} is unreachable: its VMs cannot restart elsewhere until it is fenced"
           runbook_url: docs/runbooks/node-silent.md
       - alert: NovaCronPoolFull
         expr: |-
@@ -101,7 +101,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "Pool {{ $labels.pool }}{{ with $labels.node }} of {{ . }}{{ end }} is full or does not answer: guests that write there pause"
+          summary: "Pool {{ $labels.pool }}{{ with $labels.node }} of {{ . }}{{ end }} is full or unresponsive: guests that write to it are paused"
           runbook_url: docs/runbooks/pool-full.md
       - alert: NovaCronVmsNotStarting
         expr: max(novacron:stuck_vms{phase="starting"}) > 0
@@ -109,7 +109,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "VMs that should run and have not started for five minutes: {{ $value | printf `%.0f` }}"
+          summary: "VMs that have failed to start for five minutes: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/vms-not-starting.md
       - alert: NovaCronForeignWrites
         expr: max(increase(novacron_foreign_writes_total[1h])) > 0
@@ -124,7 +124,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Node {{ $labels.node }} gets no VMs: libvirt there does not answer, or starts no guests"
+          summary: "Node {{ $labels.node }} accepts no VMs: libvirt does not respond or cannot start guests"
           runbook_url: docs/runbooks/node-cannot-run-guests.md
       - alert: NovaCronOverlayChangesWait
         expr: novacron:overlay_changes_wait > 0
@@ -132,7 +132,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Changes of overlay networks wait: guests that start are not connected to them"
+          summary: "Overlay network changes are pending: newly started guests are not connected"
           runbook_url: docs/runbooks/overlay-changes-wait.md
       - alert: NovaCronNodeOverlayFault
         expr: novacron:node_overlay_fault > 0
@@ -140,7 +140,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Node {{ $labels.node }} does not follow overlay networks, and gets no VMs in them"
+          summary: "Node {{ $labels.node }} does not apply overlay network changes, and accepts no VMs that use them"
           runbook_url: docs/runbooks/node-overlay-fault.md
       - alert: NovaCronNodeOff
         expr: novacron:node_off > 0
@@ -148,7 +148,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Node {{ $labels.node }} was lost, and has not come back"
+          summary: "Node {{ $labels.node }} failed and is still offline"
           runbook_url: docs/runbooks/node-off.md
       - alert: NovaCronStoreAtRisk
         expr: novacron:store_spare_members < 1
@@ -156,7 +156,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "If etcd loses one more member, nothing can be changed any more"
+          summary: "etcd loses quorum if one more member fails, which blocks all changes"
           runbook_url: docs/runbooks/store-at-risk.md
       - alert: NovaCronStoreFills
         expr: novacron:store_used_percent > 85
@@ -164,7 +164,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "etcd has used {{ $value | printf `%.0f` }} % of its quota; from 90 % on, new VMs are refused"
+          summary: "etcd has used {{ $value | printf `%.0f` }} % of its quota; at 90 %, new VMs are rejected"
           runbook_url: docs/runbooks/store-fills.md
       - alert: NovaCronStoreSlow
         expr: novacron:store_slow_answers_percent > 1
@@ -172,7 +172,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value | printf `%.0f` }} % of etcd's answers take longer than 250 ms, and every change waits"
+          summary: "{{ $value | printf `%.0f` }} % of etcd requests take longer than 250 ms, which delays every change"
           runbook_url: docs/runbooks/store-slow.md
       - alert: NovaCronMigrationsStuck
         expr: max(novacron:stuck_vms{phase="migrating"}) > 0
@@ -180,7 +180,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Migrations without progress for ten minutes: {{ $value | printf `%.0f` }}; their guests run on"
+          summary: "Migrations without progress for ten minutes: {{ $value | printf `%.0f` }}; their guests keep running"
           runbook_url: docs/runbooks/migrations-stuck.md
       - alert: NovaCronPoolFills
         expr: |-
@@ -191,7 +191,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Pool {{ $labels.pool }}{{ with $labels.node }} of {{ . }}{{ end }} will be full within a day, if it fills on as it does now"
+          summary: "Pool {{ $labels.pool }}{{ with $labels.node }} of {{ . }}{{ end }} will be full within a day at the current rate"
           runbook_url: docs/runbooks/pool-fills.md
       - alert: NovaCronMemoryPressure
         expr: |-
@@ -201,7 +201,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Programs on {{ $labels.node }} wait for memory for {{ $value | printf `%.0f` }} % of the time"
+          summary: "Memory pressure on {{ $labels.node }}: processes are stalled {{ $value | printf `%.0f` }} % of the time"
           runbook_url: docs/runbooks/memory-pressure.md
       - alert: NovaCronClockOff
         expr: novacron:node_clock_difference_seconds > 30
@@ -217,7 +217,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "VMs on {{ $labels.node }} that run many times slower, without the KVM that it has: {{ $value | printf `%.0f` }}"
+          summary: "VMs on {{ $labels.node }} that use slow emulation although KVM is available: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/guests-emulated.md
       - alert: NovaCronNodeNotFenceable
         expr: novacron:node_power_unreachable > 0
@@ -225,7 +225,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The power devices of {{ $labels.node }} cannot switch it off: if it fails, its VMs wait for a person"
+          summary: "Node {{ $labels.node }} cannot be fenced by its power devices: an HA restart would need an administrator"
           runbook_url: docs/runbooks/node-not-fenceable.md
       - alert: NovaCronNodeCertificateEnds
         expr: max by (name) (novacron:certificate_end_timestamp_seconds{kind="node"}) - time() < 172800
@@ -233,7 +233,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of node {{ $labels.name }} ends within two days, and was not renewed"
+          summary: "The certificate of node {{ $labels.name }} expires within two days, and was not renewed"
           runbook_url: docs/runbooks/node-certificate-ends.md
       - alert: NovaCronReplicaCertificateEnds
         expr: max by (name) (novacron:certificate_end_timestamp_seconds{kind="replica"}) - time() < 1209600
@@ -241,7 +241,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of replica {{ $labels.name }} ends within two weeks"
+          summary: "The certificate of replica {{ $labels.name }} expires within two weeks"
           runbook_url: docs/runbooks/replica-certificate-ends.md
       - alert: NovaCronApiKeyEnds
         expr: novacron:api_key_ending > 0
@@ -249,14 +249,14 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "API key {{ $labels.key }} of {{ $labels.owner }} ({{ $labels.key_id }}) is in use, and ends or stops within a week, or just has"
+          summary: "API key {{ $labels.key }} of {{ $labels.owner }} ({{ $labels.key_id }}) is in use, and expires or is suspended within a week (or just did)"
           runbook_url: docs/runbooks/api-key-ends.md
       - alert: NovaCronBackupOverdue
         expr: time() - novacron:backup_timestamp_seconds > 172800
         labels:
           severity: warning
         annotations:
-          summary: "The control plane was not backed up for two days"
+          summary: "The control plane has not been backed up for two days"
           runbook_url: docs/runbooks/backup-overdue.md
       - alert: NovaCronVmsNotBackedUp
         expr: novacron:vms_without_backup > 0
@@ -264,7 +264,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "VMs without a good backup for longer than plan {{ $labels.plan }} allows: {{ $value | printf `%.0f` }}"
+          summary: "VMs with an overdue backup in plan {{ $labels.plan }}: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/vms-not-backed-up.md
       - alert: NovaCronStandbyOverdue
         expr: novacron:vms_with_overdue_standby > 0
@@ -272,7 +272,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "VMs of tenant {{ $labels.tenant }} without a recent copy by standby {{ $labels.standby }}: {{ $value | printf `%.0f` }}"
+          summary: "VMs of tenant {{ $labels.tenant }} with overdue replication (standby {{ $labels.standby }}): {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/standby-overdue.md
       - alert: NovaCronEventsUndelivered
         expr: novacron:undelivered_seconds > 0
@@ -294,7 +294,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Tenant {{ $labels.tenant }} will use {{ $value | printf `%.0f` }} % of this month's budget if it goes on like this"
+          summary: "Tenant {{ $labels.tenant }} will use {{ $value | printf `%.0f` }} % of this month's budget at the current rate"
           runbook_url: docs/runbooks/budget-at-risk.md
       - alert: NovaCronOrderDue
         expr: novacron:order_due > 0
@@ -302,12 +302,12 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Order hardware within a week: {{ $labels.resource }}{{ with $labels.pool }} {{ . }}{{ end }} may be full before it arrives"
+          summary: "Order hardware within a week: {{ $labels.resource }}{{ with $labels.pool }} {{ . }}{{ end }} may be full before delivery"
           runbook_url: docs/runbooks/order-due.md
       - alert: NovaCronOldGuestRuns
         expr: novacron:import_old_guest_runs > 0
         labels:
           severity: critical
         annotations:
-          summary: "The old guest of import {{ $labels.import }} runs again at its source"
+          summary: "The source VM of import {{ $labels.import }} is running again"
           runbook_url: docs/runbooks/old-guest-runs.md

@@ -221,6 +221,7 @@ export interface Answers {
   "POST /event-sinks/{}/actions/replay": EventSinkView;
   "GET /backup-summary": BackupSummary;
   "POST /backup-targets/actions/adopt": BackupTargetView;
+  "GET /last-backups": LastBackups;
   "POST /vault-enrolments": VaultEnrolmentView;
   "POST /vms/{}/actions/backup": OperationView;
   "GET /backups": BackupList;
@@ -362,8 +363,8 @@ export interface Bodies {
 }
 
 /**
- * `disabled`: the account's sessions end, and its API keys and trusts stop until it is enabled
- * again.
+ * `disabled`: the account's sessions end, and its API keys and trusts are suspended until it is
+ * enabled again.
  */
 export interface AccountPatchInput {
   description?: string | null;
@@ -371,9 +372,9 @@ export interface AccountPatchInput {
 }
 
 /**
- * How far off `count` forecasts of the last year were, so many days ahead. `off_percent` is of
- * their middle, `unchanged_off_percent` of "it stays as it is". `in_range_percent` of them had
- * the truth in their range, which is meant for 80.
+ * The accuracy of `count` forecasts of the last year, at a given number of days ahead.
+ * `off_percent` is the error of their median, and `unchanged_off_percent` the error of assuming
+ * no change. `in_range_percent` of the actual values were within the range; the goal is 80.
  */
 export interface Accuracy {
   days_ahead: number;
@@ -396,7 +397,7 @@ export interface AdmissionList {
 }
 
 /**
- * A node's admission. `expires_at` is the end of its newest certificate; it is renewed early.
+ * A node's admission. `expires_at` is the expiry of its newest certificate; it is renewed early.
  * Until the node has joined, its name is its only id.
  */
 export interface AdmissionView {
@@ -418,8 +419,8 @@ export interface AdoptOrderInput {
 }
 
 /**
- * A place where another vault, or a lost one, has kept backups, with the passphrase that was
- * shown when it was made. With the name of an existing target, `vault` takes that over.
+ * An existing target of another or a lost vault, with the passphrase shown at its creation. If
+ * the name is that of a registered target, `vault` takes that target over.
  */
 export interface AdoptedBackupTargetInput {
   name: string;
@@ -430,9 +431,9 @@ export interface AdoptedBackupTargetInput {
 
 /**
  * `ties` say what keeps the VM on its node; `autostart` is the original value, to be restored.
- * `settings` are those of the ties that are no data of the VM: it can be deleted with them.
- * `notes` say where the record has more than the domain had when it was adopted. `created`:
- * NovaCron has made the domain itself, and only releases it.
+ * `settings` are the ties that involve no data, and so do not prevent deletion. `notes` say
+ * where the record has more than the domain had when it was adopted. `created`: NovaCron created
+ * the domain itself, and only releases it.
  */
 export interface Adoption {
   stage: AdoptionStage;
@@ -444,8 +445,8 @@ export interface Adoption {
 }
 
 /**
- * WATCHED: seen and counted, but never changed. MARKING: its node is writing our mark into its
- * metadata. RELEASING: its node is removing that mark.
+ * WATCHED: seen and counted, but never changed. MARKING: its node is writing NovaCron's mark
+ * into its metadata. RELEASING: its node is removing that mark.
  */
 export type AdoptionStage = "managed" | "marking" | "releasing" | "unknown" | "watched";
 
@@ -462,9 +463,9 @@ export interface AlertRouteList {
 }
 
 /**
- * `undelivered` says why messages do not arrive; null once one has. `secret` is only in the
- * answer to the creation. The URL of `webhook` is shown without its query, and that of a chat
- * without its path.
+ * `undelivered` says why delivery fails; null after a successful delivery. `secret` is returned
+ * only on creation. The URL of `webhook` is shown without its query, and that of a chat without
+ * its path.
  */
 export interface AlertRouteView {
   id: string;
@@ -479,10 +480,10 @@ export interface AlertRouteView {
 }
 
 /**
- * A fault that people have to know of. `labels` name its object. `runbook` is the page of the
- * documentation that says what to do. `silenced_until`: nobody is told of it before; null if it
- * is not silenced, by one of `silences`. A resolved alert is listed until everybody who was told
- * of it knows.
+ * A problem that needs attention. `labels` identify the affected object. `runbook` is the manual
+ * page that says what to do. `silenced_until`: `silences` suppress notifications until then;
+ * null if the alert is not silenced. A resolved alert is listed until all its recipients have
+ * been notified.
  */
 export interface AlertView {
   id: string;
@@ -500,7 +501,7 @@ export interface AlertView {
 
 /**
  * The resources that a node's VMs and other domains use, with QEMU's memory overhead. `vms`
- * counts all VMs that are bound to the node, also stopped ones, which use nothing.
+ * counts all VMs that are bound to the node, including stopped ones, which use nothing.
  */
 export interface Allocated {
   vcpus: number;
@@ -521,8 +522,8 @@ export interface ApiKeyList {
 }
 
 /**
- * An API key without its secret; `owner` is null for a key of `novacron init`. From `stops_at`
- * on it works only after another sign-on of its owner at an identity provider.
+ * An API key without its secret; `owner` is null for a key of `novacron init`. After `stops_at`,
+ * it is suspended until its owner's next SSO login.
  */
 export interface ApiKeyView {
   id: string;
@@ -577,8 +578,8 @@ export interface AuditPatchInput {
 
 /**
  * The result of a check of this replica's audit records, in the `seq` range that they cover.
- * `complete`: no fault was found in `checked` records. `chain` is the last link: whoever has
- * noted it can later prove that nothing before it has changed.
+ * `complete`: no problem was found in `checked` records. `chain` is the last hash: record it to
+ * prove later that nothing before it has changed.
  */
 export interface AuditVerification {
   complete: boolean;
@@ -591,10 +592,10 @@ export interface AuditVerification {
 
 /**
  * `id` is the position to continue from (`since`); `action` is the requested change. `account`
- * is the id of the user or service account, `address` the client's. `refused` is the reason of
- * `count` refused attempts, by the code of the answer; empty for a change. `link` is the
- * record's link in the chain; empty for records from before schema level 4. `object_name` is the
- * object's name at that time; a refused attempt has a route as its object.
+ * is the id of the user or service account, `address` the client's. `refused` is the error code
+ * of `count` refused attempts; empty for a change. `link` is the record's hash in the chain;
+ * empty for records from before schema level 4. `object_name` is the object's name at that time;
+ * a refused attempt has a route as its object.
  */
 export interface AuditView {
   id: string;
@@ -615,7 +616,7 @@ export interface AuditView {
   link: string;
 }
 
-/** The last attempts in a row that have failed; `detail` is why the last one did. */
+/** Consecutive failed attempts; `detail` is the reason for the last failure. */
 export interface BackupFailure {
   at: string;
   code: string;
@@ -624,11 +625,11 @@ export interface BackupFailure {
 }
 
 /**
- * `backup` is the new one's id, `base` the one that it is an increment of; empty for a full one,
- * of which `why_full` gives the reason. `plan` is the plan's id, if one asked for it. `change`
- * is the number of the last change of the VM's disks when it began, and `quiesced`: the guest's
- * file systems were frozen then. `missing_disks` are those of the domain that the VM's record
- * lacks; None if the node has not told.
+ * `backup` is the new backup's id, `base` the one that it is an increment of; empty for a full
+ * one, of which `why_full` gives the reason. `plan` is the plan's id, if one asked for it.
+ * `change` is the number of the last change of the VM's disks when it began, and `quiesced`: the
+ * guest's file systems were frozen then. `missing_disks` are those of the domain that the VM's
+ * record lacks; None if the node has not reported them.
  */
 export interface BackupJournal {
   type: "backup";
@@ -643,7 +644,7 @@ export interface BackupJournal {
   missing_disks: string[] | null;
 }
 
-/** The worst comes first, here as in the answer. */
+/** Ordered from worst to best, as in the response. */
 export type BackupLack = "failing" | "no_backup_yet" | "no_plan" | "overdue";
 
 export interface BackupList {
@@ -661,8 +662,8 @@ export interface BackupPlanList {
 }
 
 /**
- * What is left out, or null, stays; in `schedule` and `keep` too. Lists and `labels` are
- * replaced. A plan that is `paused` makes and deletes no backups.
+ * Omitted or null fields are unchanged, also in `schedule` and `keep`. Lists and `labels` are
+ * replaced. A plan that is `paused` neither creates nor deletes backups.
  */
 export interface BackupPlanPatchInput {
   description?: string | null;
@@ -733,9 +734,9 @@ export interface BackupTargetList {
 }
 
 /**
- * `problem` is why no backup can go there now, or null. `passphrase` is only in the answer to
- * the creation: without it, backups are lost with the vault. Members of tenants see the name and
- * the problem.
+ * `problem` is why the target is unusable, or null. `passphrase` is returned only on creation:
+ * without it, backups are lost if the vault is lost. Members of tenants see the name and the
+ * problem.
  */
 export interface BackupTargetView {
   id: string;
@@ -752,10 +753,11 @@ export interface BackupTargetView {
 /**
  * A backup. `vm_exists`: the backed-up VM still exists. `why_full` is the reason why everything
  * was read although an earlier backup exists. `read_bytes` were read from the disks,
- * `kept_bytes` were added to the target. `plan` is null for a backup that no plan has made.
- * `check_failure`: the last checks could not be made, which says nothing about the backup.
- * `many_moments`: an import's copy of a running guest, which can be tried but not restored.
- * `missing_disks`: the backup lacks these disks, which another tool had attached to the guest.
+ * `kept_bytes` were added to the target. `plan` is null for a backup outside any plan.
+ * `check_failure`: the last verifications could not run, which says nothing about the backup.
+ * `many_moments`: an import's copy of a running guest, which is not crash-consistent and can be
+ * tested but not restored. `missing_disks`: the backup lacks these disks, which another tool had
+ * attached to the guest.
  */
 export interface BackupView {
   id: string;
@@ -785,9 +787,9 @@ export interface BackupView {
 export type BatchActionInput = "delete" | "label" | "migrate" | "pause" | "protect" | "reboot" | "reset" | "resume" | "shutdown" | "start" | "stop" | "unprotect";
 
 /**
- * What became of one VM: an operation, a problem, or neither for a change that happens at once.
- * `vm` is null if there is no such VM; `vm_name` is then what the request called it. `plan` is
- * set in a dry run, without the result for each node.
+ * The result for one VM: an operation, a problem, or neither for an immediate change. `vm` is
+ * null if there is no such VM; `vm_name` is then what the request called it. `plan` is set in a
+ * dry run, without the result for each node.
  */
 export interface BatchItem {
   vm: string | null;
@@ -847,7 +849,7 @@ export interface BridgeFacts {
   vlans: boolean;
 }
 
-/** A VM that breaks a hard rule where it is; `kept_by` says why no move repairs that. */
+/** A VM whose placement violates a hard rule; `kept_by` says why no move can fix that. */
 export interface BrokenRuleView {
   vm: string;
   name: string;
@@ -857,7 +859,7 @@ export interface BrokenRuleView {
   node_name: string;
 }
 
-/** The quarter hour from `at` on, and the busy part of the nodes' CPUs as its mean. */
+/** The mean CPU use of the nodes in the 15 minutes starting `at`. */
 export interface BusyQuarter {
   at: string;
   percent: number;
@@ -873,9 +875,9 @@ export interface CandidateView {
 }
 
 /**
- * The room on all nodes, and the VMs that wait for some. `largest_vm` and `cannot_lose` are as
- * of `at`: planning them is costly in large cells that are nearly full. `waiting` has the VMs in
- * the order in which they get room. The lists have the first entries, and the counts are of all.
+ * The capacity of all nodes, and the VMs waiting for capacity. `largest_vm` and `cannot_lose`
+ * are as of `at`, since they are expensive to compute in large, nearly full clusters. `waiting`
+ * is in scheduling order. Lists are truncated; counts are totals.
  */
 export interface CapacityView {
   at: string;
@@ -913,8 +915,8 @@ export interface CdromInput {
 }
 
 /**
- * One condition of readiness. `needed`: without it the replica is not ready; other checks only
- * inform.
+ * One condition of readiness. `needed`: without it the replica is not ready; other checks are
+ * informational.
  */
 export interface Check {
   name: string;
@@ -946,9 +948,9 @@ export interface CheckView {
 }
 
 /**
- * What a VM gets instead of what it had; null keeps that. `flavor` gives it its vCPUs and
- * memory. `addresses` are those that its guest has by itself: each is recorded for the NIC in
- * whose subnet it lies. `nics` follow those that it has; a bare disk has none.
+ * Overrides for an imported VM; null keeps the source's value. `flavor` gives it its vCPUs and
+ * memory. `addresses` are its guest's static addresses: each is recorded for the NIC in whose
+ * subnet it lies. `nics` are added after its existing NICs; a bare disk has none.
  */
 export interface ChoicesInput {
   flavor?: string | null;
@@ -963,10 +965,10 @@ export interface ChoicesInput {
 
 /**
  * `original` is the VM that is cloned, and `snapshot` the one of its snapshots that the clone is
- * made of; empty for its present disks. The target of the operation is the clone. `node` is the
- * clone's, `source` the original's. `power_on`: the clone starts when its disks are there.
- * `temporary` is the snapshot that keeps the `files` unchanged while they are read. `stopped_at`
- * is the original's generation, if it was stopped when that was taken.
+ * created from; empty for its current disks. The target of the operation is the clone. `node` is
+ * the clone's, `source` the original's. `power_on`: the clone starts when its disks are
+ * complete. `temporary` is the snapshot that keeps the `files` unchanged while they are read.
+ * `stopped_at` is the original's generation, if it was stopped when that was taken.
  */
 export interface CloneJournal {
   type: "clone";
@@ -981,10 +983,10 @@ export interface CloneJournal {
 }
 
 /**
- * A new VM `name` with copies of all disks of a VM, as they are at one moment. `snapshot`: the
- * disks as they were in this one, by id or name. `destination`: a node's id or name; by default
- * the best node is chosen. `pool`: the storage pool for all disks; by default each has that of
- * its original. With `start` false, the clone stays stopped.
+ * A new VM `name` with copies of all disks of a VM, taken at a single point in time. `snapshot`:
+ * the disks as they were in this snapshot, by id or name. `destination`: a node's id or name; by
+ * default the best node is chosen. `pool`: the storage pool for all disks; by default each uses
+ * the pool of its source disk. With `start` false, the clone stays stopped.
  */
 export interface CloneOrderInput {
   name: string;
@@ -1006,10 +1008,11 @@ export interface CloudInitInput {
 
 /**
  * `vms` counts the VMs of the caller's tenant; `leader` is null while the cluster has none.
- * `not_switched_off` are silent nodes whose VMs wait for a person. `upgrade_pending`: the new
- * features of this release wait until the upgrade is finalized; `upgrade_blockers` are the
- * replicas and nodes that still run an older one. `backed_up_at`: the moment of the last backup
- * that was downloaded whole. `ovn` is null without overlay networks.
+ * `not_switched_off` are unreachable nodes whose VMs wait for an administrator.
+ * `upgrade_pending`: the new features of this release wait until the upgrade is finalized;
+ * `upgrade_blockers` are the replicas and nodes that still run an older one. `backed_up_at`: the
+ * time of the last backup that was downloaded completely. `ovn` is null without overlay
+ * networks.
  */
 export interface ClusterView {
   id: string;
@@ -1063,14 +1066,14 @@ export interface CopyView {
   took_s: number;
 }
 
-/** `hands_off`: the node is not switched off either while it is silent. */
+/** `hands_off`: also prevents fencing while the node is unreachable. */
 export interface CordonOrderInput {
   reason?: string;
   hands_off?: boolean;
 }
 
 /**
- * A time that the report lacks. `reason` is `not_begun` (before the ledger's first moment),
+ * A period missing from the report. `reason` is `not_begun` (before the ledger started),
  * `unknown` (as after a restore of the control plane) or `missing` (no replica has the files of
  * these days).
  */
@@ -1081,8 +1084,8 @@ export interface CostGapView {
 }
 
 /**
- * One thing that is charged, such as 720 of the `unit` "GiB months" of "disks in fast". `cost`
- * is null if it has no price.
+ * A charged item, such as 720 of the `unit` "GiB months" of "disks in fast". `cost` is null if
+ * it has no price.
  */
 export interface CostItemView {
   name: string;
@@ -1093,11 +1096,11 @@ export interface CostItemView {
 
 /**
  * A tenant, a VM or volume, a flavor, a day or the value of a label. `key` is its id, or else
- * the same as `name`; both are empty for what lacks a flavor or the label. Lines of tenants, VMs
- * and volumes have a `tenant`, whose `tenant_name` is the id once it is deleted. `is_deleted`:
- * the tenant is gone by now, the VM or volume by the report's end. `cost` is null without a
- * price list. `share` is its part of the bill of `split`. `without_price` names the charges that
- * it has used and that its `cost` lacks.
+ * the same as `name`; both are empty for objects without a flavor or the label. Lines of
+ * tenants, VMs and volumes have a `tenant`, whose `tenant_name` is the id once it is deleted.
+ * `is_deleted`: the tenant has been deleted by now, the VM or volume by the report's end. `cost`
+ * is null without a price list. `share` is its part of the bill of `split`. `without_price`
+ * names the unpriced items that its `cost` omits.
  */
 export interface CostLineView {
   key: string;
@@ -1112,11 +1115,11 @@ export interface CostLineView {
 }
 
 /**
- * A month from `start` to `end`, which is now while it lasts. `is_final`: all its days are
- * closed, so it never changes. Without a `price_list` there is no `currency` and no `total`.
- * `lines` are the dearest of `line_count`, or days in their order, and `rest` is the sum of the
- * others. Lines and rest add up to `total` exactly, as do the `charges`; their shares add up to
- * `split`. `unused` is set for all tenants at once.
+ * A month from `start` to `end`, which is now for the current month. `is_final`: all its days
+ * are closed, so it never changes. Without a `price_list` there is no `currency` and no `total`.
+ * `lines` are the most expensive of `line_count`, or days in their order, and `rest` is the sum
+ * of the others. Lines and rest add up to `total` exactly, as do the `charges`; their shares add
+ * up to `split`. `unused` is set only in reports on all tenants.
  */
 export interface CostsView {
   month: string;
@@ -1161,8 +1164,8 @@ export interface CpuGroupInput {
 }
 
 /**
- * The CPU use of the last four weeks; `busiest` are on different days, the highest first. It is
- * that of `nodes_read` of the `nodes`, in the `hours` that have figures.
+ * The CPU use of the last four weeks; `busiest` are on different days, the highest first. It
+ * covers `nodes_read` of the `nodes`, in the `hours` that have metrics.
  */
 export interface CpuUseOfNodes {
   group: string;
@@ -1173,14 +1176,14 @@ export interface CpuUseOfNodes {
   busiest: BusyQuarter[];
 }
 
-/** Those of the last 30 days, oldest first; at most the newest 1,000. */
+/** Dead letters of the last 30 days, oldest first; at most the newest 1,000. */
 export interface DeadLetterList {
   items: DeadLetterView[];
 }
 
 /**
  * `id` is the event's. Its `kind` and object are null if this replica's history lacks it. `at`
- * is the time of the last try, and `status` the receiver's HTTP status then, if any.
+ * is the time of the last attempt, and `status` the receiver's HTTP status then, if any.
  */
 export interface DeadLetterView {
   id: string;
@@ -1194,21 +1197,21 @@ export interface DeadLetterView {
 }
 
 /**
- * WORKING: the receiver has taken a message, and nothing has failed since. UNCONFIRMED: it has
- * taken none since its creation, a failed test, or the end of all earlier secrets. BEHIND:
- * nothing fails, but entries have waited for a minute. NO_MATCH: no entry can pass the filter of
- * kinds. DOWN: the receiver takes nothing, and is asked again and again. GONE: it has answered
- * 410, and gets nothing until a test reaches it. STOPPED: new messages wait, since 100 are
- * refused.
+ * WORKING: the receiver has accepted a message, and nothing has failed since. UNCONFIRMED: it
+ * has accepted none since its creation, a failed test, or the expiry of all earlier secrets.
+ * BEHIND: nothing fails, but entries have waited for a minute. NO_MATCH: no entry can match the
+ * kind filter. DOWN: the receiver accepts nothing, and delivery is being retried. GONE: it has
+ * responded with 410, and gets nothing until a test reaches it. STOPPED: new messages are held,
+ * because 100 were rejected.
  */
 export type DeliveryPhase = "behind" | "down" | "gone" | "no_match" | "stopped" | "unconfirmed" | "working";
 
 /**
  * `since`, `why` and the receiver's last HTTP `status` describe a failure, or are null.
- * `behind_since` is the time of the oldest entry that waits; null if none has for five seconds.
- * `refused` messages wait for another try, and `replays` were asked for again. The receiver has
- * asked to get nothing before `quiet_until`. `warnings` name probable mistakes in the settings,
- * such as a kind that matches nothing.
+ * `behind_since` is the time of the oldest pending entry; null if none is older than five
+ * seconds. `refused` messages wait for a retry, and `replays` are queued for replay. The
+ * receiver has asked for a pause until `quiet_until`. `warnings` name probable mistakes in the
+ * settings, such as a kind that matches nothing.
  */
 export interface DeliveryView {
   phase: DeliveryPhase;
@@ -1223,8 +1226,8 @@ export interface DeliveryView {
 }
 
 /**
- * `count`: how many devices of this name VMs can have, whether or not they have them now.
- * `faults` say of each other one why they cannot.
+ * `count`: the devices of this name that VMs can use, whether in use or not. `faults` explain
+ * why each remaining device is unusable.
  */
 export interface DeviceFacts {
   name: string;
@@ -1233,8 +1236,8 @@ export interface DeviceFacts {
 }
 
 /**
- * Devices of a node that a guest has for itself, by their name in the agents' configuration.
- * `amount` counts in thousandths of one device, and guests get whole ones: 1000, 2000 and so on.
+ * Passthrough devices, by their name in the agents' configuration. `amount` counts in
+ * thousandths of one device, and guests get whole ones: 1000, 2000 and so on.
  */
 export interface DeviceSpec {
   name: string;
@@ -1242,15 +1245,15 @@ export interface DeviceSpec {
 }
 
 /**
- * Devices of a node that a guest has for itself, by their name in the agents' configuration.
- * `amount` counts in thousandths of one device, and guests get whole ones: 1000, 2000 and so on.
+ * Passthrough devices, by their name in the agents' configuration. `amount` counts in
+ * thousandths of one device, and guests get whole ones: 1000, 2000 and so on.
  */
 export interface DeviceSpecInput {
   name: string;
   amount?: number;
 }
 
-/** A person's name at a directory, as they type it to log in; they need no account yet. */
+/** A user's login name in a directory; the user does not need an account yet. */
 export interface DirectoryUserInput {
   user: string;
 }
@@ -1285,15 +1288,15 @@ export interface DiskMoveJournal {
   mib_per_s: number;
 }
 
-/** `pool`: another one of the VM's node. `mib_per_s` limits the copying; 0 for no limit. */
+/** `pool`: another pool on the VM's node. `mib_per_s` limits the copy rate; 0 for no limit. */
 export interface DiskMoveOrderInput {
   pool: string;
   mib_per_s?: number;
 }
 
 /**
- * The image that a disk is made from, by id or name. `copy`: a full copy of it, which takes
- * longer to make; otherwise the node's one copy is the disk's backing file, and the disk holds
+ * The image that a disk is created from, by id or name. `copy`: a full copy of it, which takes
+ * longer to create; otherwise the node's one copy is the disk's backing file, and the disk holds
  * only the differences.
  */
 export interface DiskSource {
@@ -1302,8 +1305,8 @@ export interface DiskSource {
 }
 
 /**
- * The image that a disk is made from, by id or name. `copy`: a full copy of it, which takes
- * longer to make; otherwise the node's one copy is the disk's backing file, and the disk holds
+ * The image that a disk is created from, by id or name. `copy`: a full copy of it, which takes
+ * longer to create; otherwise the node's one copy is the disk's backing file, and the disk holds
  * only the differences.
  */
 export interface DiskSourceInput {
@@ -1344,7 +1347,7 @@ export interface DismissedView {
 /**
  * `cordoned`: the drain itself cordoned its node. `skip` are VM ids. `total` is how many VMs the
  * node had when the drain began. `refused` are stopped VMs that stay because their new node
- * refused them; none is tried twice. `unanswered` are nodes that have not answered yet.
+ * refused them; none is tried twice. `unanswered` are nodes that have not responded yet.
  */
 export interface DrainJournal {
   type: "drain";
@@ -1365,7 +1368,7 @@ export interface DrainOrderInput {
 }
 
 /**
- * The last migration with which a drain tried to move one VM, and the number of tries. `code`
+ * The last migration with which a drain tried to move one VM, and the number of attempts. `code`
  * and `detail` are the problem it ended with: history keeps that for a while only.
  */
 export interface DrainTry {
@@ -1417,8 +1420,8 @@ export interface EventSinkList {
 }
 
 /**
- * Gets `events`, `audit` records, or both. `tenants` are names; empty for all. `user`, `stream`,
- * `subject` and the bounds of a new stream are null for a log server.
+ * Receives `events`, `audit` records, or both. `tenants` are names; empty for all. `user`,
+ * `stream`, `subject` and the limits of a new stream are null for a log server.
  */
 export interface EventSinkView {
   id: string;
@@ -1456,13 +1459,13 @@ export interface EventView {
   data: Record<string, unknown>;
 }
 
-/** An expression to try out on a VM, by id or name. */
+/** An expression to test against a VM, by id or name. */
 export interface ExpressionCheckInput {
   expression: string;
   vm: string;
 }
 
-/** How often in a row a node has failed to start a VM, when it did last, and what it said. */
+/** A node's consecutive failures to start a VM, with the time and error of the last one. */
 export interface FailedStarts {
   node: string;
   node_name: string;
@@ -1472,15 +1475,15 @@ export interface FailedStarts {
 }
 
 /**
- * `asked`: a person has asked for it, which lifts some of the rules. `hold` is the rule that
- * forbids it at present. The leader of `term` has begun an attempt to switch the node off, and
- * ends it by `off_until`; without a term, the last one has failed. Attempts before it end by
+ * `asked`: fencing was requested manually, which lifts some of the rules. `hold` is the rule
+ * that currently prevents it. The leader of `term` has begun an attempt to power off the node,
+ * and ends it by `off_until`; without a term, the last one has failed. Attempts before it end by
  * `late_until`. `fault` is the last failure of the power devices. `over` is the reason why
  * nothing is left to do. `off_since` is the beginning of the last attempt; releases that do not
  * know it give each one two minutes. `switched` names the devices that were asked to switch off;
- * None if such a release may have asked any of them. `said_on` has those that had said "on"
- * right before, since the node fell silent last. `has_returned`: it has answered between two
- * attempts, so that devices which were switched off before may be those of another machine.
+ * None if such a release may have asked any of them. `said_on` has those that had reported "on"
+ * right before, since the node last became unreachable. `has_returned`: it has responded between
+ * two attempts, so that devices which were powered off before may be those of another machine.
  */
 export interface FenceJournal {
   type: "fence";
@@ -1508,7 +1511,7 @@ export interface FieldChange {
   after: unknown;
 }
 
-/** One fault of a request or a configuration; `pointer` is a JSON pointer (RFC 6901). */
+/** One error in a request or a configuration; `pointer` is a JSON pointer (RFC 6901). */
 export interface FieldError {
   pointer: string;
   code: string;
@@ -1537,14 +1540,14 @@ export interface FindingList {
   items: FindingView[];
 }
 
-/** The worst comes first, here as in the answer. */
+/** The severity of a finding. Responses list the most severe first. */
 export type FindingVerdict = "failed" | "warning" | "well";
 
 /**
  * The result of one check. `code` never changes its meaning, while the texts may. `subject`
  * names the object or part, `subject_kind` and `subject_id` are for clients. One finding can
  * stand for `count` objects with the same problem: then `subject_id` is empty, and `detail`
- * names some of them. `remedy` is empty if all is well.
+ * names some of them. `remedy` is empty if the check passed.
  */
 export interface FindingView {
   verdict: FindingVerdict;
@@ -1584,8 +1587,8 @@ export interface FitOrderInput {
 }
 
 /**
- * How many more VMs fit now. `at_least`: there may be room for more, which is not counted.
- * `reason` says why none fits; empty if some do.
+ * How many more VMs fit now. `at_least`: the count is a lower bound. `reason` says why none
+ * fits; empty if some do.
  */
 export interface FitView {
   count: number;
@@ -1615,18 +1618,18 @@ export interface ForecastPatchInput {
   lead_days?: number | null;
 }
 
-/** Memory counts in MiB, and a pool in GiB. */
+/** Memory is measured in MiB, and pools in GiB. */
 export type ForecastResource = "memory" | "pool" | "vcpus";
 
 /**
  * When memory (in MiB), vCPUs or a pool (in GiB) will be full. `group` names the nodes, such as
- * `rack=a`; empty: all. `promised`, a pool's `used` and `limit` are of this moment; the limit
- * lacks the `spare` room for a lost node. `added` is what the planned VMs take. It is full by
- * `probably_full_on` in half of the futures, and by `earliest_full_on` in one of ten; null: not
- * within `horizon_days`, which is 0 while there are too few `known_days`. `outlook` says this in
- * words. `alerts`: the alert comes a week before `order_by`. `past` has a value for each day
- * from `past_from` on, null without figures, and `ahead` one range a week. They, the dates and
- * `accuracy` are of what is used if a pool `fills_by_use`.
+ * `rack=a`; empty: all. `promised` (allocated), a pool's `used` and `limit` are current values;
+ * the limit excludes the `spare` capacity for a failed node. `added` is what the planned VMs
+ * need. It is full by `probably_full_on` with a probability of 50 %, and by `earliest_full_on`
+ * with 10 %; null: not within `horizon_days`, which is 0 while there are too few `known_days`.
+ * `outlook` says this in words. `alerts`: the alert fires a week before `order_by`. `past` has a
+ * value for each day from `past_from` on, null without data, and `ahead` one range a week. They,
+ * the dates and `accuracy` refer to used space if a pool `fills_by_use`.
  */
 export interface ForecastView {
   group: string;
@@ -1654,9 +1657,9 @@ export interface ForecastView {
 }
 
 /**
- * The forecasts of the day `made_on`, from the ledger's days before it. `order_by` is
- * `lead_days` before the earliest date. `notes` say how far the forecasts look and what they
- * count; show them beside the dates. `cpu_use` is of the past, for each group.
+ * The forecasts computed on `made_on` from the earlier history. `order_by` is `lead_days` before
+ * the earliest date. `notes` say how far the forecasts look and what they count; show them
+ * beside the dates. `cpu_use` is historical, for each group.
  */
 export interface ForecastsView {
   made_on: string;
@@ -1674,8 +1677,8 @@ export interface ForeignDomainList {
  * A libvirt domain without a record. `spec` is the spec it would have as a VM, without its NICs.
  * `ties` are reasons why it could not leave its node, `no_backup` those of them that also keep
  * it from being backed up, and `no_deletion` from being deleted with its data. `refused` is the
- * reason why it cannot be adopted. `notes` describe where `spec` exceeds what the domain has at
- * present.
+ * reason why it cannot be adopted. `notes` describe where `spec` exceeds what the domain
+ * currently has.
  */
 export interface ForeignDomainView {
   name: string;
@@ -1697,15 +1700,15 @@ export interface ForeignLoad {
   memory_mib: number;
 }
 
-/** STANDARD: signed, one event a message. The others are what chats show to people. */
+/** STANDARD: signed, one event per message. The others are formats for chat services. */
 export type Form = "chat" | "standard" | "teams" | "unknown";
 
-/** STANDARD: signed, one event a message. The others are what chats show to people. */
+/** STANDARD: signed, one event per message. The others are formats for chat services. */
 export type FormInput = "chat" | "standard" | "teams";
 
 /**
- * What following a recommendation frees; below zero where a VM needs more. `at_most`: newer
- * snapshots keep a part of `snapshot_gib`.
+ * The resources that a recommendation frees; negative if a VM needs more. `at_most`: newer
+ * snapshots retain part of `snapshot_gib`.
  */
 export interface FreedRoom {
   vcpus: number;
@@ -1715,13 +1718,13 @@ export interface FreedRoom {
   at_most: boolean;
 }
 
-/** The end of a group's role in a `tenant` or, without one, in the whole cluster. */
+/** Revokes a group's role in a `tenant` or, without one, in the whole cluster. */
 export interface GroupRoleEndInput {
   group: string;
   tenant?: string | null;
 }
 
-/** A role for a group's people, from their next sign-on; `label` says what the group is. */
+/** A role for a group's members, from their next sign-on; `label` describes the group. */
 export interface GroupRoleOrderInput {
   group: string;
   tenant?: string | null;
@@ -1743,8 +1746,8 @@ export interface GroupRoleView {
 /**
  * A VM that names a group belongs to it; `hard` rules exclude nodes, soft ones only score them.
  * `label`: nodes with the same value of this label count as one, such as those of a rack.
- * `max_skew`, for anti-affinity: the VM need not be alone, but its rack may have at most so many
- * VMs of the group more than the emptiest one that could take it.
+ * `max_skew`, for anti-affinity: the VM need not be alone, but its rack may have at most this
+ * many more VMs of the group than the emptiest one that could take it.
  */
 export interface GroupRule {
   group: string;
@@ -1757,8 +1760,8 @@ export interface GroupRule {
 /**
  * A VM that names a group belongs to it; `hard` rules exclude nodes, soft ones only score them.
  * `label`: nodes with the same value of this label count as one, such as those of a rack.
- * `max_skew`, for anti-affinity: the VM need not be alone, but its rack may have at most so many
- * VMs of the group more than the emptiest one that could take it.
+ * `max_skew`, for anti-affinity: the VM need not be alone, but its rack may have at most this
+ * many more VMs of the group than the emptiest one that could take it.
  */
 export interface GroupRuleInput {
   group: string;
@@ -1835,8 +1838,8 @@ export interface HaPatchInput {
 
 /**
  * `restart`: a guest that crashes is started again, with back-off. `on_node_loss`: whether the
- * VM starts on another node once its own is proven off. A VM whose disks are only there waits
- * for it in any case, as does one without `restart`. VMs with a higher `priority` start first.
+ * VM starts on another node once its own is confirmed off. A VM whose disks are local always
+ * waits for its node, as does one without `restart`. VMs with a higher `priority` start first.
  */
 export interface HaSpec {
   restart: boolean;
@@ -1845,10 +1848,10 @@ export interface HaSpec {
 }
 
 /**
- * The part of a restore by which a VM takes over from its old guest. `touched`: the old one may
- * have been asked to shut down, or locked. It has `shutdown_s` for that, and was last asked at
- * `asked_at`. `is_off`: it was seen off, with `stamp`. `confirmed`: a person has said that it is
- * off. `without_source`: the source is dead, and an earlier copy is used.
+ * The part of a restore in which a VM takes over from its source VM. `touched`: the source VM
+ * may have been asked to shut down, or locked. It has `shutdown_s` for that, and was last asked
+ * at `asked_at`. `is_off`: it was seen off, with `stamp`. `confirmed`: a user has confirmed that
+ * it is off. `without_source`: the source is dead, and an earlier copy is used.
  */
 export interface Handover {
   shutdown_s: number;
@@ -1880,7 +1883,7 @@ export interface HardwarePatchInput {
  * The controller of a VM's disks, and the model of its NICs. Volumes are virtio disks in any
  * case, except as the first disk. `windows`: the guest gets a clock in local time, a USB tablet
  * and Hyper-V's interfaces. `virtio`: it has virtio's faster devices instead; the others stay
- * recorded for the way back. `boot_all_disks`: every disk has a boot order, so that the boot
+ * recorded for a rollback. `boot_all_disks`: every disk has a boot order, so that the boot
  * loader can read all of them.
  */
 export interface HardwareSpec {
@@ -1891,7 +1894,7 @@ export interface HardwareSpec {
   boot_all_disks: boolean;
 }
 
-/** A silent node that is not switched off, and the reason. */
+/** An unreachable node that is not being fenced, and the reason. */
 export interface HeldNode {
   node: string;
   code: string;
@@ -1899,8 +1902,8 @@ export interface HeldNode {
 }
 
 /**
- * What was held, and for how long. A month is the one of the report. `lost_hours`: VMs were on
- * lost nodes, which costs nothing.
+ * Allocated resources over time. A month means the month of the report. `lost_hours`: time that
+ * VMs spent on failed nodes, which is not charged.
  */
 export interface HeldView {
   run_hours: number;
@@ -1914,8 +1917,8 @@ export interface HeldView {
 }
 
 /**
- * The rule that keeps a silent node from being switched off: its code, the cause, the remedy.
- * `for_person`: it does not pass by itself.
+ * The rule that prevents fencing an unreachable node: its code, cause and remedy. `for_person`:
+ * an administrator must intervene.
  */
 export interface Hold {
   code: string;
@@ -1924,8 +1927,8 @@ export interface Hold {
 }
 
 /**
- * The key that a machine shows now: compare `fingerprint` with `ssh-keygen -l` there.
- * `authorized_line` lets the vault in, once it is in that machine's `authorized_keys`.
+ * A host's current SSH key: compare `fingerprint` with `ssh-keygen -l` on that host. Add
+ * `authorized_line` to the host's `authorized_keys` to give the vault access.
  */
 export interface HostKeyView {
   host_key: string;
@@ -1949,7 +1952,7 @@ export interface IdentityProviderList {
   revision: string;
 }
 
-/** Who does not see the whole cluster gets no `setup`, and the `rules` of their tenant. */
+/** Callers without cluster-wide access get no `setup`, and only their tenant's `rules`. */
 export interface IdentityProviderView {
   id: string;
   name: string;
@@ -1988,8 +1991,8 @@ export interface ImageSourceInput {
 export type ImageState = "failed" | "importing" | "ready" | "unknown" | "waiting";
 
 /**
- * A disk image. `received_bytes`: the part of an upload that has arrived at the replica that
- * answers. `vms`: the number of VMs with a disk created from the image.
+ * A disk image. `received_bytes`: the part of an upload that has arrived at the responding
+ * replica. `vms`: the number of VMs with a disk created from the image.
  */
 export interface ImageView {
   id: string;
@@ -2011,7 +2014,7 @@ export interface ImageView {
   fault: Problem | null;
 }
 
-/** The guest here is stopped by force if it has not shut down after `shutdown_timeout_s`. */
+/** The imported VM is powered off if it has not shut down after `shutdown_timeout_s`. */
 export interface ImportBackInput {
   shutdown_timeout_s?: number;
 }
@@ -2023,19 +2026,19 @@ export interface ImportList {
 }
 
 /**
- * `stranded`: neither guest may run. `held`: the cluster was restored, and does not know which
- * one may.
+ * `stranded`: both the source VM and the imported VM may be off. `held`: after a cluster
+ * restore, it is unknown which of them may run.
  */
 export type ImportPhase = "back" | "copied" | "copying" | "going-back" | "held" | "not-copied" | "queued" | "started" | "starting" | "stranded";
 
 /**
- * What a request would do with a VM of a source. With `faults` it is refused. `key` tells the VM
- * from all others there, and `import_id` is its import, if it has one. `copy_bytes` is about
- * what a first copy reads, and `free_bytes` the room in the target. `node_name` is the node that
- * it would get now. The times are estimates: of the copy, and of how long no guest runs, without
- * and with `at_once`. `at_source` is all that is done there, by the start or by the way back; a
- * copy only reads. `networks` has the network here for each one there that has one. A `template`
- * is left out where all VMs of a source are copied.
+ * What a request would do with a VM of a source. With `faults` it is refused. `key` identifies
+ * the VM at the source, and `import_id` is its import, if it has one. `copy_bytes` is about what
+ * a first copy reads, and `free_bytes` the free space in the target. `node_name` is the node
+ * that it would get now. The times are estimates: of the copy, and of the downtime, without and
+ * with `at_once`. `at_source` lists all changes to the source, by the start or by a rollback; a
+ * copy only reads. `networks` maps source networks to cluster networks. A `template` is skipped
+ * when all VMs of a source are copied.
  */
 export interface ImportPlanView {
   action: string;
@@ -2070,7 +2073,7 @@ export interface ImportSourceList {
   revision: string;
 }
 
-/** Changes of an import source. In `networks`, null forgets one. */
+/** Changes to an import source. In `networks`, null removes a mapping. */
 export interface ImportSourcePatchInput {
   host_key?: string | null;
   networks?: Record<string, string | null>;
@@ -2078,8 +2081,8 @@ export interface ImportSourcePatchInput {
 }
 
 /**
- * `authorized_line` belongs into `authorized_keys` of the user in `url`, until the last import
- * has ended. `imports` is their number.
+ * `authorized_line` must be in `authorized_keys` of the user in `url`, until the last import has
+ * ended. `imports` is the number of imports.
  */
 export interface ImportSourceView {
   id: string;
@@ -2098,9 +2101,9 @@ export interface ImportSourceView {
 }
 
 /**
- * `at_once`: the guest starts from the vault, and its disks follow while it runs. `confirm_off`:
- * the caller says that the old guest is off, where nobody can be asked. It has
- * `shutdown_timeout_s` to shut down, and is never forced.
+ * `at_once`: the guest starts from the vault, and its disks are copied while it runs.
+ * `confirm_off`: confirms that the source VM is off, if NovaCron cannot check. The source VM has
+ * `shutdown_timeout_s` to shut down, and is never forced off.
  */
 export interface ImportStartInput {
   at_once?: boolean;
@@ -2109,16 +2112,15 @@ export interface ImportStartInput {
 }
 
 /**
- * `losses`: it can come over, but not all of it. `undecided`: it can once a person has named its
- * networks here, or its flavor. `imported`: it has come over.
+ * `losses`: the VM can be imported, but loses some features. `undecided`: it needs a network
+ * mapping or a flavor first. `imported`: it was already imported.
  */
 export type ImportVerdict = "imported" | "losses" | "ready" | "refused" | "undecided";
 
 /**
- * A VM on its way in. `vm` is the VM here, and `copy` the newest one. `operation` is under way,
+ * An import. `vm` is the imported VM, and `copy` the newest copy. `operation` is in progress,
  * with `progress`; `failure` is why the last one failed. `advice` says what to do next.
- * `old_runs_since`: somebody has started the old guest, although the one here has the right to
- * run.
+ * `old_runs_since`: the source VM was started, although the imported VM is the active one.
  */
 export interface ImportView {
   id: string;
@@ -2151,11 +2153,11 @@ export interface InsertCdOrderInput {
  * VMs (the configuration may override the machine), `spare_…` are what the machine has beyond
  * that. `memory_mib` leaves out `hugepages`. `networks` are those that the node's configuration
  * names, `bridges` all that it has. `foreign_loads` are the parts that foreign domains take, by
- * name. `subnets` are used on the node by other things than our networks. `metrics` is where
- * Prometheus reaches the agent's metrics, as `address:port`; empty if only the node itself does.
- * `pool_faults` say of pools why they cannot be used now: `pools` then lacks them, or has them
+ * name. `subnets` are used on the node by anything other than NovaCron's networks. `metrics` is
+ * where Prometheus reaches the agent's metrics, as `address:port`; empty if only the node itself
+ * does. `pool_faults` explain why pools cannot be used now: `pools` then lacks them, or has them
  * without free space. `releases`: its agent can release VMs that NovaCron has created, and
- * `merges`: files of other tools over their disks. `ovn` is set if it can carry overlay
+ * `merges`: it can merge other tools' overlay files. `ovn` is set if it can carry overlay
  * networks.
  */
 export interface Inventory {
@@ -2231,7 +2233,7 @@ export interface JoinTokenList {
 
 /**
  * `nodes` are those that may use the token, any if empty; one with a `vault` is for the vault of
- * this name, and for no node. `used_by` is the machine that did.
+ * this name, and not for nodes. `used_by` is the machine that used it.
  */
 export interface JoinTokenView {
   id: string;
@@ -2244,7 +2246,7 @@ export interface JoinTokenView {
   used_by: string;
 }
 
-/** How many backups a plan keeps: the last ones, and the last of so many days, weeks, months. */
+/** A plan's retention: the number of latest, daily, weekly and monthly backups to keep. */
 export interface Keep {
   last: number;
   daily: number;
@@ -2252,7 +2254,7 @@ export interface Keep {
   monthly: number;
 }
 
-/** How many backups a plan keeps: the last ones, and the last of so many days, weeks, months. */
+/** A plan's retention: the number of latest, daily, weekly and monthly backups to keep. */
 export interface KeepInput {
   last?: number;
   daily?: number;
@@ -2260,7 +2262,7 @@ export interface KeepInput {
   monthly?: number;
 }
 
-/** What is left out, or null, stays. */
+/** Omitted or null fields are unchanged. */
 export interface KeepPatchInput {
   last?: number | null;
   daily?: number | null;
@@ -2269,8 +2271,8 @@ export interface KeepPatchInput {
 }
 
 /**
- * The secret that signs beside a new one: the PRESENT one for a day, the EARLIER one of the last
- * rotation for the rest of its day, or NONE.
+ * The secret that stays active beside a new one: the PRESENT one for a day, the EARLIER one of
+ * the last rotation for the rest of its day, or NONE.
  */
 export type KeptSecretInput = "earlier" | "none" | "present";
 
@@ -2291,11 +2293,11 @@ export type LabelOperator = "exists" | "greater" | "in" | "less" | "missing" | "
 export type LabelOperatorInput = "exists" | "greater" | "in" | "less" | "missing" | "not-in";
 
 /**
- * A VM without the backups that it should have in the targets `target_names`; `detail` says why,
- * if that is known. `failing`: the last attempts have failed, or none can be made; the VM is not
- * overdue yet. `no_backup_yet`: the VM or its plan is new, and its first good backup is still to
- * come. `no_plan`: no plan covers the VM, and it has no good backup. `last_at` is when its
- * newest good backup was made, in the target with the oldest one; null if one has none.
+ * A VM with missing backups in the targets `target_names`; `detail` says why, if that is known.
+ * `failing`: the last attempts have failed, or no backup is possible; the VM is not overdue yet.
+ * `no_backup_yet`: the VM or its plan is new, and its first good backup is pending. `no_plan`:
+ * no plan covers the VM, and it has no good backup. `last_at` is when its newest good backup was
+ * made, in the target with the oldest one; null if a target has none.
  */
 export interface LackingVm {
   lack: BackupLack;
@@ -2313,6 +2315,14 @@ export interface LargestVmView {
   node_name: string;
 }
 
+/**
+ * `vms` maps each VM's id to the time of its newest backup in any target, or to null. Backups
+ * that are incomplete or failed verification do not count.
+ */
+export interface LastBackups {
+  vms: Record<string, string | null>;
+}
+
 /** `since` is null if the leader has an older release, which does not report it. */
 export interface LeaderView {
   replica: string;
@@ -2325,7 +2335,7 @@ export interface LedgerPatchInput {
   keep_days?: number | null;
 }
 
-/** Other limits on nodes that have all of `node_labels`; None: the cluster's count. */
+/** Limits for nodes that have all of `node_labels`; null uses the cluster's value. */
 export interface LimitGroup {
   node_labels: Record<string, string>;
   cpu_overcommit: number | null;
@@ -2333,7 +2343,7 @@ export interface LimitGroup {
   memory_reserve_mib: number | null;
 }
 
-/** Other limits on nodes that have all of `node_labels`; None: the cluster's count. */
+/** Limits for nodes that have all of `node_labels`; null uses the cluster's value. */
 export interface LimitGroupInput {
   node_labels: Record<string, string>;
   cpu_overcommit?: number | null;
@@ -2342,8 +2352,8 @@ export interface LimitGroupInput {
 }
 
 /**
- * One limit: `name` is its path in a change, `reason` says what it is for. `choices`: the values
- * of one that has only a few. `is_list`: a change gives it as a list of texts, which `value` and
+ * One setting: `name` is its path in a patch, and `reason` describes it. `choices`: the allowed
+ * values of an enumeration. `is_list`: a patch sets it as a list of strings, which `value` and
  * `default` join with commas.
  */
 export interface LimitView {
@@ -2355,7 +2365,7 @@ export interface LimitView {
   is_list: boolean;
 }
 
-/** `row`: objects in short, for tables. */
+/** `row`: object summaries, for tables. */
 export type ListViewInput = "full" | "row";
 
 /** `node`: the id or name of the node that has the VM's guest, or else its newest data. */
@@ -2363,12 +2373,12 @@ export interface LocateOrderInput {
   node: string;
 }
 
-/** The form of OpenID Connect's back-channel log-out. */
+/** The form of OpenID Connect's back-channel logout. */
 export interface LogOutTokenInput {
   logout_token: string;
 }
 
-/** A link that logs a browser in once, as whoever asked for it. */
+/** A single-use link that logs a browser in as the requester. */
 export interface LoginLinkView {
   url: string;
   expires_at: string;
@@ -2379,27 +2389,27 @@ export interface LoginOption {
   kind: ProviderKind;
 }
 
-/** The providers at which people log in. */
+/** The providers at which users log in. */
 export interface LoginOptions {
   providers: LoginOption[];
 }
 
-/** Who somebody is at an identity provider; a sign-on without a role names the `subject`. */
+/** A user's identity at a provider; an SSO login without a role reports the `subject`. */
 export interface LoginOrderInput {
   provider: string;
   subject: string;
 }
 
-/** Something that does not come over, and what that means for the guest. */
+/** Something that is not imported, and what that means for the guest. */
 export interface Loss {
   what: string;
   means: string;
 }
 
 /**
- * How many more VMs fit after a loss, once the VMs of the lost nodes have their places. It is
- * the worst of its kind: `nodes` names the first of `node_count` lost nodes, and `label` is what
- * they have in common. `without_place` of their VMs do not fit themselves.
+ * How many more VMs fit after a failure, once the failed nodes' VMs have restarted. This is the
+ * worst case of its kind: `nodes` names the first of `node_count` failed nodes, and `label` is
+ * what they have in common. `without_place` counts their VMs that do not fit.
  */
 export interface LossFitView {
   kind: LossKind;
@@ -2411,7 +2421,7 @@ export interface LossFitView {
   without_place: number;
 }
 
-/** The nodes that are lost: any one, all with the same label, or the fullest ones. */
+/** The nodes assumed to fail: any one, all with the same label, or the fullest ones. */
 export type LossKind = "fullest" | "label" | "node";
 
 /**
@@ -2453,9 +2463,9 @@ export interface MeView {
 }
 
 /**
- * A member of etcd. `raft_term` and `revision` show its progress, to compare with the other
+ * An etcd member. `raft_term` and `revision` show its progress, to compare with the other
  * members. `db_in_use_bytes` excludes space that compaction has freed; defragmentation returns
- * it to the disk. `problem` describes the member's fault, if it has one.
+ * it to the disk. `problem` describes the member's error, if it has one.
  */
 export interface MemberView {
   id: string;
@@ -2474,7 +2484,7 @@ export interface MemberView {
 /**
  * `destination`: a node's id or name; by default the best node is chosen. `with_group`: VMs that
  * must run together with this one move, too, as far as that is needed. Their migrations have the
- * answer's operation as their parent.
+ * returned operation as their parent.
  */
 export interface MigrateOrderInput {
   destination?: string | null;
@@ -2483,8 +2493,8 @@ export interface MigrateOrderInput {
 
 /**
  * The addresses for migrations to a node: `address` for memory, `relay` for libvirt's messages.
- * `tls`: its QEMU has the certificates that encrypt migrations. `over_images`: its agent can lay
- * the disks of VMs that come over its copies of images.
+ * `tls`: its QEMU has the certificates that encrypt migrations. `over_images`: its agent can use
+ * its copies of images as backing files for incoming VMs.
  */
 export interface MigrationFacts {
   address: string;
@@ -2593,7 +2603,7 @@ export interface MigrationView {
 
 /**
  * What a VM costs in the whole of this `month`, if it is always `running` or `stopped`.
- * `unpriced` names what it has that the list has no price for. Volumes have costs of their own.
+ * `unpriced` names its resources that have no price. Volumes are billed separately.
  */
 export interface MonthPriceView {
   month: string;
@@ -2604,7 +2614,7 @@ export interface MonthPriceView {
   unpriced: string[];
 }
 
-/** A decimal `amount` by this month's price list; below zero if it costs more. */
+/** A decimal `amount` by this month's price list; negative if it costs more. */
 export interface MonthlySaving {
   amount: string;
   currency: string;
@@ -2675,10 +2685,10 @@ export interface NetworkView {
 }
 
 /**
- * Alerts that `match`, by default all, are sent to mail addresses or to a webhook. `secret`
- * signs the messages to the webhook: `whsec_` and 24 to 64 bytes in base64. One is made if none
- * is given. With the `form` `chat` (Slack, Mattermost, Rocket.Chat, Google Chat) or `teams`,
- * messages are lines for people and are not signed: the URL itself is the secret.
+ * Alerts that `match`, by default all, are sent to email addresses or to a webhook. `secret`
+ * signs the messages to the webhook: `whsec_` and 24 to 64 bytes in base64. One is generated if
+ * none is given. With the `form` `chat` (Slack, Mattermost, Rocket.Chat, Google Chat) or
+ * `teams`, messages are readable text and are not signed: the URL itself is the secret.
  */
 export interface NewAlertRouteInput {
   name: string;
@@ -2690,10 +2700,10 @@ export interface NewAlertRouteInput {
 }
 
 /**
- * A key of the caller's own account, or of a `service_account`. It holds in one `tenant`, by
- * default the request's; that of an account with a role in the whole cluster holds in all of
- * them. `scopes` are the permissions that it is limited to, `addresses` where it can be used
- * from, and `lifetime_s` how long. Without them it has no such limit.
+ * A key of the caller's own account, or of a `service_account`. It is valid in one `tenant`, by
+ * default the request's; the key of an account with a cluster-wide role is valid in all tenants.
+ * `scopes` are the permissions that it is limited to, `addresses` where it can be used from, and
+ * `lifetime_s` how long. Without them it has no such limit.
  */
 export interface NewApiKeyInput {
   name: string;
@@ -2721,15 +2731,16 @@ export interface NewApiKeyView {
   token: string;
 }
 
-/** `target`: by default that of the VM's plan, or the only one there is. */
+/** `target`: by default the target of the VM's plan, or the only target. */
 export interface NewBackupInput {
   target?: string | null;
 }
 
 /**
  * Backs up matching VMs: those with all of `labels`, in `tenants`, by default any VM. `alarm_h`:
- * an alert fires when a VM has had no good backup for so long. `verify_days`: each VM's newest
- * backup is checked so often, 0 for never; `boot`: a guest of it is started for that.
+ * an alert fires when a VM has had no good backup for this many hours. `verify_days`: the
+ * interval at which each VM's newest backup is verified, 0 for never; `boot`: verification also
+ * boots a test VM.
  */
 export interface NewBackupPlanInput {
   name: string;
@@ -2744,7 +2755,10 @@ export interface NewBackupPlanInput {
   boot?: boolean;
 }
 
-/** An empty place for backups: a directory of the vault, or `ssh://` and a host with borg. */
+/**
+ * An empty location for backups: a directory on the vault, or an `ssh://` URL of a host with
+ * borg.
+ */
 export interface NewBackupTargetInput {
   name: string;
   vault?: string | null;
@@ -2757,7 +2771,7 @@ export interface NewConsoleInput {
 }
 
 /**
- * A disk to make; its size may come from its source, its volume or the flavor. Without a
+ * A disk to create; its size may come from its source, its volume or the flavor. Without a
  * `source` it begins empty. `volume` is the id of an existing volume to attach.
  */
 export interface NewDisk {
@@ -2770,7 +2784,7 @@ export interface NewDisk {
 }
 
 /**
- * A disk to make; its size may come from its source, its volume or the flavor. Without a
+ * A disk to create; its size may come from its source, its volume or the flavor. Without a
  * `source` it begins empty. `volume` is the id of an existing volume to attach.
  */
 export interface NewDiskInput {
@@ -2783,12 +2797,12 @@ export interface NewDiskInput {
 }
 
 /**
- * Gets the cluster's history from now on. `url` is `syslog://HOST:PORT` or `nats://HOST:PORT`,
- * both with TLS; `syslog+tcp` and `nats+tcp` do without, on loopback. A log server gets events
- * and audit records, or `only` one of them; NATS gets events. `kinds` and `objects` filter as in
- * `GET /events`, and `tenants` are names or ids. The others are for NATS. The `stream` is by
- * default `novacron-CELL-NAME`. If it is missing, it is made with the bounds `max_bytes` (1 GiB)
- * and `max_days` (7).
+ * Receives the cluster's history from now on. `url` is `syslog://HOST:PORT` or
+ * `nats://HOST:PORT`, both with TLS; `syslog+tcp` and `nats+tcp` are unencrypted, for loopback
+ * only. A log server gets events and audit records, or `only` one of them; NATS gets events.
+ * `kinds` and `objects` filter as in `GET /events`, and `tenants` are names or ids. The other
+ * fields are for NATS. The `stream` is by default `novacron-CLUSTER-NAME`. If it is missing, it
+ * is created with the limits `max_bytes` (1 GiB) and `max_days` (7).
  */
 export interface NewEventSinkInput {
   name: string;
@@ -2821,10 +2835,10 @@ export interface NewImageInput {
 
 /**
  * Copies the VM `vm` of a source, by its name or key there, for the request's tenant. For a VM
- * that was copied before, it brings what differs, and what is left out stays as it was. `name`
- * is that of the VM here. The import keeps `networks` and `pool`, and the source remembers them
- * as defaults for new imports. If `vm` is a bare disk, `disks` names the other bare disks of
- * that VM.
+ * that was copied before, only changes are copied, and omitted fields are unchanged. `name` is
+ * the name of the imported VM. The import keeps `networks` and `pool`, and the source remembers
+ * them as defaults for new imports. If `vm` is a bare disk, `disks` names the other bare disks
+ * of that VM.
  */
 export interface NewImportInput {
   source: string;
@@ -2837,8 +2851,8 @@ export interface NewImportInput {
 }
 
 /**
- * `host_key` is the one that the machine must show; `actions/probe` reads it. `networks` gives
- * the network here for each one there, `pool` the storage pool for disks.
+ * `host_key` is the expected SSH host key; `actions/probe` reads it. `networks` maps source
+ * networks to cluster networks; `pool` is the storage pool for disks.
  */
 export interface NewImportSourceInput {
   url: string;
@@ -2874,8 +2888,8 @@ export interface NewJoinTokenView {
 }
 
 /**
- * A sign-on that joins a provider's login to the caller's account. `password` is the present
- * one, if the account has one. It ends, unless `keep_password`.
+ * A sign-on that links a provider's login to the caller's account. `password` is the current
+ * password, if the account has one. It is removed, unless `keep_password`.
  */
 export interface NewLoginInput {
   provider: string;
@@ -2890,8 +2904,8 @@ export interface NewLoginInput {
  * default each node's configuration names the bridge. `nat`: each node creates its own bridge,
  * and translates addresses to the outside. With `subnet`, NovaCron assigns addresses from
  * `first` to `last`, by default all but the gateway. Without it, guests get addresses by DHCP,
- * and with `dhcp6` also by DHCPv6. `guarded`: guests cannot use addresses of others. `overlay`:
- * a private network of the tenant over all nodes with OVN. It takes only `subnet` (IPv4; by
+ * and with `dhcp6` also by DHCPv6. `guarded`: guests cannot spoof addresses. `overlay`: a
+ * private network of the tenant across all nodes with OVN. It takes only `subnet` (IPv4; by
  * default a free one), `dns`, `guarded` and `mtu` (by default the largest that fits through the
  * tunnels of all nodes).
  */
@@ -2916,7 +2930,7 @@ export interface NewPasswordInput {
 }
 
 /**
- * A rule to add: a node can take a VM only if `expression`, in CEL, is true of the two.
+ * A rule to add: a node can host a VM only if `expression`, in CEL, is true for the pair.
  * `message` tells users why a node was refused.
  */
 export interface NewPlacementRuleInput {
@@ -2926,10 +2940,10 @@ export interface NewPlacementRuleInput {
 }
 
 /**
- * A device that can switch a node off, with a fence agent of Debian. All devices of a `group`
- * are switched together; the next group is tried after a failure. `password` null keeps the
- * stored one, if agent, address, port and user are the same. `has_password` and `says_on` are
- * ignored, so that a device can be sent as it was read.
+ * A device that can power off a node through one of Debian's fence agents. All devices of a
+ * `group` are switched together; the next group is tried after a failure. `password` null keeps
+ * the stored one, if agent, address, port and user are the same. `has_password` and `says_on`
+ * are ignored, so that a device can be sent as it was read.
  */
 export interface NewPowerDeviceInput {
   agent: string;
@@ -2945,11 +2959,11 @@ export interface NewPowerDeviceInput {
 }
 
 /**
- * The prices from `first_month` on (UTC). A month that is over needs `backdate`: the costs of
- * past months then change, and a list that begins in the same month is replaced. Prices by the
- * hour count while a VM runs, those by the month always. A flavor's price replaces those of
- * vCPUs and memory. The tables are by the name of a flavor, device or pool; those of surcharges
- * by a label with its value, as `os=windows`.
+ * The prices from `first_month` on (UTC). A past month needs `backdate`: the costs of past
+ * months then change, and a list that begins in the same month is replaced. Hourly prices apply
+ * while a VM runs; monthly prices always apply. A flavor's price replaces those of vCPUs and
+ * memory. The tables are keyed by the name of a flavor, device or pool; those of surcharges by a
+ * label with its value, as `os=windows`.
  */
 export interface NewPriceListInput {
   name: string;
@@ -2969,8 +2983,8 @@ export interface NewPriceListInput {
 }
 
 /**
- * An `issuer` of OpenID Connect, or a directory (`ldap`). Without a `client_id` an issuer serves
- * programs only. `subject_claim` names a person for ever; by default it is `sub`.
+ * An OpenID Connect `issuer`, or a directory (`ldap`). Without a `client_id` an issuer serves
+ * service accounts only. `subject_claim` identifies a user permanently; by default it is `sub`.
  */
 export interface NewProviderInput {
   description?: string | null;
@@ -2989,10 +3003,10 @@ export interface NewProviderInput {
 }
 
 /**
- * By default a run repairs broken rules, and then evens the load out. `rules_only`: it only
- * repairs. `for_vm`: it only makes room for this VM, by name or id. `copy_disks`: VMs with local
- * disks may move. `use_spare_capacity`: moves may use the capacity that the VMs of a failed node
- * would need.
+ * By default a run fixes rule violations, then balances the load. `rules_only`: it only fixes
+ * violations. `for_vm`: it only frees capacity for this VM, by name or id. `copy_disks`: VMs
+ * with local disks may move. `use_spare_capacity`: moves may use the capacity that the VMs of a
+ * failed node would need.
  */
 export interface NewRebalanceInput {
   rules_only?: boolean;
@@ -3003,7 +3017,7 @@ export interface NewRebalanceInput {
 
 /**
  * `nodes` and `pools` limit the test; by default it covers every pool of every node. `target`
- * gets the backups; by default the first usable backup target by name.
+ * stores the backups; by default the first usable backup target by name.
  */
 export interface NewSelftestInput {
   nodes?: string[];
@@ -3017,11 +3031,11 @@ export interface NewServiceAccountInput {
 }
 
 /**
- * A login with a user's name and password, and a `code` of the second factor if there is one. A
+ * A login with a user's name and password, and a two-factor `code` if that is enabled. A
  * `browser` gets a cookie; it may also log in with the `token` of `novacron init`, or with the
  * secret of a login `link`, the part of its URL after `#link=`. With a `provider`, name and
- * password are those of this directory. `sign_on` ends what `POST /sign-ons` has begun, and
- * `terminal_code` comes from `POST /terminal-codes`. A program gives a `service_account`, its
+ * password are those of this directory. `sign_on` completes what `POST /sign-ons` has begun, and
+ * `terminal_code` comes from `POST /terminal-codes`. A script sends a `service_account`, its
  * `tenant` if that is needed, and an `id_token`.
  */
 export interface NewSessionInput {
@@ -3040,8 +3054,8 @@ export interface NewSessionInput {
 }
 
 /**
- * A sign-on to begin: in a `browser`, or else by the device grant. `hint` is the person's name
- * at the provider, if it is known.
+ * Starts a sign-on: in a `browser`, or else by the device grant. `hint` is the user's name at
+ * the provider, if it is known.
  */
 export interface NewSignOnInput {
   provider: string;
@@ -3073,10 +3087,11 @@ export interface NewSshKeyInput {
 }
 
 /**
- * Has another node keep the last `keep` copies of the disks of `vm`, or of each VM of the tenant
- * with all of `labels`, one every `every_s` seconds. `node` and `pool` are for the copies; by
- * default they are chosen. `mib_per_s` limits each transfer; 0 for no limit. `on_node_loss`:
- * whether a VM starts from its newest copy unasked when its node is proven off.
+ * A replication job: another node keeps the last `keep` copies of the disks of `vm`, or of each
+ * VM of the tenant with all of `labels`, one every `every_s` seconds. `node` and `pool` are for
+ * the copies; by default they are chosen automatically. `mib_per_s` limits each transfer; 0 for
+ * no limit. `on_node_loss`: whether a VM starts from its newest copy automatically when its node
+ * is confirmed off.
  */
 export interface NewStandbyInput {
   name: string;
@@ -3100,7 +3115,7 @@ export interface NewTemplateInput {
 }
 
 /**
- * A tenant to create; without a `quota` it has no limits. `placement_policy` counts for its VMs
+ * A tenant to create; without a `quota` it has no limits. `placement_policy` applies to its VMs
  * without one of their own, instead of the cluster's.
  */
 export interface NewTenantInput {
@@ -3127,9 +3142,9 @@ export interface NewVolumeInput {
 }
 
 /**
- * Gets the tenant's events from now on; with `cluster`, all events of the cluster. `kinds` and
- * `objects` filter as `kind` and `object` of `GET /events`. `secret` signs the messages:
- * `whsec_` and 24 to 64 bytes in base64. One is made if none is given; a chat has none.
+ * Receives the tenant's events from now on; with `cluster`, all events of the cluster. `kinds`
+ * and `objects` filter as `kind` and `object` of `GET /events`. `secret` signs the messages:
+ * `whsec_` and 24 to 64 bytes in base64. One is generated if none is given; a chat has none.
  */
 export interface NewWebhookInput {
   name: string;
@@ -3152,7 +3167,7 @@ export interface NextSize {
   postponed: Postponed | null;
 }
 
-/** A missing number comes from `flavor`, else from the size that waits, else from the VM. */
+/** An omitted value comes from `flavor`, then from the pending size, then from the VM. */
 export interface NextSizePatchInput {
   vcpus?: number;
   memory_mib?: number;
@@ -3217,7 +3232,7 @@ export interface NicView {
 export interface NoBody {
 }
 
-/** Whether an expression is true for a node. One that fails has an `error`, and refuses. */
+/** Whether an expression is true for a node. An evaluation `error` rejects the node. */
 export interface NodeAnswer {
   node: string;
   node_name: string;
@@ -3226,8 +3241,8 @@ export interface NodeAnswer {
 }
 
 /**
- * A node's promised memory, and its CPUs at their busiest, as parts of what it has. The CPUs are
- * None without figures. `takes_part` is False for a silent or cordoned node.
+ * A node's allocated memory and peak CPU usage, as fractions of its capacity. CPU values are
+ * null without metrics. `takes_part` is false for an unreachable or cordoned node.
  */
 export interface NodeBalance {
   node: string;
@@ -3252,8 +3267,8 @@ export interface NodeFault {
 }
 
 /**
- * LIBVIRT_SILENT: libvirt does not answer the agent; guests run on, and nothing is known of
- * them. STARTS_NO_GUESTS: libvirt answers, and refuses to start even the agent's test guest.
+ * LIBVIRT_SILENT: libvirt does not respond; guests keep running, but their state is unknown.
+ * STARTS_NO_GUESTS: libvirt responds, but refuses to start even the agent's test guest.
  */
 export type NodeFaultKind = "libvirt_silent" | "starts_no_guests" | "unknown";
 
@@ -3263,10 +3278,10 @@ export interface NodeList {
   revision: string;
 }
 
-/** The wish for a VM whose node is proven off: start it on another node, or leave it there. */
+/** The HA policy for a VM whose node is confirmed off: restart on another node, or wait. */
 export type NodeLoss = "restart" | "unknown" | "wait";
 
-/** The wish for a VM whose node is proven off: start it on another node, or leave it there. */
+/** The HA policy for a VM whose node is confirmed off: restart on another node, or wait. */
 export type NodeLossInput = "restart" | "wait";
 
 export interface NodeLossPatchInput {
@@ -3277,8 +3292,9 @@ export interface NodeLossPatchInput {
 }
 
 /**
- * A node that the cluster cannot lose. `vm_count` of its VMs could not start elsewhere; `vms`
- * has the first of those that the caller sees, the most important and oldest first.
+ * A node whose failure the cluster could not absorb. `vm_count` of its VMs could not start
+ * elsewhere; `vms` has the first of those that the caller sees, the most important and oldest
+ * first.
  */
 export interface NodeLossView {
   node: string;
@@ -3287,7 +3303,7 @@ export interface NodeLossView {
   vm_count: number;
 }
 
-/** The moment at which a node was proven off, the principal who stated it, and the proof. */
+/** The time at which a node was confirmed off, the principal who stated it, and the proof. */
 export interface NodeOff {
   at: string;
   by: string;
@@ -3296,7 +3312,7 @@ export interface NodeOff {
 
 /**
  * `vms` counts those in overlay networks that the node has or is getting, running or not.
- * `behind_since`: it does not take in the changes of these networks.
+ * `behind_since`: since when it has not applied changes to these networks.
  */
 export interface NodeOvnView {
   vms: number;
@@ -3304,13 +3320,13 @@ export interface NodeOvnView {
 }
 
 /**
- * A node in short. `vcpus` and `memory_mib` are what all its VMs together can get, after
- * overcommit and reserve; null, like `machine`, before its first report. `off_at`: it is proven
- * off since then; `not_switched_off` is the reason why a silent one is not. `has_power`: power
- * devices can switch it off; `power_proven`: a test has shown that. `power_says_on`: they say
- * that the connected node is on; false if one belongs to another machine, null before they have
- * answered. `power_faults` counts the replicas that could not ask them at their last check.
- * `faults` keep the node from running guests.
+ * A node summary. `vcpus` and `memory_mib` are what all its VMs together can get, after
+ * overcommit and reserve; null, like `machine`, before its first report. `off_at`: when it was
+ * confirmed off; `not_switched_off` is the reason why an unreachable node is not fenced.
+ * `has_power`: power devices can fence it; `power_proven`: a test has shown that.
+ * `power_says_on`: they report that the connected node is on; false if one belongs to another
+ * machine, null before they have responded. `power_faults` counts the replicas that could not
+ * query them at their last check. `faults` keep the node from running guests.
  */
 export interface NodeRow {
   id: string;
@@ -3375,7 +3391,7 @@ export interface NodeRuleInput {
 /** The state of a node's heartbeats; SILENT never means that its guests have stopped. */
 export type NodeState = "ready" | "silent" | "unknown";
 
-/** `off` nodes are proven off, and not among the `silent` ones. */
+/** `off` nodes are confirmed off, and not among the `silent` ones. */
 export interface NodeStates {
   total: number;
   ready: number;
@@ -3386,12 +3402,12 @@ export interface NodeStates {
 
 /**
  * A node. `must_tell`: after a restore, it gets no new VMs before it has reported its own.
- * `left_at`: its agent was stopped in order then, as before a reboot, and has not returned.
- * `gone`: an operator has declared it gone. `off`: it is proven off, and its VMs may start on
- * other nodes; `not_switched_off` is the reason why a silent one is not. `power` is null if no
- * power device can switch it off. `unrecorded_vms` are VMs on the node that have no record.
- * `faults` keep a connected node from running guests: it gets no new VMs. `ovn` is null if it
- * has nothing to do with overlay networks.
+ * `left_at`: its agent was stopped cleanly at that time, as for a reboot, and has not returned.
+ * `gone`: an operator has declared it gone. `off`: it is confirmed off, and its VMs may start on
+ * other nodes; `not_switched_off` is the reason why an unreachable node is not fenced. `power`
+ * is null if no power device can fence it. `unrecorded_vms` are VMs on the node that have no
+ * record. `faults` keep a connected node from running guests: it gets no new VMs. `ovn` is null
+ * if it does not use overlay networks.
  */
 export interface NodeView {
   id: string;
@@ -3438,12 +3454,12 @@ export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-
  */
 export type ObservedPower = "absent" | "crashed" | "failed" | "paused" | "running" | "shut_off" | "stopped" | "unknown";
 
-/** The evidence that a node is off: a person's word, or a power device that has switched it. */
+/** The evidence that a node is off: manual confirmation, or fencing by a power device. */
 export type OffProof = "device" | "person" | "unknown";
 
 /**
- * `running` is all that is not off for certain, such as a guest that shuts down. `unknown`:
- * nobody can be asked, as for files; or the VM has left that host.
+ * `running` covers every state that is not definitely off, such as shutting down. `unknown`: the
+ * source cannot be queried, as with files, or the VM has left that host.
  */
 export type OldPower = "off" | "paused" | "running" | "unknown";
 
@@ -3476,8 +3492,8 @@ export interface OperationStep {
  * `target_name` is the object's name at the start, also after it was deleted or renamed.
  * `details` are those of a migration, drain or fencing; `parent` is the drain that requested a
  * migration. `notes` describe what was left on purpose, such as a file that others need. `trace`
- * is the trace id that all log lines about the operation have. `waits`: the silent node that
- * holds an open operation up, or one whose libvirt does not answer; empty if none does.
+ * is the trace id that all log lines about the operation have. `waits`: the unreachable node
+ * that blocks a running operation, or one whose libvirt does not respond; empty if none does.
  */
 export interface OperationView {
   id: string;
@@ -3532,7 +3548,7 @@ export interface OvnService {
 /** Whether the leader serves OVN's databases to the nodes. If not, changes wait. */
 export type OvnState = "failed" | "not_installed" | "recovering" | "serving" | "starting" | "too_new" | "unknown";
 
-/** A part of a VM, such as a disk: what it is at the source, and what it is here. */
+/** A part of a VM, such as a disk, before and after the import. */
 export interface PartView {
   part: string;
   was: string;
@@ -3544,14 +3560,14 @@ export interface PasswordChangeInput {
   new: string;
 }
 
-/** The caller's present password, for a change that a stolen session must not make. */
+/** The caller's current password, for a change that a stolen session must not make. */
 export interface PasswordCheckInput {
   password: string;
 }
 
 /**
- * `target` takes the copies, and its vault goes to `url`. It can be left out while there is only
- * one.
+ * `target` stores the copies, and its vault connects to `url`. It can be omitted if there is
+ * only one target.
  */
 export interface PlaceOfSourceInput {
   url: string;
@@ -3586,22 +3602,22 @@ export interface PlacementPatchInput {
 }
 
 /**
- * How the scheduler chooses among the nodes that can run a VM. SPREAD: the node that stays
- * freest. PACK: one in use, so that few are. FIT: the one whose free room stays useful for most
- * of the other VMs. KEEP_EMPTY: the freest one of those that run VMs; the others stay empty
- * while these have room. LOAD: the least busy one at present.
+ * How the scheduler chooses among the nodes that can run a VM. SPREAD: the node with the most
+ * free capacity. PACK: a node already in use, to use as few as possible. FIT: the one whose free
+ * capacity stays useful for most of the other VMs. KEEP_EMPTY: the emptiest of those that run
+ * VMs; the others stay empty while these have capacity. LOAD: the currently least busy node.
  */
 export type PlacementPolicy = "fit" | "keep-empty" | "load" | "pack" | "spread" | "unknown";
 
 /**
- * How the scheduler chooses among the nodes that can run a VM. SPREAD: the node that stays
- * freest. PACK: one in use, so that few are. FIT: the one whose free room stays useful for most
- * of the other VMs. KEEP_EMPTY: the freest one of those that run VMs; the others stay empty
- * while these have room. LOAD: the least busy one at present.
+ * How the scheduler chooses among the nodes that can run a VM. SPREAD: the node with the most
+ * free capacity. PACK: a node already in use, to use as few as possible. FIT: the one whose free
+ * capacity stays useful for most of the other VMs. KEEP_EMPTY: the emptiest of those that run
+ * VMs; the others stay empty while these have capacity. LOAD: the currently least busy node.
  */
 export type PlacementPolicyInput = "fit" | "keep-empty" | "load" | "pack" | "spread";
 
-/** What an expression gives for a VM on each node, by the nodes' names. */
+/** The result of an expression for a VM on each node, by node name. */
 export interface PlacementRuleAnswers {
   vm: string;
   vm_name: string;
@@ -3614,7 +3630,7 @@ export interface PlacementRuleList {
   revision: string;
 }
 
-/** A node can take a VM only if `expression`, in CEL, is true of the two. */
+/** A node can host a VM only if `expression`, in CEL, is true for the pair. */
 export interface PlacementRuleView {
   id: string;
   name: string;
@@ -3624,9 +3640,9 @@ export interface PlacementRuleView {
 }
 
 /**
- * Where the VM may run. `node_labels` are labels that the node must have with these very values;
- * `node_rules` say the same of other conditions, and all must be met. `tolerations`: nodes with
- * these taints may take it all the same.
+ * Where the VM may run. `node_labels` are labels that the node must have with exactly these
+ * values; `node_rules` are further conditions that must all be met. `tolerations`: nodes with
+ * these taints may still host it.
  */
 export interface PlacementSpec {
   node_labels: Record<string, string>;
@@ -3638,10 +3654,10 @@ export interface PlacementSpec {
 }
 
 /**
- * The node that would be chosen at present, and the result for every node, best first.
- * `refusals` counts the nodes that cannot run the VM, by reason. `policy` chose among the
- * others. `at_odds`: the rules that forbid the VM's present place, where it stays all the same.
- * `fits_after` is only in the explanation of a VM that waits, for those who may see nodes.
+ * The node that would be chosen now, and the result for every node, best first. `refusals`
+ * counts the nodes that cannot run the VM, by reason. `policy` chose among the others.
+ * `at_odds`: the rules that the VM violates on its current node. `fits_after` is only in the
+ * explanation of a pending VM, for callers who may see nodes.
  */
 export interface PlacementView {
   node: string | null;
@@ -3668,7 +3684,7 @@ export interface PlanView {
 }
 
 /**
- * `size_bytes` are to be copied, in about `duration_s`; null if the node does not answer.
+ * `size_bytes` will be copied, in about `duration_s`; null if the node does not respond.
  * `outlives_node`: afterwards its disks allow the VM to restart elsewhere if its node is lost.
  */
 export interface PlannedDiskMove {
@@ -3682,10 +3698,9 @@ export interface PlannedDiskMove {
 }
 
 /**
- * One move, by ids. `gain` is how much less uneven the cluster is after it, in the plan's order.
- * `copy_gib` counts memory and disks. `reason` names the broken rule of a repair, in words.
- * `operation` is the migration, once it has been asked for; `outcome` says why the move was
- * dropped or has failed.
+ * One move, by ids. `gain` is how much it reduces the imbalance, in the plan's order. `copy_gib`
+ * counts memory and disks. `reason` names the violated rule that it fixes. `operation` is the
+ * migration, once it has been requested; `outcome` says why the move was dropped or has failed.
  */
 export interface PlannedMove {
   vm: string;
@@ -3715,10 +3730,10 @@ export interface PlannedSpec {
 
 /**
  * The effect of a planned write on one VM; `reasons` lists what prevents it. `node` is the VM's
- * present node, `target` the planned one. `vm` is null for a VM that does not exist yet, and
+ * current node, `target` the planned one. `vm` is null for a VM that does not exist yet, and
  * `made_as` for all others. `notes` say what else the write changes. `missing_s` is how much of
  * the guest's work a start from a copy would lose. `price` is that of a new VM, and null while
- * no price list counts.
+ * no price list applies.
  */
 export interface PlannedVm {
   vm: string | null;
@@ -3753,15 +3768,16 @@ export interface PoolRoom {
   shared: boolean;
 }
 
-/** Why a VM's last start left its next size waiting; every further start tries it again. */
+/** Why a pending resize was not applied at the last start; each later start retries it. */
 export type Postponed = "no_room" | "start_failed" | "unknown";
 
-/** The power state that a user wants for a VM. */
+/** The desired power state of a VM. */
 export type Power = "paused" | "running" | "stopped" | "unknown";
 
 /**
- * A power device; its password is never shown. `says_on` is the power that it has reported while
- * the node was connected: false if it belongs to another machine, null before it has answered.
+ * A power device; its password is never shown. `says_on` is the power state that it reported
+ * while the node was connected: false if it belongs to another machine, null before it has
+ * responded.
  */
 export interface PowerDeviceView {
   agent: string;
@@ -3775,31 +3791,31 @@ export interface PowerDeviceView {
   says_on: boolean | null;
 }
 
-/** A replica that cannot ask a node's power devices, and the reason. */
+/** A replica that cannot query a node's power devices, and the reason. */
 export interface PowerFault {
   replica: string;
   why: string;
   since: string;
 }
 
-/** The power state that a user wants for a VM. */
+/** The desired power state of a VM. */
 export type PowerInput = "paused" | "running" | "stopped";
 
-/** `on_again`: switch the node on again once its VMs were let go. */
+/** `on_again`: power the node on again once its VMs are released for HA restart. */
 export interface PowerOrderInput {
   devices: NewPowerDeviceInput[];
   on_again?: boolean;
 }
 
-/** The journal of a test of power devices, whose steps say all. */
+/** The journal of a power device test; the operation's steps hold all of its state. */
 export interface PowerTestJournal {
   type: "power_test";
 }
 
 /**
- * A node's power devices. `on_again`: the node is switched on after its VMs were let go.
- * `proven_at`: a test has shown that the devices switch this node and no other. `faults` are the
- * replicas that could not ask the devices at their last check.
+ * A node's power devices. `on_again`: the node is powered on after its VMs are released for HA
+ * restart. `proven_at`: a test has shown that the devices control this node and no other.
+ * `faults` are the replicas that could not query the devices at their last check.
  */
 export interface PowerView {
   devices: PowerDeviceView[];
@@ -3815,9 +3831,9 @@ export interface PriceListList {
 }
 
 /**
- * It counts from `first_month` until the next list begins. Prices are decimal numbers in
- * strings, and null where the list has none. Totals have `decimals` digits after the point.
- * `warnings` name probable mistakes, and are only in the answer to the creation.
+ * A price list applies from `first_month` until the next list begins. Prices are decimal numbers
+ * in strings, and null where the list has none. Totals have `decimals` decimal places.
+ * `warnings` name probable mistakes, and are returned only on creation.
  */
 export interface PriceListView {
   id: string;
@@ -3869,7 +3885,7 @@ export interface ProgressFrameView {
   progress: Progress;
 }
 
-/** OpenID Connect for people, an issuer of tokens for programs alone, or a directory (LDAP). */
+/** OpenID Connect for users, a token issuer for service accounts, or an LDAP directory. */
 export type ProviderKind = "directory" | "oidc" | "programs" | "unknown";
 
 /** Where a browser logs out at the session's provider; null if there is no such page. */
@@ -3877,7 +3893,7 @@ export interface ProviderLogOutView {
   url: string | null;
 }
 
-/** Who a user is at an identity provider; `provider_name` is null once that is deleted. */
+/** A user's identity at an identity provider; `provider_name` is null once that is deleted. */
 export interface ProviderLoginView {
   provider: string;
   provider_name: string | null;
@@ -3886,10 +3902,10 @@ export interface ProviderLoginView {
 }
 
 /**
- * Changes of a provider; the settings mean what they do for a new one, and an empty text removes
+ * Changes to a provider; the settings are the same as for a new one, and an empty string removes
  * `ca` or `keys`. Accounts, rules and trusts move with it to a new `issuer`. That needs the
  * `client_secret` again, and `same_subjects`: the confirmation that the new issuer is the same
- * provider, and gives everybody the subject that they had.
+ * provider, and keeps every user's subject.
  */
 export interface ProviderPatchInput {
   description?: string | null;
@@ -3906,9 +3922,9 @@ export interface ProviderPatchInput {
 }
 
 /**
- * How a provider is asked; null or empty where its kind has no such thing. `redirect_uris` are
- * to be registered there, for sign-ons and for the return after a log-out, and so is
- * `back_channel_logout_uri`. Tokens of programs must be made for `audience`.
+ * A provider's connection settings; null or empty where not applicable. `redirect_uris` must be
+ * registered at the provider, for sign-ons and for the return after a logout, as must
+ * `back_channel_logout_uri`. Tokens for service accounts must be issued for `audience`.
  */
 export interface ProviderSetup {
   issuer: string | null;
@@ -3927,7 +3943,7 @@ export interface ProviderSetup {
   audience: string | null;
 }
 
-/** A test that has passed: what one `replica` has found, in words. */
+/** The results of a successful test from one `replica`. */
 export interface ProviderTestView {
   replica: string;
   notes: string[];
@@ -3955,8 +3971,8 @@ export interface PublicKeys {
 }
 
 /**
- * The most that a tenant may use; None for no limit. `disk_gib` counts the disks of VMs, running
- * or not, their standbys, and volumes. `addresses` are those that the cell's networks have
+ * A tenant's resource limits; None for no limit. `disk_gib` counts the disks of VMs, running or
+ * not, their standbys, and volumes. `addresses` are those that the cluster's networks have
  * assigned. `networks` are the tenant's overlay networks, whose addresses do not count.
  */
 export interface Quota {
@@ -3972,8 +3988,8 @@ export interface Quota {
 }
 
 /**
- * The most that a tenant may use; None for no limit. `disk_gib` counts the disks of VMs, running
- * or not, their standbys, and volumes. `addresses` are those that the cell's networks have
+ * A tenant's resource limits; None for no limit. `disk_gib` counts the disks of VMs, running or
+ * not, their standbys, and volumes. `addresses` are those that the cluster's networks have
  * assigned. `networks` are the tenant's overlay networks, whose addresses do not count.
  */
 export interface QuotaInput {
@@ -3988,7 +4004,7 @@ export interface QuotaInput {
   networks?: number | null;
 }
 
-/** On this day, eight of ten futures lie between `low` and `high`. */
+/** The 80 % prediction interval for this day, from `low` to `high`. */
 export interface RangePoint {
   day: string;
   low: number;
@@ -4008,9 +4024,9 @@ export interface ReasonView {
 }
 
 /**
- * `planned_at` is set once the `moves` are known. `left_out`: more would have helped. Until the
- * run ends, the VM of `order.for_vm` counts on the node `room_on` for all others. `warnings` say
- * what the plan costs; the run's notes have them at its end.
+ * `planned_at` is set once the `moves` are known. `left_out`: more moves would have helped.
+ * Until the run ends, capacity for `order.for_vm` is reserved on the node `room_on`. `warnings`
+ * say what the plan costs; the run's notes have them at its end.
  */
 export interface RebalanceJournal {
   type: "rebalance";
@@ -4032,11 +4048,11 @@ export interface RebalanceList {
 export type RebalanceModeInput = "auto" | "off" | "recommend";
 
 /**
- * What a run is for; by default it repairs broken rules, and then evens the load out.
- * `rules_only`: it only repairs. `for_vm` is the id of a VM to make room for, `relieves` that of
- * a node whose CPUs are too busy; with either, nothing else moves. `copy_disks`: VMs with local
- * disks may move. `automatic`: nobody has asked, so VMs rest that were started or moved within a
- * day, and emulated ones stay. `use_spare_capacity`: fewer nodes may be able to fail afterwards.
+ * The goal of a run; by default it fixes rule violations, then balances the load. `rules_only`:
+ * only fix violations. `for_vm` is the id of a VM to free capacity for, `relieves` that of a
+ * node whose CPUs are overloaded; with either, nothing else moves. `copy_disks`: VMs with local
+ * disks may move. `automatic`: not a manual run, so it skips emulated VMs and those started or
+ * moved in the last day. `use_spare_capacity`: the run may reduce failover capacity.
  */
 export interface RebalanceOrder {
   rules_only: boolean;
@@ -4058,9 +4074,9 @@ export interface RebalancePatchInput {
 }
 
 /**
- * What a run would do now; `moves` are in their order. `left_out`: more would have helped.
- * `room_on` is the node on which the VM of `for_vm` fits afterwards; empty if there is none.
- * `notes` are sentences, such as that only memory counts.
+ * What a run would do now; `moves` are in execution order. `left_out`: more moves would have
+ * helped. `room_on` is the node on which the VM of `for_vm` fits afterwards; empty if there is
+ * none. `notes` are sentences, such as that only memory counts.
  */
 export interface RebalancePlanView {
   moves: MoveView[];
@@ -4078,7 +4094,7 @@ export interface RebalancePlanView {
 
 /**
  * A run; `id` is that of its operation. `moves` are known from `planned_at` on. `notes` say why
- * no move begins at present, or why the run has ended early.
+ * moves are paused, or why the run has ended early.
  */
 export interface RebalanceView {
   id: string;
@@ -4105,8 +4121,8 @@ export type RecommendationKind = "idle" | "off" | "old_snapshots" | "too_large" 
 export type RecommendationKindInput = "idle" | "off" | "old_snapshots" | "too_large" | "too_small" | "unattached";
 
 /**
- * `count`, `frees` and `saves` are about all pages, and leave out what VMs that are too small
- * need. `notes` say what could not be judged.
+ * `count`, `frees` and `saves` cover all pages, and exclude what undersized VMs need. `notes`
+ * say what could not be evaluated.
  */
 export interface RecommendationList {
   items: RecommendationView[];
@@ -4119,9 +4135,9 @@ export interface RecommendationList {
 }
 
 /**
- * `object` is the id of a VM, or of a volume if `kind` is `unattached`. `reason` has the figures
- * in a sentence, and `advice` says what to do. `commands` do that on the command line. `saves`
- * is null without a price list, or the permission to see costs.
+ * `object` is the id of a VM, or of a volume if `kind` is `unattached`. `reason` summarizes the
+ * metrics, and `advice` says what to do. `commands` do that on the command line. `saves` is null
+ * without a price list, or the permission to see costs.
  */
 export interface RecommendationView {
   id: string;
@@ -4143,7 +4159,7 @@ export interface RecommendationView {
   dismissed: Dismissal | null;
 }
 
-/** What `apply` does; it refuses what only a deletion would free. */
+/** The action of `apply`, which never deletes data. */
 export type RecommendedAction = "none" | "resize" | "shut_down";
 
 export interface RecommendedSize {
@@ -4152,7 +4168,7 @@ export interface RecommendedSize {
   flavor: string | null;
 }
 
-/** Codes for a login without the app, once each. */
+/** Single-use codes for logging in without the authenticator app. */
 export interface RecoveryCodes {
   recovery_codes: string[];
 }
@@ -4164,8 +4180,8 @@ export interface RefreshTokenInput {
 export type ReliefInput = "off" | "on";
 
 /**
- * What is sent again, with the same ids; give one of these. All events `since` a time or of the
- * `last_s` seconds; some `events` by their ids, which may be dead letters; or all
+ * The events to resend, with the same ids; specify one of these. All events `since` a time or of
+ * the `last_s` seconds; some `events` by their ids, which may be dead letters; or all
  * `dead_letters`. A chat can only replay by time.
  */
 export interface ReplayInput {
@@ -4199,12 +4215,12 @@ export type RestoreIntoInput = "new-vm" | "same-vm" | "volume";
 
 /**
  * `vm` is the VM that was backed up. `follows`: the guest starts at once, and its disks are
- * copied while it runs. `power_on`: the VM starts when its disks are there. `attach_to` is the
- * VM that a restored volume is then attached to. `change` is that of a VM's disks by which they
- * become the restored ones, and `copied` that by which lazily fetched ones become local.
- * `fetching`: the node has begun. `allow_damaged`: what the backup has lost becomes zeros. With
- * a `handover`, `vm` is an import, and the backup is made on the way. The target of the
- * operation is the VM, or the volume, that gets the data.
+ * copied while it runs. `power_on`: the VM starts when its disks are complete. `attach_to` is
+ * the VM that a restored volume is then attached to. `change` is that of a VM's disks by which
+ * they become the restored ones, and `copied` that by which lazily fetched ones become local.
+ * `fetching`: the node has begun. `allow_damaged`: lost data is replaced with zeros. With a
+ * `handover`, `vm` is an import, and the backup is made as part of the operation. The target of
+ * the operation is the VM, or the volume, that gets the data.
  */
 export interface RestoreJournal {
   type: "restore";
@@ -4224,15 +4240,16 @@ export interface RestoreJournal {
 }
 
 /**
- * What to make of a backup. A new VM has its own id, MACs and addresses, or, with
+ * How to restore a backup. A new VM has its own id, MACs and addresses, or, with
  * `keep_addresses`, those of the backed-up one. `spec` is a merge patch over the backed-up VM's
  * spec, and `labels` over its labels. `pool`: the storage pool for all disks. With `start`
  * false, it stays stopped. With `at_once`, the guest starts within seconds and reads from the
  * backup, while its disks are copied to its node; until then it cannot migrate. Over the same
- * VM, which must be stopped, only `disks` are replaced, by default all. What it has now stays as
- * a snapshot until the guest has run for a while. As a volume, one `disk` is restored, which is
- * then attached to the VM `attach_to`. Disks of which the backup has lost data are refused. With
- * `allow_damaged`, they are restored with zeros in its place. `name`: of the new VM or volume.
+ * VM, which must be stopped, only `disks` are replaced, by default all. Its current disks are
+ * kept as a snapshot until the guest has run for a while. As a volume, one `disk` is restored,
+ * which is then attached to the VM `attach_to`. Damaged disks are rejected. With
+ * `allow_damaged`, they are restored with zeros in place of the lost data. `name`: the name of
+ * the new VM or volume.
  */
 export interface RestoreOrderInput {
   into?: RestoreIntoInput;
@@ -4265,7 +4282,7 @@ export interface RestoreView {
   unrecorded: number;
 }
 
-/** A disk to make from a backup: `disk` is its name there, `file` the new volume's. */
+/** A disk to create from a backup: `disk` is its name there, `file` the new volume's. */
 export interface RestoredDisk {
   disk: string;
   pool: string;
@@ -4280,7 +4297,7 @@ export interface RevokeOrderInput {
 /** What an account may do, in one tenant or in the whole cluster. */
 export type Role = "cluster-admin" | "operator" | "tenant-admin" | "unknown" | "viewer";
 
-/** The end of an account's role in a `tenant` or, without one, in the whole cluster. */
+/** Revokes an account's role in a `tenant` or, without one, in the whole cluster. */
 export interface RoleEndInput {
   tenant?: string | null;
 }
@@ -4309,8 +4326,8 @@ export type Room = "corrupt" | "enough" | "full" | "scarce";
 
 /**
  * A waiting VM fits on `node` after `moves` of other VMs, which copy `copy_gib`. A rebalancing
- * with `for_vm` makes them; with `copy_disks` it needs that option as well. `under_way`: one
- * holds the room already, and nothing is counted.
+ * with `for_vm` makes them; with `copy_disks` it needs that option as well. `under_way`: a
+ * rebalancing has already reserved the capacity, and nothing is counted.
  */
 export interface RoomMovesView {
   node: string;
@@ -4321,7 +4338,7 @@ export interface RoomMovesView {
   under_way: boolean;
 }
 
-/** The resources for VMs on all nodes that are not proven off. */
+/** The resources for VMs on all nodes that are not confirmed off. */
 export interface RoomView {
   vcpus: AmountView;
   memory_mib: AmountView;
@@ -4379,7 +4396,7 @@ export interface ScheduleInput {
   window_min?: number;
 }
 
-/** What is left out, or null, stays. */
+/** Omitted or null fields are unchanged. */
 export interface SchedulePatchInput {
   at?: string[] | null;
   days?: WeekdayInput[] | null;
@@ -4387,15 +4404,15 @@ export interface SchedulePatchInput {
   window_min?: number | null;
 }
 
-/** The secret for an app; `uri` is the same as the text of a QR code. */
+/** The secret for an authenticator app; `uri` is the text for its QR code. */
 export interface SecondFactorSecret {
   secret: string;
   uri: string;
 }
 
 /**
- * `secret` is the new one; one is made if none is given. `keep` is `present` by default, but has
- * to be given while two secrets sign.
+ * `secret` is the new one; one is generated if none is given. `keep` is `present` by default,
+ * but is required while two secrets are active.
  */
 export interface SecretRotationInput {
   secret?: string | null;
@@ -4459,15 +4476,15 @@ export interface SelftestNode {
   kernel: string;
 }
 
-/** The checks that a self-test would make (`pending`) or skip. */
+/** The checks that a self-test would run (`pending`) or skip. */
 export interface SelftestPlanView {
   cases: CaseView[];
 }
 
 /**
  * The report of a self-test; `id` is that of its operation. It holds no secret. The first
- * pending check is in progress. `version` is the release of the replica that answers. `notes`
- * say what the cleanup has not deleted.
+ * pending check is in progress. `version` is the release of the responding replica. `notes` say
+ * what the cleanup has not deleted.
  */
 export interface SelftestView {
   id: string;
@@ -4484,9 +4501,9 @@ export interface SelftestView {
 }
 
 /**
- * The last ten minutes; `series` has a list per figure, one value for each time in `at`. With
+ * The last ten minutes; `series` has a list per metric, one value for each time in `at`. With
  * `since`, each value is the mean of the `period_s` seconds before its time, and `peaks` has the
- * highest value of some figures. Periods without samples are left out.
+ * highest value of some metrics. Periods without samples are left out.
  */
 export interface SeriesView {
   object: string;
@@ -4524,7 +4541,10 @@ export interface SessionList {
   revision: string;
 }
 
-/** A new or renewed login. A browser has a cookie for tokens, a program no refresh token. */
+/**
+ * A new or renewed session. Browsers get a cookie instead of tokens; service accounts get no
+ * refresh token.
+ */
 export interface SessionTokens {
   id: string;
   user: string | null;
@@ -4536,7 +4556,7 @@ export interface SessionTokens {
   refresh_token: string | null;
 }
 
-/** A login of the caller; `current` is the one of this request. */
+/** A session of the caller; `current` marks the one that made this request. */
 export interface SessionView {
   id: string;
   created_at: string;
@@ -4548,10 +4568,10 @@ export interface SessionView {
 }
 
 /**
- * Changes to the cluster's settings; null restores a default. `cpu_model`: the CPU of guests
- * from their next start on; `auto` takes the best model that all nodes have at present.
- * `cpu_groups`: other models on nodes with certain labels; the first match counts. The other
- * parts apply at once, on all replicas.
+ * Changes to the cluster's settings; null restores a default. `cpu_model`: the CPU of guests at
+ * their next start; `auto` takes the best model that all nodes currently support. `cpu_groups`:
+ * other models on nodes with certain labels; the first match applies. The other parts apply
+ * immediately, on all replicas.
  */
 export interface SettingsPatchInput {
   cpu_model?: string;
@@ -4572,12 +4592,12 @@ export interface SettingsPatchInput {
 
 /**
  * `cpu_model` is the CPU model of guests from their next start; empty means qemu64.
- * `cpu_baseline` is the best model that all nodes have at present. Without the nodes in
+ * `cpu_baseline` is the best model that all nodes currently support. Without the nodes in
  * `cpu_lowered_by` it would be `cpu_baseline_without`; `cpu_lacking` are the nodes that cannot
  * offer `cpu_model`. `restarts` lists the first of `restart_count` VMs. `limit_groups`: other
- * limits of `scheduler` on some nodes, where the first that fits counts. `public_url` is the
- * cell's one name, or empty. `X-Forwarded-For` counts from the addresses and subnets in
- * `trusted_proxies`. Tenants' webhooks may lead to `webhook_hosts`.
+ * limits of `scheduler` on some nodes, where the first match applies. `public_url` is the
+ * cluster's public URL, or empty. `X-Forwarded-For` is trusted from the addresses and subnets in
+ * `trusted_proxies`. Tenants' webhooks may connect to `webhook_hosts`.
  */
 export interface SettingsView {
   cpu_model: string;
@@ -4596,15 +4616,16 @@ export interface SettingsView {
   revision: string;
 }
 
-/** CRITICAL: VMs are down or will be; somebody has to act now. WARNING: within days. */
+/** CRITICAL: VMs are down or will be; act now. WARNING: act within days. */
 export type Severity = "critical" | "unknown" | "warning";
 
-/** CRITICAL: VMs are down or will be; somebody has to act now. WARNING: within days. */
+/** CRITICAL: VMs are down or will be; act now. WARNING: act within days. */
 export type SeverityInput = "critical" | "warning";
 
 /**
- * `tenants` are names or ids. Null: networks, pools, nodes and flavors are for all tenants, and
- * so are images and templates of the tenant `default`; those of others are their own.
+ * `tenants` are names or ids. Null: networks, pools, nodes and flavors are available to all
+ * tenants, and so are images and templates of the tenant `default`; those of other tenants are
+ * private.
  */
 export interface ShareOrderInput {
   tenants: string[] | null;
@@ -4628,7 +4649,7 @@ export interface ShutdownOrderInput {
   deadline_s?: number;
 }
 
-/** The `handle` of a sign-on and, in a browser, what the provider has put into the URL. */
+/** The `handle` of an SSO login and, in a browser, what the provider has put into the URL. */
 export interface SignOnAnswerInput {
   handle: string;
   code?: string | null;
@@ -4644,10 +4665,10 @@ export interface SignOnPatchInput {
 }
 
 /**
- * A sign-on that has begun. `POST /sessions` ends it, with the secret `handle`. A browser keeps
- * the handle, goes to `url`, and comes back to `redirect_uri` with `state` and a code. With the
- * device grant a person confirms `user_code` at `url`, while the client asks every `interval_s`.
- * A directory has none of these: it needs a name and a password.
+ * A sign-on in progress. `POST /sessions` completes it, with the secret `handle`. A browser
+ * keeps the handle, goes to `url`, and comes back to `redirect_uri` with `state` and a code.
+ * With the device grant the user confirms `user_code` at `url`, while the client polls every
+ * `interval_s`. A directory has none of these: it needs a name and a password.
  */
 export interface SignOnView {
   handle: string;
@@ -4666,7 +4687,7 @@ export interface SilenceList {
   revision: string;
 }
 
-/** Alerts that `match` are not sent before `until`; `by` is who has silenced them. */
+/** Alerts that `match` are not sent before `until`; `by` is the user who silenced them. */
 export interface SilenceView {
   id: string;
   name: string;
@@ -4677,7 +4698,7 @@ export interface SilenceView {
   by: string;
 }
 
-/** A log server gets again what is `since` a time, or of the `last_s` seconds; give one. */
+/** Resends entries to a syslog server: specify either `since` or `last_s` seconds. */
 export interface SinkReplayInput {
   since?: string | null;
   last_s?: number | null;
@@ -4707,7 +4728,7 @@ export interface SourceVmList {
   items: ImportPlanView[];
 }
 
-/** What happens where the loss of one node could not be absorbed by the others. */
+/** What happens when the cluster lacks failover capacity for one node (N+1). */
 export type SpareNodesInput = "off" | "refuse" | "warn";
 
 /** Any part of a VM's spec; a missing field comes from a template, a flavor or the defaults. */
@@ -4784,8 +4805,8 @@ export interface SshKeyView {
 }
 
 /**
- * All `disks` of a VM as they were at `at`. `missing_s` is how much of the guest's work it lacks
- * at most. `why_whole` says why more than the changes were sent.
+ * All `disks` of a VM as they were at `at`. `missing_s` is the maximum data loss with this copy.
+ * `why_whole` says why a full copy was sent.
  */
 export interface StandbyCopyView {
   id: string;
@@ -4799,7 +4820,7 @@ export interface StandbyCopyView {
 }
 
 /**
- * The copy that a VM is to start from, and its series. `asked`: a person has chosen it.
+ * The copy that a VM is to start from, and its series. `asked`: a user has chosen it.
  * `is_missing`: its node lacks a file of it.
  */
 export interface StandbyJournal {
@@ -4817,8 +4838,8 @@ export interface StandbyList {
 }
 
 /**
- * What is left out, or null, stays. `labels` are replaced. With `any_node` or `any_pool`, that
- * is chosen again.
+ * Omitted or null fields are unchanged. `labels` are replaced. With `any_node` or `any_pool`,
+ * the node or pool is chosen automatically again.
  */
 export interface StandbyPatchInput {
   labels?: Record<string, string> | null;
@@ -4834,7 +4855,7 @@ export interface StandbyPatchInput {
 
 /**
  * A VM's last start from a standby, at `at`. What its guest wrote between `missing_from` and
- * `missing_until`, when its node was proven off, is missing. The two are equal if nothing is.
+ * `missing_until`, when its node was confirmed off, is missing. The two are equal if nothing is.
  */
 export interface StandbyStart {
   at: string;
@@ -4847,7 +4868,7 @@ export interface StandbyStartOrderInput {
   copy?: string | null;
 }
 
-/** The worst comes first, here as in the answer. */
+/** Ordered from worst to best, as in the response. */
 export type StandbyState = "cannot_start" | "current" | "failing" | "first_copy" | "no_copies" | "no_node" | "outdated" | "overdue" | "same_node";
 
 /**
@@ -4861,8 +4882,9 @@ export interface StandbySummary {
 }
 
 /**
- * `vm` is null for a standby by `labels`; `node` and `pool` are null where they are chosen.
- * `vms` counts the VMs that match now, also those for which another standby counts.
+ * `vm` is null for a standby by `labels`; `node` and `pool` are null where they are chosen
+ * automatically. `vms` counts the VMs that match now, including those to which another standby
+ * applies.
  */
 export interface StandbyView {
   id: string;
@@ -4884,15 +4906,15 @@ export interface StandbyView {
 }
 
 /**
- * A VM, and the standby that counts for it. The nodes `copies_on` have its copies, and the node
+ * A VM, and the standby that applies to it. The nodes `copies_on` have its copies, and the node
  * `node_name` gets the next ones. `current`: it could start from a recent copy on another node
- * now. `no_node`: no other node can take its copies. `same_node`: all of them are on its own
+ * now. `no_node`: no other node can store its copies. `same_node`: all of them are on its own
  * node. `cannot_start`: the node of its newest copy would refuse it. `outdated`: its disks were
  * reverted, restored or added to after that copy. `failing`: the last transfer has failed, but
  * the VM is not `overdue` yet. `no_copies`: the VM needs none, or can have none. `detail` says
- * why. `copies` counts those on other nodes, and `missing_s` is how much of the guest's work the
- * newest one lacks at most. `on_node_loss` is the standby's setting; `restarts`: the VM would
- * start from that copy unasked if its node were proven off now.
+ * why. `copies` counts those on other nodes, and `missing_s` is the maximum data loss with the
+ * newest copy. `on_node_loss` is the standby's setting; `restarts`: the VM would start from that
+ * copy automatically if its node were confirmed off now.
  */
 export interface StandbyVmView {
   vm: string;
@@ -4915,7 +4937,7 @@ export interface StandbyVmView {
 /** Why a VM is not moved. */
 export type StayReason = "at_work" | "devices" | "emulated" | "left_out" | "local_disks" | "no_figures" | "no_other_node" | "node_away" | "not_asked" | "not_running" | "not_worth_it" | "opted_out" | "policy" | "resting" | "spare_capacity" | "strict" | "tied" | "together" | "too_busy";
 
-/** `count` VMs stay for one reason; `message` says it in words, and `vms` names a few. */
+/** `count` VMs are not moved for the same reason; `message` explains it, and `vms` names a few. */
 export interface Staying {
   reason: StayReason;
   message: string;
@@ -4927,9 +4949,9 @@ export interface Staying {
 export type StepState = "done" | "failed" | "pending" | "running" | "undoing" | "undone" | "unknown";
 
 /**
- * The copying of a VM that does not run; a start changes its highest `generation`. When it was
- * asked for, the VM `was_stopped` by its user, and `was_proven` stopped. `stamp` stands for the
- * times of the `files` before they were copied.
+ * An offline migration; a start changes its highest `generation`. When it was requested, the VM
+ * `was_stopped` by its user, and `was_proven` stopped. `stamp` identifies the timestamps of the
+ * `files` before they were copied.
  */
 export interface StoppedMove {
   generation: number;
@@ -4945,7 +4967,7 @@ export interface StoreView {
   detail: string;
 }
 
-/** A VM that could not start elsewhere. `lacks_room`: another node with more room could. */
+/** A VM that could not restart elsewhere. `lacks_room`: the cause is a lack of capacity. */
 export interface StrandedVmView {
   vm: string;
   name: string;
@@ -4955,11 +4977,11 @@ export interface StrandedVmView {
 }
 
 /**
- * The VMs and operations of the caller's tenant, and the whole cluster's nodes and room.
+ * The VMs and operations of the caller's tenant, and the whole cluster's nodes and capacity.
  * `largest_vm` is the VM with the most memory that could start now, null if none fits.
  * `can_lose_any_node`: whichever node fails, all its VMs could start elsewhere. `cannot_lose`
- * names nodes whose VMs could not. These three are up to 15 s old, or older in large cells that
- * are nearly full. All parts about nodes are null for callers who may not see them.
+ * names nodes whose VMs could not. These three are up to 15 s old, or older in large clusters
+ * that are nearly full. All parts about nodes are null for callers who may not see them.
  */
 export interface SummaryView {
   revision: string;
@@ -5003,7 +5025,7 @@ export interface TaintKeyInput {
   key: string;
 }
 
-/** Targets as Prometheus' HTTP service discovery wants them; `labels` are added to them. */
+/** Targets in Prometheus' HTTP service discovery format; `labels` are added to them. */
 export interface TargetGroup {
   targets: string[];
   labels: Record<string, string>;
@@ -5041,7 +5063,7 @@ export interface TenantMemberList {
 
 /**
  * An account with a role in a tenant; `kind` is `user` or `service-account`. `by_group`: the
- * role is that of a provider's group, and was not given by hand.
+ * role comes from a provider's group, and was not granted directly.
  */
 export interface TenantMemberView {
   id: string;
@@ -5053,9 +5075,9 @@ export interface TenantMemberView {
 }
 
 /**
- * `quota` replaces all limits: one that is left out, or null, no longer exists.
- * `placement_policy`: null removes it, so that the cluster's counts. `budget` is what a month
- * should cost at most, in the currency of its price list; it only warns, and null removes it.
+ * `quota` replaces all limits: an omitted or null limit is removed. `placement_policy`: null
+ * removes it, so that the cluster's applies. `budget` is the monthly cost limit, in the currency
+ * of its price list; it only warns, and null removes it.
  */
 export interface TenantPatchInput {
   description?: string | null;
@@ -5083,7 +5105,7 @@ export interface TenantView {
   usage: Record<string, number>;
 }
 
-/** A code that logs a terminal in once, as whoever asked for it; `command` does that. */
+/** A single-use code that logs a terminal in as the requester; `command` uses it. */
 export interface TerminalCodeView {
   code: string;
   command: string;
@@ -5108,7 +5130,7 @@ export type Topology = "node" | "unknown";
 /** The failure domain of an affinity rule. */
 export type TopologyInput = "node";
 
-/** The end of the trust with exactly these `claims`, or of all trusts in a provider. */
+/** Revokes the trust with exactly these `claims`, or all trusts in a provider. */
 export interface TrustEndInput {
   provider: string;
   claims?: Record<string, string> | null;
@@ -5126,8 +5148,8 @@ export interface TrustOrderInput {
 }
 
 /**
- * `tenant` is null for a trust that holds in all of them. `warning` says how others could match
- * its claims; null if no such way is known.
+ * `tenant` is null for a trust that applies to all tenants. `warning` says how others could
+ * match its claims; null if no such way is known.
  */
 export interface TrustView {
   provider: string;
@@ -5139,15 +5161,15 @@ export interface TrustView {
   warning: string | null;
 }
 
-/** A node that has not answered a drain's question, and since when. */
+/** A node that has not responded to a drain's query, and since when. */
 export interface Unanswered {
   node: string;
   since: string;
 }
 
 /**
- * What nodes and pools offered and no VM held, by the same prices; it is not in the total. It
- * leaves out `days_unknown` days, on which nobody has seen the room of the nodes.
+ * Unallocated capacity of nodes and pools, at the same prices; not part of the total. It
+ * excludes `days_unknown` days for which no capacity was recorded.
  */
 export interface UnusedRoomView {
   items: CostItemView[];
@@ -5156,9 +5178,9 @@ export interface UnusedRoomView {
 }
 
 /**
- * What a VM has used in 30 days, of which `days` have figures. CPU use is in per cent of one
+ * What a VM has used in 30 days, of which `days` have metrics. CPU use is in per cent of one
  * CPU. `cpu_percent_by_day` has each day's busiest quarter hour, up to today. `hot_percent` of
- * the quarter hours were above 90 % of its vCPUs. `memory_used_mib` is the most, and null unless
+ * the quarter hours were above 90 % of its vCPUs. `memory_used_mib` is the peak, and null unless
  * the guest reports it. Network and disks are those of their busiest day.
  */
 export interface UsageFigures {
@@ -5187,8 +5209,8 @@ export interface UsageView {
 }
 
 /**
- * A subnet that a node uses itself; `user` says for what. `routed`: a router leads there.
- * `active` is False for a libvirt network that is stopped.
+ * A subnet that a node uses itself; `user` says for what. `routed`: it is reached through a
+ * router. `active` is False for a libvirt network that is stopped.
  */
 export interface UsedSubnet {
   subnet: string;
@@ -5212,9 +5234,9 @@ export interface UserPatchInput {
 }
 
 /**
- * `second_factor`: a one-time password is needed besides the password. `roles` were given by
- * hand, `group_roles` follow from the groups of the last sign-ons. Where there are several, the
- * strongest counts.
+ * `second_factor`: a one-time password is needed besides the password. `roles` were granted
+ * directly, `group_roles` follow from the groups of the last SSO logins. Where there are
+ * several, the strongest applies.
  */
 export interface UserView {
   id: string;
@@ -5241,7 +5263,7 @@ export interface VaultEnrolmentInput {
   request: string;
 }
 
-/** `approved` is always true: the token has named the vault. */
+/** `approved` is always true: the token is specific to the vault. */
 export interface VaultEnrolmentView {
   approved: boolean;
   certificates: IssuedToVault;
@@ -5254,7 +5276,7 @@ export interface VaultList {
 }
 
 /**
- * `address` is where nodes and replicas reach it. `expires_at` is the end of its certificate.
+ * `address` is where nodes and replicas reach it. `expires_at` is when its certificate expires.
  * `problem` is why it cannot be used now; null if it can.
  */
 export interface VaultView {
@@ -5268,7 +5290,7 @@ export interface VaultView {
 }
 
 /**
- * `booted`: a guest of the backup has started and answered; some have no way to answer.
+ * `booted`: a test VM from the backup started and responded; some guests cannot respond.
  * `problem` is why the backup is not good, empty if it is. `damaged`: the vault has found wrong
  * or missing data. Without it, a `problem` is from a check by an earlier release, which may have
  * failed for any reason. `screenshot` is the name of the picture that the vault keeps.
@@ -5282,9 +5304,9 @@ export interface Verification {
 }
 
 /**
- * `boots`: besides reading all data, start a VM of the backup. `trial` is that VM's id, and
- * `restore` the operation that makes it. `booted`, `problem`, `damaged` and `screenshot` are the
- * result, as in `Verification`; `noted`: the backup's record has it.
+ * `boots`: besides reading all data, start a VM from the backup. `trial` is that VM's id, and
+ * `restore` the operation that creates it. `booted`, `problem`, `damaged` and `screenshot` are
+ * the result, as in `Verification`; `noted`: the backup's record has it.
  */
 export interface VerifyJournal {
   type: "verify_backup";
@@ -5301,7 +5323,7 @@ export interface VerifyJournal {
   noted: boolean;
 }
 
-/** `boot`: besides reading all data, start a VM of the backup, without a network. */
+/** `boot`: after reading all data, also boot a test VM from the backup, without a network. */
 export interface VerifyOrderInput {
   boot?: boolean;
 }
@@ -5314,8 +5336,8 @@ export interface VersionFacts {
 }
 
 /**
- * `standby` is null for a VM that none covers. `copies` are listed oldest first. `salvaged` has
- * the disks that the VM left behind when it started from a copy.
+ * `standby` is null for a VM that is not replicated. `copies` are listed oldest first.
+ * `salvaged` has the disks that the VM left behind when it started from a copy.
  */
 export interface VmCopiesView {
   standby: StandbyVmView | null;
@@ -5323,7 +5345,7 @@ export interface VmCopiesView {
   salvaged: SalvagedVolumeView[];
 }
 
-/** `by_phase` has the phases in lower case. `waiting` VMs are not as their users want. */
+/** `by_phase` has the phases in lower case. `waiting` VMs are not in their desired state. */
 export interface VmCounts {
   total: number;
   by_phase: Record<string, number>;
@@ -5344,8 +5366,8 @@ export interface VmList {
 }
 
 /**
- * `restarts`: the VM would start on another node unasked once its own is proven off. `detail`
- * says what would happen, and why; it continues a sentence whose subject is the VM.
+ * `restarts`: the VM would start on another node automatically once its own is confirmed off.
+ * `detail` says what would happen, and why; it continues a sentence whose subject is the VM.
  */
 export interface VmNodeLossView {
   restarts: boolean;
@@ -5369,8 +5391,8 @@ export interface VmOrderInput {
 
 /**
  * Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted.
- * `next_size` holds from the VM's next start on, and may be set while it runs. Null takes it
- * back, and so does a size in `spec`.
+ * `next_size` applies at the VM's next start, and may be set while it runs. Null cancels it, and
+ * so does a size in `spec`.
  */
 export interface VmPatchInput {
   name?: string;
@@ -5388,10 +5410,11 @@ export type VmPhase = "Crashed" | "Deleting" | "Paused" | "Pending" | "Running" 
 export type VmPhaseInput = "Crashed" | "Deleting" | "Paused" | "Pending" | "Running" | "Starting" | "Stopped" | "Stopping" | "Unknown";
 
 /**
- * A VM in short. `power` is the desired state, `disk_gib` the size of all its disks. `waits` is
- * the first reason why the VM is not as wanted: its fault, a missing place, or the loss of its
- * node. `migration` is the id of the operation that migrates it. `adoption` is `managed` or
- * `watched` for a VM whose domain others have made.
+ * A VM summary. `power` is the desired state, `disk_gib` the size of all its disks. `waits` is
+ * the first reason why the VM is not in its desired state: an error, no suitable node, or a node
+ * failure. `migration` is the id of the operation that migrates it. `adoption` is `managed` or
+ * `watched` for an adopted VM. `started_at` is when a running VM was started or adopted; a live
+ * migration does not change it.
  */
 export interface VmRow {
   id: string;
@@ -5419,6 +5442,7 @@ export interface VmRow {
   node_off_since: string | null;
   adoption: string | null;
   on_node_loss: NodeLoss;
+  started_at: string | null;
 }
 
 export interface VmRowList {
@@ -5431,9 +5455,9 @@ export interface VmRowList {
  * The desired configuration of a VM. `display`: the guest has a screen, which VNC shows.
  * `hot_plug_ports`: how many disks can be attached while the guest runs. `cpu`: its CPU model
  * from the next start on; by default the cluster's. `cdroms`: the guest boots from the first one
- * while its first disk is empty. `devices`: those of its node that the guest has for itself.
- * `hugepages_mib`: the size of the huge pages that its memory consists of. `sockets`: the vCPUs
- * are the cores of so many CPU sockets; null makes each vCPU a socket. New VMs get 1.
+ * while its first disk is empty. `devices`: passthrough devices. `hugepages_mib`: the size of
+ * the huge pages that its memory consists of. `sockets`: the vCPUs are the cores of this many
+ * CPU sockets; null makes each vCPU a socket. New VMs get 1.
  */
 export interface VmSpec {
   vcpus: number;
@@ -5458,14 +5482,14 @@ export interface VmSpec {
 
 /**
  * The observed state of a VM. `migration` is the id of the operation that migrates it; `left_on`
- * are nodes that must still delete files of it. `addresses` are those of its `nics`, then others
- * that its guest reports. `node_silent_since`: since then the node's agent is not connected, or
- * libvirt does not answer it, so the other fields are its last report. `node_off_since`: the
- * node is proven off since then. `node_loss` says what that means for the VM, and which command
- * helps. `virtualization` and `cpu` are those with which the guest was started; empty if
- * unknown. `failed_on` are the nodes that have failed to start it since it ran last.
- * `standby_start` is its last start from a copy, and `salvaged` are the volumes with the disks
- * that it has left behind by such starts.
+ * are nodes that must still delete its files. `addresses` are those of its `nics`, then others
+ * that its guest reports. `node_silent_since`: when the node's agent disconnected or libvirt
+ * stopped responding; the other fields are its last report. `node_off_since`: when the node was
+ * confirmed off. `node_loss` says what that means for the VM, and which command helps.
+ * `virtualization` and `cpu` are those with which the guest was started; empty if unknown.
+ * `failed_on` are the nodes that have failed to start it since it last ran. `standby_start` is
+ * its last start from a copy, and `salvaged` are the volumes with the disks that it has left
+ * behind by such starts.
  */
 export interface VmStatusView {
   phase: VmPhase;
@@ -5491,7 +5515,7 @@ export interface VmStatusView {
 
 /**
  * A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain.
- * `next_size` is the size that it gets at its next start, if that is another one.
+ * `next_size` is the size that it gets at its next start, if a resize is pending.
  */
 export interface VmView {
   id: string;
@@ -5542,7 +5566,7 @@ export interface VolumeView {
   salvage: SalvageView | null;
 }
 
-/** `fits_after` is worked out for the first five at most, each as if it alone waited. */
+/** `fits_after` is computed for at most the first five VMs, each independently. */
 export interface WaitingVmView {
   vm: string;
   name: string;
@@ -5557,23 +5581,23 @@ export interface WaitingVmView {
 
 /**
  * The action when a guest has started its watchdog and stops feeding it. These are the libvirt
- * actions that fit a VM's desired state: the guest runs on (RESET, INJECT_NMI), or ends like a
- * crashed one, which is started again if `ha.restart` is set (POWEROFF). A paused guest would be
- * resumed at once, since no user has asked for a pause.
+ * actions that fit a VM's desired state: the guest keeps running (RESET, INJECT_NMI), or ends
+ * like a crashed one, which is started again if `ha.restart` is set (POWEROFF). A paused guest
+ * would be resumed at once, since no user has asked for a pause.
  */
 export type Watchdog = "inject-nmi" | "poweroff" | "reset" | "unknown";
 
 /**
  * The action when a guest has started its watchdog and stops feeding it. These are the libvirt
- * actions that fit a VM's desired state: the guest runs on (RESET, INJECT_NMI), or ends like a
- * crashed one, which is started again if `ha.restart` is set (POWEROFF). A paused guest would be
- * resumed at once, since no user has asked for a pause.
+ * actions that fit a VM's desired state: the guest keeps running (RESET, INJECT_NMI), or ends
+ * like a crashed one, which is started again if `ha.restart` is set (POWEROFF). A paused guest
+ * would be resumed at once, since no user has asked for a pause.
  */
 export type WatchdogInput = "inject-nmi" | "poweroff" | "reset";
 
 /**
- * `asked`: the VM here was told to stop, within `shutdown_s`. `was_running`: it was to run until
- * then.
+ * An import's rollback. `asked`: the imported VM was told to stop within `shutdown_s`.
+ * `was_running`: its desired state was running until then.
  */
 export interface WayBackJournal {
   type: "import_back";
@@ -5589,8 +5613,8 @@ export interface WebhookList {
 }
 
 /**
- * `hosts` replaces all hosts to which tenants' webhooks may lead. Each is a name or an address,
- * with the port unless that is 443. `*.example.com` stands for all names that end so, over https
+ * `hosts` replaces all hosts to which tenants' webhooks may connect. Each is a name or an
+ * address, with the port unless that is 443. `*.example.com` matches all subdomains, over https
  * only.
  */
 export interface WebhookSettingsPatchInput {
@@ -5598,9 +5622,9 @@ export interface WebhookSettingsPatchInput {
 }
 
 /**
- * `tenant` is null for the cluster's own. `url` is shown without its query, and that of a chat
- * without its path. `secret` is only in the answers to a creation and a rotation; the one before
- * it signs, too, until `earlier_secret_until`.
+ * `tenant` is null for a cluster-wide webhook. `url` is shown without its query, and that of a
+ * chat without its path. `secret` is returned only on creation and rotation; the previous secret
+ * stays active until `earlier_secret_until`.
  */
 export interface WebhookView {
   id: string;

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import re
 import tomllib
 from html.parser import HTMLParser
@@ -40,13 +41,18 @@ class Read(HTMLParser):
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
         given = dict(attrs)
-        if tag == "a":
+        if tag == "a" and "href" in given:
             self.links.append(given["href"] or "")
         if tag == "img":
             self.pictures.append(given["src"] or "")
         if "id" in given:
             self.anchors.add(given["id"] or "")
         self.styled += "style" in given
+
+
+@functools.cache
+def anchors_of(name: str) -> set[str]:
+    return Read(name).anchors
 
 
 @pytest.mark.parametrize("name", PAGES)
@@ -61,7 +67,7 @@ def test_links_and_pictures_of_a_manual_page_exist(name: str) -> None:
         path, _, anchor = link.partition("#")
         target = path.removeprefix("/docs/") or name
         assert target in PAGES, link
-        assert not anchor or anchor in Read(target).anchors, link
+        assert not anchor or anchor in anchors_of(target), link
 
 
 def test_every_page_is_in_the_list() -> None:

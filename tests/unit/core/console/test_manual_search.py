@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
-from urllib.parse import quote
 
 import pytest
 
 from controlplane.console.files import own_files
 from controlplane.console.manual import Manual
-from tests.worlds.api.console_pages import ask
 from tests.worlds.api.world import World
 
 FIRST_RESULTS = {
@@ -27,6 +25,10 @@ FIRST_RESULTS = {
     "disaster recovery": "disaster-recovery",
     "backup": "backup",
     "how do I restore a backup?": "backup",
+    "backup job": "backup",
+    "enable HA": "node-loss",
+    "add user": "teams",
+    "rollback snapshot": "use-vms",
     "live migration": "maintenance",
     "vMotion": "maintenance",
     "maintenance mode": "maintenance",
@@ -52,11 +54,11 @@ def results_of(page: str) -> list[str]:
 
 
 async def test_usual_terms_find_their_page_first() -> None:
-    world = World()
     first = {}
-    for term in FIRST_RESULTS:
-        answer = await ask(world, "GET", f"/docs/search?q={quote(term)}")
-        first[term] = next(iter(results_of(answer.text)), "").partition(".md")[0]
+    async with World().client(token=None) as client:
+        for term in FIRST_RESULTS:
+            answer = await client.get("/docs/search", params={"q": term})
+            first[term] = next(iter(results_of(answer.text)), "").partition(".md")[0]
     assert first == FIRST_RESULTS
 
 
