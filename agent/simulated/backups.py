@@ -14,7 +14,7 @@ from agent.simulated.node import OpenBackup, SimulatedNodeState
 from shared.errors import DomainNotFound, HypervisorError
 from shared.parts.attachments import PoolFile
 
-NOT_MARKED = "its changes are not marked: the disk is new, or QEMU was killed"
+NOT_MARKED = "it has no dirty bitmap: the disk is new, or QEMU was killed"
 
 
 class SimulatedBackups:
@@ -58,7 +58,7 @@ class SimulatedBackups:
         files = {d.name: file_of(state, source.name, source.generation, d) for d in source.disks}
         contents = [storage.content(file.pool, file.name) for file in files.values()]
         if any(source.checkpoint in each.checkpoints for each in contents):
-            raise HypervisorError("this backup has begun before")
+            raise HypervisorError("this backup was already started")
         keep = {source.base, *source.keep}
         self._delete_all_but(files.values(), keep)
         sockets, full, opened = {}, {}, {}

@@ -122,7 +122,7 @@ class SimulatedStandbys:
         storage, files = self._state.storage, self._files(source)
         contents = {disk: storage.content(file.pool, file.name) for disk, file in files.items()}
         if any(checkpoint_of(source.copy) in each.checkpoints for each in contents.values()):
-            raise HypervisorError("this capture has begun before")
+            raise HypervisorError("this capture was already started")
         self._delete_all_but(files.values(), (source.base,))
         needs = {}
         for disk, file in files.items():

@@ -149,7 +149,7 @@ class OwnProvider:
             raise SignOnRefused("the account in the directory is locked")
         if self.passwords.get(person) != password:
             self.wrong[person] += 1
-            raise WrongPassword("the name or the password is wrong")
+            raise WrongPassword("the user name or password is incorrect")
         if person in self.disabled:
             raise SignOnRefused("the account in the directory is disabled")
         self.wrong[person] = 0

@@ -108,12 +108,10 @@ async def test_backups_and_standbys_keep_each_others_marks_but_not_broken_ones(n
     await driver.standbys.keep_checkpoints(NAME, ("copy-2",))
 
     assert not root.why_whole
-    assert "the disk is new" in data.why_whole
+    assert "no dirty bitmap" in data.why_whole
     assert node.disks.marked(await node.begin(2, 1), "root") == {1}
     await node.end(2)
-    with pytest.raises(
-        HypervisorError, match=r"this capture (was already started|has begun before)"
-    ):
+    with pytest.raises(HypervisorError, match="already started"):
         await driver.standbys.prepare_capture(source(2, 1))
     assert (await driver.standbys.prepare_capture(source(3, 1)))["root"].why_whole
     with pytest.raises(GenerationMismatch):

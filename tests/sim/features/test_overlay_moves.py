@@ -93,7 +93,7 @@ def test_migration_waits_for_a_destination_that_does_not_follow(
         async with bench.talking(SILENCE_S):
             operation = await bench.move()
             await until_logged(
-                caplog, "waits: the destination does not apply overlay network changes"
+                caplog, "is waiting: the destination does not apply overlay network changes"
             )
             assert not bench.third.state.domains
 

@@ -144,7 +144,7 @@ def test_node_that_falls_behind_is_recorded_until_it_follows_again() -> None:
         behind = [each.name for each in bench.replay.nodes.values() if each.ovn_behind_since]
         assert behind == [bench.first.name]
         assert "node_ovn_behind" in await findings(bench)
-        assert "does not apply overlay network changes" in await bench.fails(
+        assert "is not applying overlay network changes" in await bench.fails(
             await bench.move("b", bench.first)
         )
         await bench.restart("a")

@@ -84,7 +84,7 @@ def test_drain_says_that_it_moves_a_vm_to_its_copies() -> None:
         (planned,) = (await plan_drain(context, ADMIN, own, DrainOrder())).vms
         drained = await bench.succeeds(drain_node(context, ADMIN, own, DrainOrder()))
         for notes in (planned.notes, drained.notes):
-            assert any("its only standby copies are on" in note for note in notes)
+            assert any("its only standby copies are also on" in note for note in notes)
         shown = await bench.shown()
         assert (shown.state, shown.copies, shown.copies_on) == ("same_node", 0, (bench.node.name,))
 

@@ -85,7 +85,7 @@ def test_a_guest_that_crashes_while_it_waits_for_a_slot_starts_again_at_once(
         await bench.until(lambda: len(bench.on_the_move()) == 2)
         waiting = await bench.migrate()
         await asyncio.sleep(2 * LOG_WAIT_AFTER_S)
-        messages = [m for m in caplog.messages if f"{waiting.id}: step admit waits" in m]
+        messages = [m for m in caplog.messages if f"{waiting.id}: step admit is waiting" in m]
         assert len(messages) == 1, "what it waits for is told, once"
         assert "2 VMs are leaving" in messages[0]
         assert stage_of(bench) is MigrationStage.REQUESTED

@@ -67,7 +67,7 @@ async def test_copy_is_whole_with_the_reason_after_qemu_was_killed() -> None:
 
         captured = await pair.transfer(3, 2, generation=2)
 
-        assert "not marked" in captured.captured[0].why_whole
+        assert "no dirty bitmap" in captured.captured[0].why_whole
         assert pair.shows(own(3)) == content_of(2) | {9: 9}
         await finish(pair.standby, keep(3))
         assert len(pair.standby.state.pools["default"]) == 2
@@ -256,7 +256,7 @@ async def test_next_agent_ends_a_capture_and_does_not_repeat_it() -> None:
 
         pair.check_nothing_is_left(ROOT)
         assert theirs in pair.source.state.pools["shared"]
-        assert "begun before" in detail(await finish(pair.source, order))
+        assert "already started" in detail(await finish(pair.source, order))
 
 
 async def test_captured_files_go_when_no_leader_asks_for_them() -> None:

@@ -261,7 +261,7 @@ def test_directory_login_asks_for_password_and_second_factor(admin, ada, api, fi
     admin.does(OFFICE)
     admin.does("identity-provider grant office ops operator --in web")
     line, right = "login --provider office --user ada", "ada's own"
-    assert "password is wrong" in ada.fails(5, line, typed=("another",))
+    assert "password is incorrect" in ada.fails(5, line, typed=("another",))
     assert "pass it with --user" in ada.fails(2, "login --provider office")
     ada.does(f"{line} --password-file", file("password", f"{right}\r\n"))
 

@@ -228,7 +228,7 @@ async def test_a_second_factor_is_asked_for_and_costs_no_guess(office):
     for _ in range(5):
         assert refusal(await office.log_in("ada")).startswith("second_factor_needed")
     code = app.at(office.clock.at)
-    assert "password is wrong" in refusal(await office.log_in("ada", "wrong", code=code))
+    assert "password is incorrect" in refusal(await office.log_in("ada", "wrong", code=code))
     assert (await office.log_in("ada", code=code)).status_code == 201
     assert (await office.log_in("ada", code=code)).status_code == 401
 
