@@ -72,8 +72,16 @@ def test_a_template_offers_what_the_library_has(sights: ServedWorld, open_page: 
     expect(form.locator(".chip")).to_have_text(["office", "ada"])
 
 
-def test_former_tab_redirects_with_its_search(sights: ServedWorld, open_page: Open) -> None:
+def test_former_tab_leads_to_the_volume_forms(sights: ServedWorld, open_page: Open) -> None:
     page = open_page(sights, "/library?tab=volume&q=orders")
 
     expect(page).to_have_url(f"{sights.url}/storage?q=orders")
     expect(page.locator("[data-column=name]")).to_have_text(["orders"])
+
+    page.get_by_role("button", name="Add volume").click()
+    pools = page.get_by_role("dialog").get_by_label("Storage pool").get_by_role("option")
+    expect(pools).to_have_text(["default (local)", "fast (local)"])
+    page.get_by_role("button", name="Cancel").click()
+    page.get_by_role("button", name="Actions for orders").click()
+    page.get_by_role("menuitem", name="Attach to a VM").click()
+    expect(page.get_by_text("Pool default is local")).to_contain_text("cannot restart")

@@ -106,6 +106,8 @@ def test_usual_terms_find_their_page_first(sights: ServedWorld, open_page: Open)
     results = page.get_by_role("listbox").locator("span")
     for term, label in {
         "HA": "High availability and fencing",
+        "roll back": "Snapshots of a VM",
+        "add disk": "Size and disks of a VM",
         "DRS": "Load balancing",
         "vMotion": "Live migration",
         "SSO": "Identity providers",

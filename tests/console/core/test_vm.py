@@ -50,7 +50,11 @@ def test_page_of_a_waiting_vm_names_the_moves_after_which_it_fits(
 def test_page_of_a_running_vm_shows_where_it_could_move(
     sights: ServedWorld, open_page: Open
 ) -> None:
-    page = open_page(sights, "/vms/web-2?tab=placement")
+    page = open_page(sights, "/vms/web-2")
+    outcome = page.locator("dt:text-is('High availability') + dd")
+    expect(outcome).to_contain_text(re.compile("If its node fails, the VM (waits for|restarts)"))
+
+    page.get_by_role("link", name="Placement", exact=True).click()
 
     nodes = page.get_by_role("list", name="Nodes by rank").locator("> li")
     expect(nodes.first).to_contain_text("Best")

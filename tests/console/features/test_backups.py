@@ -157,5 +157,6 @@ def test_vms_of_a_new_plan_have_no_backup_yet(cell: ServedWorld, open_page: Open
     cell.call(begin_plan)
     page = open_page(cell, "/backups")
 
-    expect(page.get_by_text("VMs have no backup yet in nightly; the first is due")).to_be_visible()
+    waiting = page.get_by_text("VMs have no backup yet in nightly: ")
+    expect(waiting).to_contain_text(". The first backup is due")
     expect(page.get_by_text("all backups are up to date")).to_have_count(0)

@@ -20,7 +20,7 @@ def test_standby_is_made_changed_and_deleted(
     vms = page.get_by_role("region", name="Replicated VMs").get_by_role("row")
     expect(vms.nth(1)).to_contain_text("db-5Overdue")
 
-    page.get_by_role("button", name="Add standby").click()
+    page.get_by_role("button", name="Add replication job").click()
     form = page.get_by_role("dialog")
     form.get_by_label("Name").fill("mail")
     form.get_by_label("VM labels").fill("role=mail")
@@ -30,7 +30,7 @@ def test_standby_is_made_changed_and_deleted(
     expect(form.locator(".wrong")).to_contain_text("Copies to keep")
     form.get_by_label("Copies to keep").fill("2")
     form.get_by_role("button", name="Add", exact=True).click()
-    row = page.get_by_role("region", name="Standbys").get_by_role("row", name="mail")
+    row = page.get_by_role("region", name="Replication jobs").get_by_role("row", name="mail")
     expect(row).to_contain_text("every 5 min, keeps 2n2Manual failover")
     expect(vms.filter(has_text="mail-1")).to_contain_text("Initial sync")
 

@@ -235,7 +235,7 @@ def test_members_see_only_what_their_role_allows(hooked: ServedWorld, open_page:
     admin = hooked.user_cookie("tom", Role.TENANT_ADMIN, DEFAULT_TENANT)
     page = open_page(hooked, "/webhooks", cookie=admin)
     expect(page.locator("tbody strong")).to_have_text(["billing", "cmdb"])
-    expect(page.get_by_text("Sinks")).to_have_count(0)
+    expect(page.get_by_text("Syslog and NATS")).to_have_count(0)
     press(page, "Add webhook")
     expect(page.get_by_label("Objects")).to_be_visible()
     expect(page.get_by_label("Cluster-wide events")).to_have_count(0)

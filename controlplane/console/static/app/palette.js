@@ -50,10 +50,11 @@ const SEARCHED = ["vm", "node", ...NAMED, ...LIBRARY];
 /** What Proxmox VE, VMware and others call our pages. @type {Record<string, string>} */
 const TERMS = {
   "/": "dashboard,summary,health,status,quota",
-  "/vms": "virtual machines,guests,instances,snapshots,clone,console,vnc",
+  "/vms": "virtual machines,guests,instances,clone,console,vnc,ip addresses,ip address",
   "/nodes": "hosts,servers,hypervisors,esxi",
   "/storage": "datastores,nfs",
-  "/networks": "sdn,vlans,bridges,vswitch,port groups,nsx,ovn,overlay,nat,ipam,dhcp",
+  "/networks":
+    "sdn,vlans,bridges,vswitch,port groups,nsx,ovn,overlay,nat,ipam,dhcp,private networks",
   "/library": "content library",
   "/backups": "restore,vzdump,disaster recovery,dr",
   "/standbys": "standbys,standby copies,rpo",
@@ -61,7 +62,7 @@ const TERMS = {
   "/placement-rules": "host affinity,scheduler",
   "/forecast": "capacity planning",
   "/recommendations": "right-sizing,rightsizing,idle,oversized",
-  "/costs": "chargeback,showback,billing,budgets",
+  "/costs": "chargeback,showback,billing,invoices,budgets",
   "/imports": "v2v,proxmox,vmware,ova,ovf",
   "/cluster": "datacenter,vcenter",
 };
@@ -73,7 +74,7 @@ const TERMS = {
 const TABS = [
   ["/access?tab=me", "Your account", "me:read", "password,two-factor,2fa,mfa,totp,sessions"],
   ["/access?tab=keys", "API keys", "me:read", "tokens"],
-  ["/access?tab=users", "Users", "users:read", "roles,permissions,rbac"],
+  ["/access?tab=users", "Users", "users:read", "roles,permissions,rbac,add user"],
   ["/access?tab=service-accounts", "Service accounts", "service-accounts:read", "trusts"],
   [
     "/access?tab=providers",
@@ -82,7 +83,7 @@ const TABS = [
     "sso,single sign-on,ldap,oidc,active directory,ad,realms",
   ],
   ["/access?tab=tenants", "Tenants", "tenants:read", "quotas,members,budgets,resource pools"],
-  ["/activity", "Operations", "operations:read", "tasks,jobs"],
+  ["/activity", "Operations", "operations:read", "tasks,task log,jobs"],
   ["/activity?tab=events", "Events", "events:read", "logs"],
   ["/activity?tab=audit", "Audit", "audit:read", "logs"],
   ["/cluster", "Control plane", "cluster:read", "replicas,etcd,leader,quorum"],
@@ -99,6 +100,8 @@ const TABS = [
   ["/storage", "Volumes", "volumes:read", "disks"],
   ["/", "Alerts", "cluster:read", "alarms,problems,findings"],
   ["/", "Storage pools", "nodes:read", "capacity,datastores"],
+  ["/vms", "Snapshots of a VM", "vms:read", "snapshots,revert,rollback,roll back"],
+  ["/vms", "Size and disks of a VM", "vms:read", "resize,add disk"],
   ["/vms", "Live migration", "vms:read", "vmotion,migrate"],
   ["/nodes", "High availability and fencing", "nodes:read", "ha,failover,ipmi,stonith"],
   ["/nodes", "Maintenance mode", "nodes:read", "drain,cordon,evacuate"],

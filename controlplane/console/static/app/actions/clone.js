@@ -6,6 +6,7 @@ import { sentence } from "../core/format.js";
 import { useRead } from "../core/read.js";
 import { Button } from "../parts/button.js";
 import { CheckField, errorAt, otherFaults, SelectField, TextField } from "../parts/fields.js";
+import { notifyRequested } from "../parts/notices.js";
 import { Dialog } from "../parts/overlay.js";
 import { Band, ProblemBand } from "../parts/page.js";
 import { Candidates, usePlan } from "./plan.js";
@@ -44,6 +45,7 @@ export function CloneDialog({ vm, close }) {
       answer.end();
       await send("POST", path, order, { key: key.current });
       close();
+      notifyRequested(`Clone of ${vm.name}`);
     } catch (error) {
       if (!(error instanceof ApiProblem)) throw error;
       setRefused(error);
@@ -70,7 +72,7 @@ export function CloneDialog({ vm, close }) {
     h(ProblemBand, { problem: otherFaults(problem, FIELDS) }),
     h(Fields, { vm, choice, change, problem }),
     planned?.reasons.map((each) => h(Band, { key: each.message, look: "bad" }, each.message)),
-    planned?.notes.map((each) => h(Band, { key: each, look: "info" }, sentence(each))),
+    planned?.notes.map((each) => h(Band, { key: each, look: "info" }, noteText(each))),
     all.current &&
       h(Candidates, {
         placement: all.current,
@@ -119,6 +121,11 @@ function Fields({ vm, choice, change, problem }) {
       onChange: (start) => change({ start }),
     }),
   );
+}
+
+/** The API's note names the CLI's option. @param {string} note */
+function noteText(note) {
+  return sentence(note.replace("--quiesced", "“Require a file-system freeze”"));
 }
 
 /** @param {Choice} choice */

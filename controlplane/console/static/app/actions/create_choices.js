@@ -24,8 +24,9 @@ export function sizesFor(source) {
       label: `${each.name}: ${each.vcpus} vCPU · ${mib(each.memory_mib)}`,
     }));
   const first = source.flavor ?? own;
+  const origin = source.kind === "template" ? "Template default" : `Same as ${source.name}`;
   return [
-    ...(first ? [{ value: "", label: `${first}, as in ${source.name}` }] : []),
+    ...(first ? [{ value: "", label: `${origin} (${first})` }] : []),
     ...flavors,
     { value: "own", label: "Custom…" },
   ];

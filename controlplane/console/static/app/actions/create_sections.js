@@ -4,8 +4,9 @@ import { h } from "../../vendor/ui.js";
 import { may } from "../core/session.js";
 import { table } from "../core/store.js";
 import { Button } from "../parts/button.js";
-import { CheckField, ChipsField, errorAt, SelectField, TextField } from "../parts/fields.js";
+import { CheckField, ChipsField, errorAt, TextField } from "../parts/fields.js";
 import { Section } from "../parts/section.js";
+import { Pool } from "./pools.js";
 
 /** @typedef {import("../core/api.js").ApiProblem} ApiProblem */
 /** @typedef {import("./create_order.js").Form} Form */
@@ -127,22 +128,6 @@ function Disks({ form, source, fault, change }) {
       "Add disk",
     ),
   );
-}
-
-/**
- * Chooses a storage pool. Members of a tenant see no nodes, and so type its name.
- * @param {{label: string, value: string, usual?: string, onChange: (pool: string) => void}} props
- */
-function Pool({ label, value, usual = "default", onChange }) {
-  if (!may("nodes:read")) return h(TextField, { label, value, placeholder: usual, onChange });
-  const pools = table("node")
-    .all()
-    .flatMap((node) => node.pools);
-  const shared = new Set(pools.filter((pool) => pool.shared).map((pool) => pool.name));
-  const options = [...new Set([usual, ...pools.map((pool) => pool.name)])]
-    .sort()
-    .map((name) => ({ value: name, label: shared.has(name) ? `${name} (shared)` : name }));
-  return h(SelectField, { label, value: value || usual, options, onChange });
 }
 
 /** @param {Props} props */

@@ -41,7 +41,7 @@ export function DrainDialog({ node, close }) {
   const props = { node, reason, setReason, close, onStart: setStarted };
   return h(
     Dialog,
-    { title: `Drain ${node.name}`, onClose: close, wide: true },
+    { title: `Drain ${node.name} for maintenance`, onClose: close, wide: true },
     h(
       "ol",
       { class: "drain-steps", "aria-label": "Steps" },

@@ -37,7 +37,7 @@ export function CordonDialog({ node, close }) {
   return h(
     Dialog,
     {
-      title: `Cordon ${node.name}`,
+      title: `Cordon ${node.name} (no new VMs)`,
       onClose: close,
       actions: [
         h(Button, { onClick: close }, "Cancel"),

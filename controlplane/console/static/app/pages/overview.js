@@ -469,10 +469,12 @@ function Room({ room }) {
     pools.map((pool) =>
       h(MeterLine, {
         key: pool.name,
-        name: pool.name,
+        name: `Pool ${pool.name}`,
         value: pool.capacity_gib - pool.free_gib,
         max: pool.capacity_gib,
-        text: `${gib(pool.free_gib)} of ${gib(pool.capacity_gib)} free`,
+        text:
+          `${gib(pool.capacity_gib - pool.free_gib)} of ${gib(pool.capacity_gib)} used, ` +
+          `${gib(pool.free_gib)} free`,
       }),
     ),
   );

@@ -30,7 +30,7 @@ export default function Standbys() {
       not: forbidden("standbys:write"),
       onClick: () => addStandby(),
     },
-    "Add standby",
+    "Add replication job",
   );
   return h(
     "div",
@@ -41,12 +41,12 @@ export default function Standbys() {
       null,
       listing({
         answer: answerOf(standbys),
-        label: "Standbys",
-        head: ["Standby", "VMs", "Schedule", "Target", "On node failure", ""],
+        label: "Replication jobs",
+        head: ["Job", "VMs", "Schedule", "Target", "On node failure", ""],
         empty: h(
           Empty,
           null,
-          "A standby is a replication job: it copies a VM's disks to another node every few " +
+          "A replication job copies a VM's disks to another node every few " +
             "minutes. If the VM's node fails, the VM can start from a standby copy.",
         ),
         row: rowOf,
@@ -87,8 +87,8 @@ function itemsFor(standby) {
   const remove = () => {
     const key = newKey();
     ask({
-      title: `Delete the standby ${standby.name}?`,
-      text: "The standby copies of its VMs are also deleted, unless another standby covers them.",
+      title: `Delete the replication job ${standby.name}?`,
+      text: "The standby copies of its VMs are also deleted, unless another job covers them.",
       verb: "Delete",
       run: () => send("DELETE", `/standbys/${segment(standby.id)}`, undefined, { key }),
     });
@@ -110,8 +110,8 @@ function CoveredVms() {
     listing({
       answer: { ...answer, data: items && { items } },
       label: "Replicated VMs",
-      head: ["VM", "State", "Latest copy", "Copies", "Standby", "Details"],
-      empty: h(Empty, null, "No VM matches a standby."),
+      head: ["VM", "State", "Latest copy", "Copies", "Job", "Details"],
+      empty: h(Empty, null, "No VM matches a job."),
       row: (each) => [
         h("a", { href: `/vms/${segment(each.vm_name)}?tab=standby` }, each.vm_name),
         h(CopyState, { state: each.state }),

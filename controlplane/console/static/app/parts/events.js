@@ -40,7 +40,7 @@ const REQUESTS = {
   snapshot: "will have a snapshot taken",
   delete_snapshot: "will have a snapshot deleted",
   restore: "will be restored from a backup",
-  revert: "will be reverted to a snapshot",
+  revert: "had a snapshot revert requested",
   drain: "will be drained",
   fence: "will be fenced",
   power_test: "will be power-cycled to test its power devices",
@@ -73,7 +73,7 @@ const VMS = {
   standby_placed: (data) => `will be replicated to ${nodeName(data.node_name, data.node)}`,
   started_from_standby: (data) =>
     `is starting from its standby copy on ${nodeName(data.new_node_name, data.new_node)}${because(data.detail)}`,
-  changed: (data) => `was changed: ${[data.changed].flat().join(", ")}`,
+  changed: (data) => `was changed: ${[data.changed].flat().map(settingName).join(", ")}`,
   resized: (data) => `was resized to ${size(data)}`,
   resize_postponed: (data) =>
     `was not resized: ${data.reason === "no_room" ? "its node lacks capacity for" : "it failed to start with"} ${size(data)}`,
@@ -237,6 +237,24 @@ const WORDS = {
   role_revoked: () => "had a role revoked",
 };
 
+/** @type {Record<string, string>} */
+const SETTINGS = {
+  next_size: "pending size",
+  protected: "deletion protection",
+  vcpus: "vCPUs",
+  memory_mib: "memory",
+  ha: "high availability",
+  hot_plug_ports: "disk hot-plug slots",
+  cpu: "CPU model",
+  sockets: "CPU sockets",
+};
+
+/** @param {string} field of a VM, such as spec.memory_mib */
+function settingName(field = "") {
+  const name = field.replace("spec.", "");
+  return SETTINGS[name] ?? name.replaceAll("_", " ");
+}
+
 /** @param {Data} data */
 function size(data) {
   return `${data.vcpus} vCPU and ${mib(data.memory_mib)}`;
@@ -256,7 +274,7 @@ function on(id) {
 /** @param {Data} data */
 function way(data) {
   const [from, to] = [knownName(data.source), knownName(data.destination)];
-  return from && to ? `${from} → ${to}` : "to another node";
+  return from && to ? `${from} → ${to}` : `to ${to || "another node"}`;
 }
 
 /** @param {string | undefined} name @param {string | null | undefined} id */

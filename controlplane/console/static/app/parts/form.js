@@ -33,10 +33,13 @@ import { Command, ProblemBand } from "./page.js";
  * @property {FormField[]} fields
  * @property {Values} [values] those to begin with
  * @property {Children} [text] what people should know first
+ * @property {(values: Values) => Children} [note] shown below the fields
  * @property {(values: Values) => string} [command] that does the same
  * @property {(values: Values, key: string) => Promise<Answer>} send
  * @property {(answer: Answer) => void} [after]
  */
+
+const BY_NAME = new Intl.Collator("en", { numeric: true });
 
 /** @template Answer @param {Form<Answer>} form */
 export function openForm(form) {
@@ -108,6 +111,7 @@ function FormDialog({ form, close }) {
       // Without it Enter does not send a form of several fields.
       h("button", { type: "submit", hidden: true }),
     ),
+    form.note?.(values),
   );
 }
 
@@ -163,7 +167,8 @@ function FieldOf({ field, value, error, isFirst, onChange }) {
 export function choices(kind, none) {
   const options = table(kind)
     .all()
-    .map(({ name }) => ({ value: name, label: name }));
+    .map(({ name }) => ({ value: name, label: name }))
+    .sort((one, other) => BY_NAME.compare(one.label, other.label));
   return none === undefined ? options : [{ value: "", label: none }, ...options];
 }
 

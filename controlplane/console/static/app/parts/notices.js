@@ -1,4 +1,4 @@
-/** Shows errors of actions until somebody takes them away, above the page and never over it. */
+/** Shows failed and requested actions until they are closed, above the page and never over it. */
 
 import { h, signal } from "../../vendor/ui.js";
 import { Button } from "./button.js";
@@ -12,6 +12,12 @@ import { Band, Words } from "./page.js";
 
 const notices = signal(/** @type {{id: number, about: string, problem: Failure}[]} */ ([]));
 let lastId = 0;
+const requested = signal("");
+
+/** Confirm a request whose result may not show on this page. @param {string} what */
+export function notifyRequested(what) {
+  requested.value = what;
+}
 
 /**
  * Show that something failed; a second failure of the same takes the first one's place.
@@ -40,6 +46,20 @@ export async function attempt(about, work) {
 }
 
 export function Notices() {
+  return [requested.value && h(Requested, {}), failures()];
+}
+
+function Requested() {
+  const onClick = () => notifyRequested("");
+  return h(
+    Band,
+    { look: "info", actions: h(Button, { look: "quiet", icon: "cross", label: "Close", onClick }) },
+    `${requested.value} requested. `,
+    h("a", { href: "/activity" }, "View status"),
+  );
+}
+
+function failures() {
   return notices.value.map(({ id, about, problem }) =>
     h(
       Band,

@@ -50,8 +50,8 @@ function NoBackupYet({ summary: { items, no_backup_yet: count, first_due_at: at 
     { look: "warn" },
     `${counted(count, "VM has", "VMs have")} no backup yet`,
     targets && ` in ${targets}`,
-    due && `; the first is due ${due}`,
     waiting.length > 0 && [": ", h(Names, { items: waiting, count })],
+    due && `. The first backup is due ${due}.`,
   );
 }
 

@@ -38,7 +38,6 @@ export function BackupList({ answer, withVm }) {
       Table,
       {
         key: "table",
-        wraps: true,
         titles: withVm ? ["VM", ...titles] : titles,
         label: "Backups",
       },

@@ -116,9 +116,13 @@ function itemsFor(plan) {
 
 /** Open the form for a new plan, or for one that exists. @param {BackupPlanView | null} plan */
 export function edit(plan) {
+  const tenants = plan?.tenants.length
+    ? `these tenants: ${plan.tenant_names.join(", ")}`
+    : "all tenants";
   openForm({
     title: plan ? `Edit ${plan.name}` : "Add plan",
     verb: plan ? "Save" : "Add",
+    text: `This plan applies to matching VMs of ${tenants}.`,
     values: plan ? valuesOf(plan) : NEW(),
     fields: [...(plan ? [] : [{ name: "name", label: "Name", required: true }]), ...FIELDS],
     send: (values, key) =>

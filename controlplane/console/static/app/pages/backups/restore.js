@@ -7,6 +7,7 @@ import { fullTime } from "../../core/format.js";
 import { table } from "../../core/store.js";
 import { Button } from "../../parts/button.js";
 import { CheckField, errorAt, otherFaults, SelectField, TextField } from "../../parts/fields.js";
+import { notifyRequested } from "../../parts/notices.js";
 import { Dialog } from "../../parts/overlay.js";
 import { Band, ProblemBand } from "../../parts/page.js";
 
@@ -39,6 +40,7 @@ export function RestoreDialog({ backup, close }) {
     try {
       await send("POST", path, order, { key: key.current });
       close();
+      notifyRequested(`Restore of ${backup.vm_name}`);
     } catch (error) {
       if (!(error instanceof ApiProblem)) throw error;
       setRefused(error);

@@ -1,9 +1,10 @@
 /** Templates, volumes, flavors and SSH keys: their columns and forms. */
 
 import { h } from "../../../vendor/ui.js";
+import { LocalPoolWarning, poolChoices } from "../../actions/pools.js";
 import { segment, send } from "../../core/api.js";
 import { gib, mib } from "../../core/format.js";
-import { forbidden } from "../../core/session.js";
+import { forbidden, may } from "../../core/session.js";
 import { Labels } from "../../parts/badge.js";
 import { choices, labelsOf, numberOf, openForm } from "../../parts/form.js";
 import { networkChoices } from "../../parts/networks.js";
@@ -176,7 +177,12 @@ export const VOLUME = {
           pointer: "/size_gib",
           required: true,
         },
-        { name: "pool", label: "Storage pool" },
+        {
+          name: "pool",
+          label: "Storage pool",
+          type: may("nodes:read") ? "choice" : "text",
+          options: poolChoices,
+        },
       ],
       send: ({ name, size, pool }, key) =>
         send("POST", "/volumes", { name, size_gib: Number(size), pool }, { key }),
@@ -188,6 +194,7 @@ function attach(volume) {
   openForm({
     title: `Attach ${volume.name}`,
     verb: "Attach",
+    note: () => h(LocalPoolWarning, { pool: volume.pool }),
     fields: [
       {
         name: "vm",

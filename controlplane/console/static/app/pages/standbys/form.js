@@ -28,7 +28,9 @@ const FIELDS = [
     type: "choice",
     pointer: "/on_node_loss",
     options: ["wait", "restart"].map((value) => ({ value, label: afterLoss(value) })),
-    hint: "Applies once the node is confirmed off. Data written after the copy will be missing.",
+    hint:
+      "Failover waits until the node is confirmed off. " +
+      "Changes since the last replication are lost.",
   },
   {
     name: "node",
@@ -57,9 +59,11 @@ export function addStandby(vm) {
     options: () => choices("vm", "VMs selected by label"),
   };
   openForm({
-    title: vm ? `Add a standby for ${vm.name}` : "Add standby",
+    title: vm ? `Add a replication job for ${vm.name}` : "Add replication job",
     verb: "Add",
-    text: "Replicated disks count twice towards the tenant's disk quota.",
+    text:
+      "Only VMs with local disks are replicated. " +
+      "Replicated disks count twice towards the tenant's disk quota.",
     values: { name: vm?.name, vm: vm?.name, every: 300, keep: 3, loss: "wait", limit: 0 },
     fields: [
       { name: "name", label: "Name", required: true },
@@ -92,7 +96,7 @@ export function changeStandby(standby) {
       limit: standby.mib_per_s,
     },
     fields: [
-      { ...LABELS, hint: "Copies are deleted for VMs that no longer match any standby." },
+      { ...LABELS, hint: "Copies are deleted for VMs that no longer match any job." },
       ...FIELDS,
     ],
     send: (values, key) => {

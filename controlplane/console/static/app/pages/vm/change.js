@@ -251,7 +251,7 @@ function Form({ id, base, close }) {
         h(
           "p",
           { class: "quiet vm-hint" },
-          `Size changes apply at the next start. Current size: ${sizeText(spec)}.`,
+          `Size changes apply at the next start or reboot. Current size: ${sizeText(spec)}.`,
         ),
       isStopped &&
         !adoption &&

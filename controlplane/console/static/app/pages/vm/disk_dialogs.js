@@ -1,6 +1,7 @@
 /** Dialogs that change the disks of a VM. */
 
 import { h, useRef, useState } from "../../../vendor/ui.js";
+import { LocalPoolWarning, Pool } from "../../actions/pools.js";
 import { segment, send } from "../../core/api.js";
 import { gib } from "../../core/format.js";
 import { table } from "../../core/store.js";
@@ -49,13 +50,14 @@ export function AddDiskDialog({ vm, close }) {
   const [chosen, setChosen] = useState(NEW);
   const [name, setName] = useState(freeName(vm));
   const [size, setSize] = useState(`${SIZE_GIB}`);
-  const [pool, setPool] = useState(vm.spec.disks[0]?.pool ?? "default");
+  const usual = vm.spec.disks[0]?.pool ?? "default";
+  const [pool, setPool] = useState(usual);
   const made = useRef("");
   const isNew = chosen === NEW;
   /** @param {string} key */
   const run = async (key) => {
     if (isNew && !made.current) {
-      const order = { name, size_gib: Number(size), pool };
+      const order = { name, size_gib: Number(size), pool: pool || usual };
       made.current = (await send("POST", "/volumes", order, { key })).id;
     }
     const volume = isNew ? made.current : chosen;
@@ -108,14 +110,19 @@ export function AddDiskDialog({ vm, close }) {
             autofocus: true,
             onChange: setSize,
           }),
-          h(TextField, {
+          h(Pool, {
             label: "Pool",
+            usual,
             value: pool,
             error: errorAt(problem, "/pool"),
             onChange: setPool,
           }),
         ),
       ],
+      h(LocalPoolWarning, {
+        key: "local",
+        pool: volumes.find((each) => each.id === chosen)?.pool ?? pool,
+      }),
       made.current &&
         problem &&
         h(

@@ -98,9 +98,7 @@ function PlacementResult({ plan, title, reasons = [], vm }) {
       h(
         "ol",
         { key: "nodes", class: "vm-nodes", "aria-label": "Nodes by rank" },
-        ordered(plan.candidates).map((each) =>
-          h(Candidate, { key: each.node, candidate: each, plan, vm }),
-        ),
+        plan.candidates.map((each) => h(Candidate, { key: each.node, candidate: each, plan, vm })),
       ),
   ];
 }
@@ -137,13 +135,6 @@ function refusalsOf({ candidates, refusals }) {
   return all.sort(([, one], [, other]) => other - one);
 }
 
-/** @param {CandidateView[]} candidates */
-function ordered(candidates) {
-  return [...candidates].sort(
-    (one, other) => Number(other.fits) - Number(one.fits) || other.score - one.score,
-  );
-}
-
 /** @param {PlacementView} plan @param {VmRow} row */
 function startTitle(plan, row) {
   const total = plan.candidates.length;
@@ -169,6 +160,8 @@ function moveTitle(plan, row) {
 function Candidate({ candidate, plan, vm }) {
   const { fits, reasons, scores } = candidate;
   const isBest = candidate.node === plan.node;
+  // The scheduler ranks a node below its score for this reason only.
+  const hasCopies = candidate.score > (plan.candidates[0]?.score ?? Infinity);
   const isHere = reasons.some((each) => each.code === HERE);
   const node = table("node").rows.get(candidate.node)?.value;
   const name = candidate.node_name ?? candidate.node;
@@ -189,7 +182,12 @@ function Candidate({ candidate, plan, vm }) {
       "div",
       { class: "vm-node-why" },
       fits
-        ? h("span", { class: "quiet" }, scoreText(scores))
+        ? h(
+            "span",
+            { class: "quiet" },
+            scoreText(scores),
+            hasCopies && ". Ranked lower because it holds the VM's standby copies.",
+          )
         : h(
             "ul",
             null,

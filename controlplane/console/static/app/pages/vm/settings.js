@@ -20,6 +20,7 @@ import { Section } from "../../parts/section.js";
  * @property {"text" | "number" | "check" | "labels" | string[]} [type] a list has the choices
  * @property {[(rule: never) => string, (line: string) => unknown]} [lines] writes and reads the rules
  *   of a list, one in a line
+ * @property {Record<string, string>} [names] the labels of choices
  * @property {string} [hint]
  * @property {string} [none] what an empty value means
  */
@@ -46,6 +47,7 @@ const SECTIONS = {
     "/spec/ha/on_node_loss": {
       label: "On node failure",
       type: ["restart", "wait"],
+      names: { restart: "Restart on another node (HA)", wait: "Wait for this node" },
       hint: "An HA restart requires shared storage or replication.",
     },
     "/spec/ha/priority": {
@@ -174,11 +176,15 @@ export function SettingSections({ values, problem, hasDevices, onChange }) {
  * @param {{setting: Setting, value: string | boolean, error: string,
  *   onChange: (value: string | boolean) => void}} props
  */
-function SettingField({ setting: { label, type, lines, hint, none }, value, error, onChange }) {
+function SettingField({ setting, value, error, onChange }) {
+  const { label, type, lines, names, hint, none } = setting;
   if (type === "check") return h(CheckField, { label, hint, checked: !!value, onChange });
   const field = { label, hint, error, value: `${value}`, onChange };
   if (Array.isArray(type)) {
-    const options = type.map((each) => ({ value: each, label: each || (none ?? "") }));
+    const options = type.map((each) => ({
+      value: each,
+      label: names?.[each] || each || (none ?? ""),
+    }));
     return h(SelectField, { ...field, options });
   }
   if (lines || type === "labels") return h(TextField, { ...field, rows: 2 });

@@ -6,6 +6,7 @@ import { useRead } from "../../core/read.js";
 import { forbidden } from "../../core/session.js";
 import { Button } from "../../parts/button.js";
 import { CheckField, errorAt, TextField } from "../../parts/fields.js";
+import { notifyRequested } from "../../parts/notices.js";
 import { ask, openDialog } from "../../parts/overlay.js";
 import { Ago, Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
@@ -40,6 +41,8 @@ export function SnapshotsTab({ vm }) {
   return h(
     Card,
     { title: "Snapshots", actions: take },
+    vm.status.phase !== "Stopped" &&
+      h("p", { class: "quiet" }, "To revert to a snapshot, shut the VM down first."),
     h(
       Table,
       { wraps: true, titles: ["Name", "Taken", "Disks", "Consistency", ""], label: "Snapshots" },
@@ -72,7 +75,10 @@ function Actions({ vm, snapshot, not }) {
         `Data that ${vm.name} wrote after this snapshot is lost, unless a later snapshot ` +
         "contains it.",
       verb: "Revert",
-      run: () => send("POST", `${path}/actions/revert`, {}, { key }),
+      run: async () => {
+        await send("POST", `${path}/actions/revert`, {}, { key });
+        notifyRequested(`Revert of ${vm.name} to ${snapshot.name}`);
+      },
     });
   };
   const remove = () => {
@@ -131,7 +137,9 @@ function TakeDialog({ vm, close }) {
       h(CheckField, {
         key: "quiesced",
         label: "Require a file-system freeze",
-        hint: "Needs qemu-guest-agent. File systems are always frozen if the agent responds.",
+        hint:
+          "File systems are frozen whenever qemu-guest-agent responds. With this option, the " +
+          "snapshot fails if they cannot be frozen.",
         checked: isQuiesced,
         onChange: setQuiesced,
       }),

@@ -62,12 +62,12 @@ function None({ vm }) {
   const add = h(
     Button,
     { look: "primary", not: forbidden("standbys:write"), onClick: () => addStandby(vm) },
-    "Add standby",
+    "Add replication job",
   );
   return h(
     Empty,
     { action: add },
-    "This VM is not replicated. Add a standby to copy its disks to another node.",
+    "This VM is not replicated. Add a job to copy its disks to another node.",
   );
 }
 
@@ -78,7 +78,7 @@ function Standby({ vm, seen }) {
   const change = standby && h(Button, { not, onClick: () => changeStandby(standby) }, "Edit…");
   return h(
     Card,
-    { title: `Standby ${seen.standby_name}`, actions: change },
+    { title: `Replication job ${seen.standby_name}`, actions: change },
     h(Facts, {
       facts: [
         ["State", h(CopyState, { state: seen.state })],

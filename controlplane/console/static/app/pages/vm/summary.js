@@ -15,6 +15,7 @@ import { ChangeDialog } from "./change.js";
 import { AddDisk } from "./disks.js";
 import { hardwareWords } from "./hardware.js";
 import { NextSize } from "./next_size.js";
+import { AfterLoss } from "./node_loss.js";
 import { Picture } from "./picture.js";
 
 /** @import { VmRow, VmView } from "../../api" */
@@ -68,6 +69,7 @@ export function SummaryTab({ vm, row }) {
             ["Pending size", vm.next_size && h(NextSize, { vm, size: vm.next_size })],
             ["CPU sockets", spec.vcpus > 1 && `${spec.sockets ?? "One per vCPU"}`],
             ["Disks", h(Disks, { vm, path })],
+            ["High availability", h(AfterLoss, { vm, isSummary: true })],
             ["Hardware", hardwareWords(spec.hardware)],
             ["Description", vm.description],
             ["Labels", Object.keys(vm.labels).length > 0 && h(Labels, { labels: vm.labels })],

@@ -59,7 +59,10 @@ function cellsOf({ id, name, match, mail, webhook, form, undelivered }) {
           h(Badge, { look: "bad", icon: "cross" }, "Failing"),
           h("div", null, h(Words, { text: undelivered })),
         ]
-      : h(Badge, { look: "good", icon: "check" }, "No errors"),
+      : [
+          h(Badge, { look: "idle", icon: "dot" }, "No failure recorded"),
+          h("div", { class: "quiet" }, "Use Test to check delivery."),
+        ],
     h(
       "span",
       { class: "buttons" },
@@ -112,6 +115,15 @@ export function addRoute() {
     verb: "Add",
     values: { form: "mail" },
     fields: FIELDS,
+    note: ({ form }) =>
+      form === "mail" &&
+      h(
+        "p",
+        null,
+        "To send email, the cluster needs a ",
+        h("a", { href: "/docs/alerts#email-notifications", target: "_blank" }, "mail server"),
+        ".",
+      ),
     command: ({ name, form, mail, webhook, secret, match }) =>
       [
         `novacron alert route create ${quoted(name || "NAME")}`,

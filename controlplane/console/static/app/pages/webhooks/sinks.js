@@ -22,7 +22,7 @@ export function Sinks() {
   return h(
     Card,
     {
-      title: "Sinks",
+      title: "Syslog and NATS",
       actions: h(
         "span",
         { class: "buttons" },
