@@ -1,7 +1,6 @@
 /** Lists the pages: their paths, their modules, and the section that they belong to. */
 
-/** @import { ComponentType } from "../vendor/ui.js" */
-/** @typedef {{default: ComponentType<any>}} PageModule its properties are the values in the path */
+/** @import { PageModule } from "./parts/page.js" */
 /**
  * @typedef {object} Page
  * @property {RegExp} path its named groups become the page's properties

@@ -11,7 +11,6 @@ import { useRead } from "../core/read.js";
 import { forbidden, may, me, seesCell } from "../core/session.js";
 import { table, tables } from "../core/store.js";
 import { events } from "../core/stream.js";
-import { SECTIONS } from "../pages.js";
 import { Button } from "../parts/button.js";
 import { LatestEvents, pathOf } from "../parts/events.js";
 import { Icon } from "../parts/icon.js";
@@ -303,22 +302,22 @@ const LISTS = /** @type {Record<string, string>} */ ({
 });
 
 /**
- * The page on which a finding is resolved, by the start of its code: button, address.
- * @type {[RegExp, string, string][]}
+ * The page on which a finding is resolved, by the start of its code: button, address, permission.
+ * @type {[RegExp, string, string, string][]}
  */
 const PAGES = [
-  [/^vm_not_connected/, "Open VMs", "/vms"],
-  [/^(vm_backup|backup|vault)_/, "Open backups", "/backups"],
-  [/^standby_/, "Open replication", "/standbys"],
-  [/^rebalance_(recommended|failed|cannot)/, "Review plan", "/balance"],
-  [/^(rebalance_time|cpu_model_|proxy_)/, "Open settings", "/cluster?tab=settings"],
-  [/^placement_rule_/, "Review rules", "/placement-rules"],
-  [/^node_waits_/, "Review request", "/cluster?tab=joining"],
-  [/^(node_without_power|power_)/, "Set up fencing", "/nodes?sort=power"],
-  [/^volume_/, "Open storage", "/storage"],
-  [/^budget_/, "Review costs", "/costs?of=all"],
-  [/^operation_/, "Open activity", "/activity?state=failed"],
-  [/^api_key_/, "Open API keys", "/access?tab=keys"],
+  [/^vm_not_connected/, "Open VMs", "/vms", "vms:read"],
+  [/^(vm_backup|backup|vault)_/, "Open backups", "/backups", "vms:read"],
+  [/^standby_/, "Open replication", "/standbys", "standbys:read"],
+  [/^rebalance_(recommended|failed|cannot)/, "Review plan", "/balance", "nodes:read"],
+  [/^(rebalance_time|cpu_model_|proxy_)/, "Open settings", "/cluster?tab=settings", "cluster:read"],
+  [/^placement_rule_/, "Review rules", "/placement-rules", "placement-rules:read"],
+  [/^node_waits_/, "Review request", "/cluster?tab=joining", "cluster:read"],
+  [/^(node_without_power|power_)/, "Set up fencing", "/nodes?sort=power", "nodes:read"],
+  [/^volume_/, "Open storage", "/storage", "volumes:read"],
+  [/^budget_/, "Review costs", "/costs?of=all", "costs:read"],
+  [/^operation_/, "Open activity", "/activity?state=failed", "operations:read"],
+  [/^api_key_/, "Open API keys", "/access?tab=keys", "me:read"],
 ];
 
 /**
@@ -353,9 +352,8 @@ function actionFor(finding) {
 
 /** Return the page for a finding, if the user may open it. @param {string} code */
 function pageFor(code) {
-  const [, label, href] = PAGES.find(([pattern]) => pattern.test(code)) ?? [];
-  const section = SECTIONS.find((each) => each.href === href?.split("?")[0]);
-  return section && may(section.needs) ? { label, href } : null;
+  const [, label, href, needs] = PAGES.find(([pattern]) => pattern.test(code)) ?? [];
+  return needs && may(needs) ? { label, href } : null;
 }
 
 /** @param {{finding: FindingView}} props */

@@ -9,7 +9,8 @@ import { Icon } from "./icon.js";
 
 /** @import { Children } from "../../vendor/ui.js" */
 /** @typedef {import("../core/api.js").ApiProblem} ApiProblem */
-/** @typedef {import("../pages.js").PageModule} PageModule */
+/** @import { ComponentType } from "../../vendor/ui.js" */
+/** @typedef {{default: ComponentType<any>}} PageModule its properties are the values in the path */
 
 /** The name of the manual page for the current page. */
 export const ManualPage = createContext("");
