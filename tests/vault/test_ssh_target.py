@@ -81,7 +81,7 @@ def running_sshd(directory: Path) -> Iterator[int]:
 
 def allow(directory: Path, refusal: Exception) -> str:
     """Put the line that a fault asks for where the sshd reads it, and return it."""
-    line = str(refusal).rpartition("there: ")[2]
+    line = str(refusal).rpartition("on that host: ")[2]
     (directory / "authorized").write_text(f"{line}\n")
     return line
 
