@@ -147,14 +147,14 @@ export function nodeActions(node) {
   return [
     {
       id: "drain",
-      label: "Drain…",
+      label: "Drain (maintenance)…",
       icon: "move",
       not: not || (isReady ? "" : "the node is unreachable, so its VMs cannot migrate"),
       run: () => drain(node),
     },
     node.cordoned
       ? { id: "uncordon", label: "Uncordon", icon: "check", not, run: () => uncordon(node) }
-      : { id: "cordon", label: "Cordon…", icon: "lock", not, run: () => cordon(node) },
+      : { id: "cordon", label: "Cordon (no new VMs)…", icon: "lock", not, run: () => cordon(node) },
     {
       id: "confirm-off",
       label: "Confirm power-off…",

@@ -89,7 +89,7 @@ function Row({ backup, withVm }) {
 /** Marks the copy that an import has made of a running guest. */
 export function ManyMoments() {
   const title = "Copied while the guest was running: it can be tested, but not restored";
-  return h(Badge, { look: "idle", title }, "Not consistent");
+  return h(Badge, { look: "idle", title }, "Not consistent: copied while running");
 }
 
 /** @param {{backup: BackupView}} props */

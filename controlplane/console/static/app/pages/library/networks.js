@@ -154,7 +154,7 @@ const FIELDS = [
     name: "mtu",
     label: "MTU",
     type: "number",
-    hint: "default: the largest that the tunnels of all nodes support",
+    hint: "default: automatic",
     when: isOverlay,
   },
   { name: "guarded", label: "Prevent address spoofing", type: "check" },
