@@ -41,7 +41,7 @@ const HINT = "Search, e.g. web node:n1 phase:running -label:tier=test";
 /** @type {Record<string, [string, (vm: VmRow) => string]>} */
 const GROUPS = {
   node: ["node", (vm) => vm.node_name ?? "no node"],
-  phase: ["phase", (vm) => vm.phase],
+  phase: ["state", (vm) => vm.phase],
   flavor: ["flavor", (vm) => vm.flavor ?? "no flavor"],
   tenant: ["tenant", (vm) => vm.tenant],
 };

@@ -35,7 +35,7 @@ export function Plans() {
     listing({
       answer: answerOf(plans),
       label: "Backup plans",
-      head: ["Plan", "VMs", "Schedule", "Targets", "Retention", ""],
+      head: ["Plan", "VMs in cluster", "Schedule", "Targets", "Retention", ""],
       empty: h(Empty, null, "A backup plan backs up VMs on a schedule and prunes old backups."),
       row: (plan) => [
         [plan.name, plan.paused && [" ", h(Badge, { look: "warn", icon: "pause" }, "Paused")]],
