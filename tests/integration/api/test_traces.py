@@ -44,7 +44,7 @@ async def test_a_create_is_found_by_its_trace_from_the_request_to_the_hypervisor
     found = lines_of(world.replica)
     assert {(line["operation"], line["vm"]) for line in found} == {(created.id, created.target)}
     messages = "\n".join(line["message"] for line in found)
-    for each in ("vm.create of web begins", "place done", "web: sent to n1: start", "succeeded"):
+    for each in ("vm.create of web started", "place done", "web: sent to n1: start", "succeeded"):
         assert each in messages
     fields = {"trace": TRACE, "operation": created.id, "vm": created.target}
     assert of_agent.about(**fields) == ["web: start"]
