@@ -123,7 +123,7 @@ def test_a_login_of_a_directory_is_added(
     form.get_by_label("Directory user name").fill("bob")
     form.get_by_label("Directory password").fill("a wrong one")
     form.get_by_role("button", name="Add").click()
-    expect(form.get_by_role("alert")).to_contain_text("password is wrong")
+    expect(form.get_by_role("alert")).to_contain_text("password is incorrect")
 
     form.get_by_label("Directory password").fill("bob's own")
     form.get_by_role("button", name="Add").click()

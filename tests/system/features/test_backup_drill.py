@@ -1,6 +1,6 @@
 """All machines of a cell are lost; a target, its passphrase and a key bring everything back.
 
-This is the procedure of docs/backup.md, step by step, on empty machines.
+This is the procedure of docs/disaster-recovery.md, step by step, on empty machines.
 """
 
 from __future__ import annotations
