@@ -39,7 +39,7 @@ NatNeed = tuple[str, str]
 
 # Memory of a VM's QEMU process besides the guest's. Fixed: QEMU 7.2 has 40 MiB resident before the
 # guest's first instruction, and 7 more with a screen of 1280 by 800 that a user views (measured);
-# I/O buffers come on top. UEFI: its images, and the data derived from them (measured). Per vCPU: a
+# I/O buffers come on top. UEFI: its images, and the data derived from them (19 MiB). Per vCPU: a
 # thread with its stack and KVM's state. Share: each 4 KiB page has an 8-byte entry in QEMU's page
 # table and another in KVM's, together 1/256 of the guest's memory.
 OVERHEAD_FIXED_MIB = 56

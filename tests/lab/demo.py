@@ -59,7 +59,7 @@ def tell(cluster: LabState, plugs: Plugs, say: Say) -> None:
 
 REMARKS: Sequence[str] = (
     "times run from the request to the end of its operation, as a client sees them",
-    "the VMs of a silent node wait until it is proven off: see docs/node-loss.md",
+    "the VMs of an unreachable node wait until it is confirmed off: see docs/node-loss.md",
 )
 
 

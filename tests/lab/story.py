@@ -134,7 +134,7 @@ class Story:
         self._change_some()
         self._chapter("A node is drained")
         given_up = self._drain(self._api.vm(BUSINESS).status.node)
-        self._chapter("What there is now")
+        self._chapter("The current state")
         self._show_vms()
         untouched = next(name for name in UNTOUCHED if name not in given_up)
         self._show_untouched(untouched, counts[untouched])
@@ -264,7 +264,7 @@ class Story:
             if why:
                 took = self._timed("delete", partial(self._api.delete_vm, vm.vm_name))
                 given_up.append(vm.vm_name)
-                self._say(f"         so its user gives it up; done after {took:.2f} s")
+                self._say(f"         so its user deletes it; done after {took:.2f} s")
         took = self._timed("drain", lambda: self._api.drain(name))
         emptied = next(each for each in self._api.nodes() if each.name == name)
         if emptied.allocated.vms:
@@ -285,7 +285,7 @@ class Story:
         self._until(lambda: self._node(name).state == "silent", f"{name} to be silent")
         self._say(
             f"{name:8} has no power, and is silent after {time.monotonic() - pulled:.1f} s. "
-            "A person looks at it, and says so:"
+            "An administrator checks it, and confirms:"
         )
         self._say(f"         $ novacron node confirm-off {name}")
         confirmed = time.monotonic()

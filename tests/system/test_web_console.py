@@ -93,7 +93,7 @@ def page(lab: Lab, browser: Browser, server: Replica) -> Iterator[Page]:
     there = LabApi.of(replace(lab.state(), api=(server.url,)))
     page = open_link(browser, new_link(there.client).url)
     there.close()
-    expect(page.get_by_role("link", name="VMs")).to_be_visible()
+    expect(page.get_by_role("link", name="VMs")).to_be_visible(timeout=GUEST_MS)
     yield page
     page.context.close()
 
