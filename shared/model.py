@@ -42,6 +42,7 @@ from shared.parts.cpu_models import CpuModel, CpuSettings
 from shared.parts.failed_starts import FailedStarts
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.hardware import HardwareSpec, NicSlot
+from shared.parts.image_catalog import CatalogSettings
 from shared.parts.inventory import Inventory
 from shared.parts.next_size import EarlierSize, NextSize
 from shared.parts.nic_places import NicPlaces
@@ -548,3 +549,4 @@ class Cluster(Record, frozen=True, kw_only=True):
     ledger: LedgerSettings = LedgerSettings()
     webhooks: WebhookSettings = WebhookSettings()
     forecast: ForecastSettings = ForecastSettings()
+    image_catalog: CatalogSettings = CatalogSettings()

@@ -69,6 +69,7 @@ from shared.transport.tls import TlsMaterial, load_material
 from shared.version import VERSION
 from standalone.ports import LOOPBACK, free_ports
 from standalone.simulated_node import Plug, SimulatedNode, run_node
+from standalone.simulated_publisher import with_simulated_publishers
 from standalone.simulated_source import add_source
 
 REPLICA = "replica-1"
@@ -210,7 +211,11 @@ class SimulatedCluster:
             metrics=Metrics(CollectorRegistry(), replica=REPLICA, version=VERSION, windows=windows),
             peers=PeerDialler(self._tls),
             settle_memory=_leave_memory,
-            images=ReplicaImagePorts(ImageFolder(root / "images"), self._images, fetcher(IMAGES)),
+            images=ReplicaImagePorts(
+                ImageFolder(root / "images"),
+                self._images,
+                with_simulated_publishers(fetcher(IMAGES)),
+            ),
             issuer=self._issuer,
             encryptor=encryptor,
             power=self._setup.power,

@@ -32,6 +32,7 @@ from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
 from controlplane.features.ovn.simulated import SimulatedOvn
 from shared.messages.samples import Sample
+from shared.parts.cpu_models import LEVELS
 from shared.parts.virtualization import KVM
 from shared.runtime.clock import Clock
 from shared.runtime.executor import inline
@@ -117,7 +118,8 @@ async def run_node(
         ovn=simulated_ovn(tunnels),
     )
     # Report encrypted migration and KVM, like a real node, although both are simulated.
-    facts = replace(facts, migration_tls=True, virtualization=KVM)
+    cpu = replace(facts.cpu, models=(*facts.cpu.models, *LEVELS))
+    facts = replace(facts, cpu=cpu, migration_tls=True, virtualization=KVM)
     # The node's name is also its address in the simulated network.
     state, disk = (
         SimulatedNodeState(facts, fabric, name),

@@ -147,6 +147,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # What this replica takes in and has, and where it may import from.
         "controlplane.images.contents",
         "controlplane.images.sources",
+        "controlplane.images.catalog",
         # The port and the adapter that signs what a use case has let in.
         "controlplane.issuer",
         "controlplane.rules",
@@ -178,6 +179,13 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/features/sign_on": (
         "controlplane.encryption",
         "controlplane.http_client",
+        "shared",
+    ),
+    # Validates and serves the public certificate, and speaks ACME.
+    "controlplane/features/certificate": (
+        "controlplane.encryption",
+        "controlplane.http_client",
+        "controlplane.state",
         "shared",
     ),
     # Days are made of history, and their room of the scheduler's snapshot.
@@ -312,5 +320,5 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     "vault": ("shared",),
     # Wiring: a control plane and agents on one machine.
-    "standalone": ("agent", "controlplane", "shared"),
+    "standalone": ("agent", "controlplane", "shared", "vault"),
 }

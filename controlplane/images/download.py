@@ -126,14 +126,15 @@ class Download:
             addresses = await resolve(url)
         except (OSError, UnicodeError) as error:
             raise Disconnected(f"{url.host} does not resolve: {error}") from error
-        if self._settings.allow_private_sources:
+        if url.internal or self._settings.allow_private_sources:
             return addresses
         public = [address for address in addresses if is_public(address)]
         if not public:
             found_at = "" if url.host in addresses else f" ({', '.join(addresses)})"
             raise SourceRefused(
                 f"{url.host}{found_at} has no public address: to import images from private "
-                "addresses, set allow_private_sources in [images] of the replicas' configuration"
+                "addresses, set allow_private_sources in [images] of the replicas' configuration, "
+                "or add the server to the image catalog with --internal"
             )
         return public
 

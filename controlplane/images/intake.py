@@ -21,6 +21,7 @@ from shared.text.units import GIB, MIB
 
 # Data hashed and written at once: large enough to be worth passing to a thread.
 STEP_BYTES = 4 * MIB
+_SHA512_DIGITS = 128
 
 
 class Content(Struct, frozen=True, kw_only=True):
@@ -105,13 +106,13 @@ class Intake:
             raise
         await self._consume(step)
 
-    async def finish(self, sha256: str) -> Content:
+    async def finish(self, checksum: str) -> Content:
         """Check the received data and make it the image's content.
 
-        ``sha256`` is the expected digest; empty if unknown. Raises ChecksumMismatch, ImageUnfit,
-        DiskFull.
+        ``checksum`` is the expected SHA-256 or SHA-512; empty if unknown. Raises ChecksumMismatch,
+        ImageUnfit, DiskFull.
         """
-        self.content = await self._offload(lambda: self._finish(sha256))
+        self.content = await self._offload(lambda: self._finish(checksum))
         return self.content
 
     async def _consume(self, step: bytearray) -> None:
@@ -127,12 +128,19 @@ class Intake:
         self._files.write_draft(self._image_id, start, data)
         self._digests.add(data)
 
-    def _finish(self, sha256: str) -> Content:
+    def _sha512(self) -> str:
+        digest = hashlib.sha512()
+        for offset in range(0, self.received_bytes, STEP_BYTES):
+            digest.update(self._files.read_draft(self._image_id, offset, STEP_BYTES))
+        return digest.hexdigest()
+
+    def _finish(self, checksum: str) -> Content:
         whole, segments = self._digests.whole(), self._digests.segments()
-        if sha256 and sha256 != whole:
+        bits, found = (512, self._sha512()) if len(checksum) == _SHA512_DIGITS else (256, whole)
+        if checksum and checksum != found:
             raise ChecksumMismatch(
-                f"the image's SHA-256 is {whole}, not {sha256} as expected: check the file and "
-                "the expected value"
+                f"the image's SHA-{bits} is {found}, not {checksum} as expected: check the file "
+                "and the expected value"
             )
         disk = inspect(
             lambda offset, length: self._files.read_draft(self._image_id, offset, length),

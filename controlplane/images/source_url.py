@@ -6,6 +6,8 @@ import base64
 import re
 from urllib.parse import unquote, urljoin, urlsplit
 
+from msgspec.structs import replace
+
 from controlplane.http_client import PORTS, HttpUrl
 from controlplane.images.settings import ImageSettings
 from shared.errors import SourceRefused
@@ -16,9 +18,13 @@ HIDDEN = "…"
 
 
 class SourceUrl(HttpUrl, frozen=True):
-    """``secret`` is the value of the header ``Authorization``, if any."""
+    """``secret`` is the value of the header ``Authorization``, if any.
+
+    ``internal``: an administrator has allowed http and a private address for this origin.
+    """
 
     secret: str = ""
+    internal: bool = False
 
     def __repr__(self) -> str:
         return f"SourceUrl({self.public_text!r})"
@@ -33,20 +39,20 @@ class SourceUrl(HttpUrl, frozen=True):
     def followed(self, location: str, settings: ImageSettings) -> SourceUrl:
         """Return the target of a redirect. Raises SourceRefused.
 
-        The secret is sent only to the origin that it was given for.
+        ``secret`` and ``internal`` apply only to the origin that they were given for.
         """
         here = f"{self.scheme}://{self.origin}{self.target}"
         try:
             target = urljoin(here, location)
         except ValueError:
             raise SourceRefused("the URL redirects to an invalid URL") from None
-        there = parse_source(target, settings)
+        there = parse_source(target, settings, self.internal)
         if (there.scheme, there.host, there.port) != (self.scheme, self.host, self.port):
-            return there
-        return SourceUrl(there.scheme, there.host, there.port, there.target, self.secret)
+            return parse_source(target, settings)
+        return replace(there, secret=self.secret)
 
 
-def parse_source(text: str, settings: ImageSettings) -> SourceUrl:
+def parse_source(text: str, settings: ImageSettings, internal: bool = False) -> SourceUrl:
     """Parse a URL. Raises SourceRefused for one that images are not imported from."""
     if _VISIBLE.fullmatch(text) is None:
         raise SourceRefused("the URL has invalid characters")
@@ -55,7 +61,8 @@ def parse_source(text: str, settings: ImageSettings) -> SourceUrl:
         port = parts.port
     except ValueError:
         raise SourceRefused("the URL is invalid") from None
-    if parts.scheme not in PORTS or (parts.scheme == "http" and not settings.allow_http):
+    allows_http = internal or settings.allow_http
+    if parts.scheme not in PORTS or (parts.scheme == "http" and not allows_http):
         raise SourceRefused(
             f"images cannot be imported with {parts.scheme or 'such a URL'}: use an https URL"
         )
@@ -68,6 +75,7 @@ def parse_source(text: str, settings: ImageSettings) -> SourceUrl:
         port=port or PORTS[parts.scheme],
         target=f"{parts.path or '/'}{query}",
         secret=_secret(parts.username, parts.password),
+        internal=internal,
     )
 
 

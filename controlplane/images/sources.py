@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from controlplane.images.checksums import fetch_checksum
 from controlplane.images.download import Source
 from controlplane.images.settings import ImageSettings
 from controlplane.images.source_url import HIDDEN, SourceUrl, parse_source
 from shared.errors import SourceRefused
+from shared.parts.image_catalog import CatalogEntry
 from shared.records.images import Image
 
 # Far more than are imported at a time; beyond this the oldest are forgotten.
@@ -41,7 +43,17 @@ class ImageSources:
                 "the replica that downloaded the image has stopped, and only that replica knew "
                 "the secret in the URL: import the image again"
             )
-        return self._fetch(known or parse_source(image.source, self._settings))
+        internal = image.catalog is not None and image.catalog.internal
+        return self._fetch(known or self.parse(image.source, internal))
+
+    def parse(self, url: str, internal: bool) -> SourceUrl:
+        """Parse a URL under this replica's settings. Raises SourceRefused."""
+        return parse_source(url, self._settings, internal)
+
+    async def checksum(self, entry: CatalogEntry) -> str:
+        """Fetch the checksum of an entry's latest build. Raises like ``Source.pieces``."""
+        source = self._fetch(self.parse(entry.checksum_url, entry.internal))
+        return await fetch_checksum(source, entry)
 
     def forget(self, image_id: str) -> None:
         self._urls.pop(image_id, None)

@@ -15,6 +15,7 @@ from controlplane.commands.preconditions import (
     is_retained,
 )
 from controlplane.commands.read_barrier import ReadBarrier
+from controlplane.commands.resources.image_catalog import CATALOG
 from controlplane.commands.resources.shares import SHARED
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.services.cluster import cluster, settings
@@ -25,6 +26,7 @@ from controlplane.services.history.operations import any_operation, narrowed_ope
 from controlplane.services.identity import shares
 from controlplane.services.node.admission import admission_view
 from controlplane.services.node.nodes import node_view
+from controlplane.services.resources.image_catalog import catalog_view
 from controlplane.services.resources.named_resources import item_after, narrowed
 from controlplane.services.schemas.views import operation_view
 from controlplane.services.scope import find_node
@@ -138,6 +140,8 @@ async def _shown(context: Context, principal: Principal, result: str) -> Struct:
         return admission_view(state.admissions[result].record)
     if result.startswith(SHARED):
         return shares.share_after(context, result)
+    if result == CATALOG:
+        return catalog_view(context)
     if result == SETTINGS:
         return await settings.get_settings(context, principal)
     if result in state.clusters:

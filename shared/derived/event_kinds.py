@@ -22,7 +22,7 @@ def _kinds(*groups: str) -> frozenset[str]:
 TENANT_EVENTS = _kinds(
     "api_key: created deleted ending stopping",
     "backup: check_failed damaged deleted verified",
-    "image: created deleted failed ready shared",
+    "image: created deleted failed ready shared updated",
     "service_account: changed created deleted role_granted role_revoked trusted untrusted",
     "ssh_key: created deleted",
     "standby: changed created deleted",
@@ -55,6 +55,7 @@ CLUSTER_EVENTS = _kinds(
     """cluster:
         backed_up leader_stepped_down made ovn_changed rebalance_planned rebalance_requested
         rebalanced recovered restored settings_changed store_repaired upgrade_finalized""",
+    "cluster: certificate_failed certificate_issued certificate_removed certificate_set",
     "event_sink: created deleted replayed tested",
     "flavor: created deleted shared",
     "identity_provider: changed created deleted role_granted role_revoked",
@@ -90,6 +91,7 @@ AUDIT_ACTIONS = _kinds(
     """cluster:
         backup change_settings finalize_upgrade rebalance repair_store restore selftest
         step_down""",
+    "cluster: remove_certificate renew_certificate set_certificate",
     "event_sink: create delete replay test",
     "flavor: create delete share",
     "identity_provider: change create delete grant_role revoke_role unlock",

@@ -38,6 +38,18 @@ LEVELS: dict[str, tuple[str, ...]] = {
 _CHOSEN_UNDER_KVM = (QEMU64, "x86-64-v2", "x86-64-v2-aes", "x86-64-v3")
 # QEMU 7.2 emulates AVX in a way that hangs guests early in their kernel; these levels boot.
 EMULATED_LEVELS = frozenset(_CHOSEN_UNDER_KVM[:3])
+# The x86-64 level of each model below the highest, by the beginning of its name.
+_MODELS_BY_LEVEL = {
+    "x86-64-v1": (
+        *(QEMU64, "kvm64", "core2duo", "Conroe", "Penryn", "phenom"),
+        *("Opteron_G1", "Opteron_G2", "Opteron_G3"),
+    ),
+    "x86-64-v2": (
+        *("x86-64-v2", "Nehalem", "Westmere", "SandyBridge", "IvyBridge", "Denverton"),
+        *("Snowridge", "Opteron_G4", "Opteron_G5"),
+    ),
+    "x86-64-v3": ("x86-64-v3", "Haswell", "Broadwell", "Skylake-Client", "EPYC-Rome", "EPYC-Milan"),
+}
 
 
 class CpuGroup(Struct, frozen=True, kw_only=True, gc=False):
@@ -87,6 +99,11 @@ def offers(model: str, virtualization: str, models: tuple[str, ...]) -> bool:
     if model == PASSTHROUGH:
         return virtualization == KVM
     return model in ("", QEMU64) or model in models
+
+
+def is_below(model: str, level: str) -> bool:
+    """Return whether a model is known to lack features of a level."""
+    return any(own < level and model.startswith(names) for own, names in _MODELS_BY_LEVEL.items())
 
 
 def levels_of(features: Iterable[str]) -> tuple[str, ...]:

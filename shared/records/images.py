@@ -13,6 +13,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from shared.model import DEFAULT_TENANT, Problem, Record
+from shared.parts.image_catalog import CatalogEntry
 from shared.text.open_enum import OpenEnum
 from shared.text.units import MIB
 
@@ -53,6 +54,10 @@ class Image(Record, frozen=True, kw_only=True):
     ``segments_sha256`` is of its segments' digests, one after the other, and empty before that.
     ``replicas`` are the names of those that have the content. ``source`` is the URL that it is
     imported from, without parts that might be secret, and ``importer`` the replica that fetches it.
+
+    ``catalog`` is the catalog's entry at the time of the import, and ``checksum`` the publisher's
+    checksum that the content matched. ``replaces`` is the id of the image whose name this one takes
+    over once it is ready; that one is then ``superseded``.
     """
 
     name: str
@@ -70,6 +75,10 @@ class Image(Record, frozen=True, kw_only=True):
     replicas: tuple[str, ...] = ()
     fault: Problem | None = None
     protected: bool = False
+    catalog: CatalogEntry | None = None
+    checksum: str = ""
+    replaces: str = ""
+    superseded: bool = False
 
 
 class ImageOrder(Struct, frozen=True, kw_only=True, gc=False):

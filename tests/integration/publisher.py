@@ -15,6 +15,8 @@ class Publisher:
 
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
+        # These replace ``files`` after the next request.
+        self.next_files: dict[str, bytes] = {}
         self.redirects: dict[str, str] = {}
         self.breaks_at: int | None = None
         # Each request's path, and which part of it was asked for.
@@ -64,6 +66,8 @@ def _answer(publisher: Publisher, request: BaseHTTPRequestHandler) -> None:
         request.end_headers()
         return
     content = publisher.files.get(path.partition("?")[0])
+    if publisher.next_files:
+        publisher.files, publisher.next_files = publisher.next_files, {}
     if content is None:
         request.send_error(404)
         return

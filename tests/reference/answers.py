@@ -32,6 +32,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "plan": ("PlanView",),
     "node": ("NodeView", "NodeRow", "AdmissionView", "NewJoinTokenView"),
     "cluster": ("ClusterView", "FindingList", "SettingsView"),
+    "certificate": ("CertificateView",),
     "capacity": ("CapacityView", "FitView", "SummaryView"),
     "forecast": ("ForecastsView",),
     "rebalance": ("RebalancePlanView", "RebalanceView"),
@@ -57,7 +58,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "audit": ("AuditVerification", "AuditView"),
     "resource": (
         *("FlavorView", "ImageView", "NetworkView", "SshKeyView", "TemplateView", "VolumeView"),
-        *("PlacementRuleAnswers", "PlacementRuleView", "PriceListView"),
+        *("PlacementRuleAnswers", "PlacementRuleView", "PriceListView", "ImageCatalogView"),
     ),
 }
 # Shown field by field, also those of a newer release.

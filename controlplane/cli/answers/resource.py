@@ -23,6 +23,16 @@ class FlavorView(Struct, frozen=True):
     root_gib: int | None = None
 
 
+class CatalogEntry(Struct, frozen=True):
+    name: str = ""
+    description: str = ""
+    url: str = ""
+    checksum_url: str = ""
+    login: str = ""
+    cpu_level: str = ""
+    internal: bool = False
+
+
 class ImageView(Struct, frozen=True):
     id: str = ""
     name: str = ""
@@ -41,6 +51,8 @@ class ImageView(Struct, frozen=True):
     vms: int = 0
     protected: bool = False
     fault: Problem | None = None
+    catalog: CatalogEntry | None = None
+    superseded: bool = False
 
 
 class NetworkView(Struct, frozen=True):
@@ -148,3 +160,24 @@ class PriceListView(Struct, frozen=True):
     label_hour: dict[str, str] = {}
     label_month: dict[str, str] = {}
     warnings: tuple[str, ...] = ()
+
+
+class CatalogEntryView(Struct, frozen=True):
+    name: str = ""
+    description: str = ""
+    url: str = ""
+    checksum_url: str = ""
+    login: str = ""
+    cpu_level: str = ""
+    internal: bool = False
+    custom: bool = False
+
+
+class CatalogMirror(Struct, frozen=True):
+    url: str | None = None
+    internal: bool = False
+
+
+class ImageCatalogView(Struct, frozen=True):
+    entries: tuple[CatalogEntryView, ...] = ()
+    mirror: CatalogMirror = CatalogMirror()

@@ -52,7 +52,7 @@ def _prepare(command: click.Command, path: str) -> None:
     if isinstance(command, click.Group):
         for name, inner in command.commands.items():
             _prepare(inner, f"{path} {name}")
-    else:
+    if not isinstance(command, click.Group) or command.invoke_without_command:
         add_global_options(command, path)
 
 

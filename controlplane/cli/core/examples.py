@@ -53,6 +53,10 @@ EXAMPLES = {
             "base --from 2027-01 --currency EUR --vcpu-hour 0.01 --memory-gib-hour 0.005"
         )
     },
+    "cluster certificate set": {
+        "Order a certificate from Let's Encrypt": "--acme --agree-tos",
+        "Upload a certificate": "--cert fullchain.pem --key privkey.pem",
+    },
     "cluster rebalance": {
         "Preview load balancing, including VMs with local disks": "--copy-disks --dry-run"
     },
@@ -61,9 +65,10 @@ EXAMPLES = {
         "Upload an ISO image": "netinst debian-13-netinst.iso",
     },
     "image import": {
+        "Download an image from the catalog": "debian-13",
         "Download an image from a web server": (
             "debian-13 https://images.example.com/debian-13.qcow2"
-        )
+        ),
     },
     "volume create": {"Create a volume in the pool fast": "orders --size 100GiB --pool fast"},
     "volume attach": {"Attach a volume to a VM": "orders db-1"},

@@ -23,6 +23,7 @@ from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.core.protection import add_protection
 from controlplane.cli.core.wait import Waiting, run_operations
+from controlplane.cli.resources.image_catalog import catalog
 from controlplane.cli.resources.image_upload import send_image
 
 sha256_option = click.option(
@@ -37,7 +38,8 @@ def image() -> None:
 
 @image.command("import")
 @click.argument("name")
-@click.argument("url")
+@click.argument("url", required=False)
+@click.option("--from", "entry", metavar="ENTRY", help="Catalog entry to import.  [default: NAME]")
 @sha256_option
 @output_option
 @wait_options
@@ -45,19 +47,61 @@ def image() -> None:
 def import_image(
     invocation: Invocation,
     name: str,
-    url: str,
+    url: str | None,
+    entry: str | None,
     sha256: str | None,
     form: str | None,
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Download an image (qcow2, raw or ISO) from a URL. The control plane fetches it over https."""
+    """Download an image (qcow2, raw or ISO) from the catalog or from a URL.
+
+    The control plane fetches it over https. `novacron image catalog` lists the names that need no
+    URL; their publishers' checksums are verified.
+    """
+    if url is not None and entry is not None:
+        raise click.UsageError("specify either a URL or --from")
+    if url is None and sha256 is not None:
+        raise click.UsageError("--sha256 needs a URL: catalog entries have their own checksums")
 
     def submit(_: str) -> Response:
+        if url is None:
+            body = {"name": name, "catalog": entry or name}
+            return invocation.client.post(path_of("images"), body)
         source = {"url": url} | ({} if sha256 is None else {"sha256": sha256.lower()})
         return invocation.client.post(path_of("images"), {"name": name, "source": source})
 
     _submit_and_wait(invocation, name, form, submit, "imported", no_wait, timeout)
+
+
+@image.command("update")
+@click.argument("names", metavar="IMAGE...", nargs=-1, required=True)
+@output_option
+@wait_options
+@pass_invocation
+def update_images(
+    invocation: Invocation,
+    names: tuple[str, ...],
+    form: str | None,
+    no_wait: bool,
+    timeout: float | None,
+) -> None:
+    """Download the latest build of images from the catalog.
+
+    The new build takes over the name once it is verified. Existing VMs keep the old build, which
+    stays as NAME.DATE until you delete it.
+    """
+    output = invocation.output(form)
+    waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
+
+    def submit(name: str) -> Response:
+        return invocation.client.post(path_of("images", name, "actions", "update"), {})
+
+    def done(name: str, operation: OperationView) -> None:
+        result = "updated; existing VMs keep the old build" if operation.steps else "is up to date"
+        output.line(name if output.form is Format.NAME else f"{name} {result}")
+
+    run_operations(invocation, output, names, submit, done, waiting)
 
 
 @image.command("upload")
@@ -92,6 +136,7 @@ def upload_image(
     _submit_and_wait(invocation, name, form, submit, "uploaded", no_wait, timeout)
 
 
+image.add_command(catalog)
 add_protection(image, "images", "IMAGE")
 
 
@@ -119,7 +164,7 @@ def _table(images: Sequence[ImageView], now: datetime) -> Table:
         tuple(
             (
                 each.name,
-                each.state,
+                _state(each),
                 each.format if each.size_bytes else out.NOTHING,
                 out.size(each.size_bytes or None),
                 out.size(each.virtual_bytes or None),
@@ -131,13 +176,28 @@ def _table(images: Sequence[ImageView], now: datetime) -> Table:
     )
 
 
+def _state(seen: ImageView) -> str:
+    return f"{seen.state} (old build)" if seen.superseded else seen.state
+
+
+def _catalog_fields(seen: ImageView) -> list[tuple[str, str]]:
+    if seen.catalog is None:
+        return []
+    return [
+        ("Catalog entry", seen.catalog.name),
+        ("Login", seen.catalog.login or out.NOTHING),
+        ("CPU level", seen.catalog.cpu_level or "any"),
+    ]
+
+
 def _fields(seen: ImageView) -> list[tuple[str, str]]:
     return [
         ("Name", seen.name),
         ("Id", seen.id),
-        ("State", seen.state),
+        ("State", _state(seen)),
         ("Error", describe_error(seen.fault)),
         ("Source", seen.source or out.NOTHING),
+        *_catalog_fields(seen),
         ("Format", seen.format if seen.size_bytes else out.NOTHING),
         ("Size", out.size(seen.size_bytes or None)),
         ("Disk", out.size(seen.virtual_bytes or None)),

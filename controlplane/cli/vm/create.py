@@ -9,10 +9,11 @@ import click
 
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.answers.plan import MonthPriceView, PlannedVm, PlanView
+from controlplane.cli.answers.resource import ImageView
 from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import BASE, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
-from controlplane.cli.core.errors import ApiProblem, Unschedulable
+from controlplane.cli.core.errors import ApiProblem, CliError, Unschedulable
 from controlplane.cli.core.invocation import (
     Invocation,
     output_option,
@@ -21,6 +22,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.wait import Waiting, run_operations
+from controlplane.cli.resources.ssh_key import key_name
 from controlplane.cli.vm.explain import refusal_summary, show_plan
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.options import Document, TextFile, body_of, option_hint, vm_options
@@ -51,7 +53,12 @@ def create(
     timeout: float | None,
     **options: Any,
 ) -> None:
-    """Create a VM and wait until it is running."""
+    """Create a VM and wait until it is running.
+
+    --ssh-key also accepts a public key file, such as ~/.ssh/id_ed25519.pub, and adds that key.
+    """
+    keys = (key_name(invocation, given, may_add=not dry_run) for given in options["ssh_keys"])
+    options["ssh_keys"] = [key for key in keys if key is not None]
     body = body_of(file, options)
     name = body.get("name")
     if not isinstance(name, str) or not name:
@@ -81,8 +88,32 @@ def _create(
         seen = invocation.client.get_as(VmView, path_of("vms", operation.target))
         where = f" on {node_of(seen)}" if node_of(seen) else ""
         output.line(f"{seen.name} created: {seen.status.phase}{where}")
+        # User data may define other users and keys.
+        if "user_data" not in (body.get("cloud_init") or {}) and (user := _user(invocation, seen)):
+            output.line(_login_hint(seen, user))
 
     run_operations(invocation, output, (name,), submit, done, waiting)
+
+
+def _user(invocation: Invocation, vm: VmView) -> str:
+    """Return the login name of a VM's boot image; empty if it is not known."""
+    source = vm.spec.disks[0].source if vm.spec.disks else None
+    if source is None:
+        return ""
+    try:
+        entry = invocation.client.get_as(ImageView, path_of("images", source.image)).catalog
+    except CliError:
+        return ""  # the VM was created, so the command has succeeded
+    return "" if entry is None else entry.login
+
+
+def _login_hint(vm: VmView, user: str) -> str:
+    needed = {"--ssh-key": vm.spec.guest.ssh_keys, "--nic": vm.spec.nics}
+    if missing := [option for option, value in needed.items() if not value]:
+        return f"To log in as {user} with SSH, create the VM with {' and '.join(missing)}"
+    if vm.status.addresses:
+        return f"Log in once it has booted: ssh {user}@{vm.status.addresses[0]}"
+    return f"Log in once it has booted: ssh {user}@ADDRESS (your DHCP server assigns the address)"
 
 
 def _plan(invocation: Invocation, output: Output, name: str, body: Document) -> None:

@@ -2,6 +2,9 @@
 
 The content is on the replicas' disks, and each replica reports its own. An image can be used once a
 majority has it; an operation is open on it until then.
+
+An update imports the newer build as another image. VMs refer to images by id, so the two only have
+to change their names, in the transaction that makes the newer one ready.
 """
 
 from __future__ import annotations
@@ -14,7 +17,13 @@ from msgspec.structs import replace
 from controlplane.commands.operations import end_operation
 from controlplane.commands.resources.shares import forget_share
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, has_level, require_level
+from controlplane.commands.upgrade import (
+    HARDWARE_LEVEL,
+    IMAGES_LEVEL,
+    TOPOLOGY_LEVEL,
+    has_level,
+    require_level,
+)
 from shared.derived.problems import problem
 from shared.derived.states import OperationEvent
 from shared.errors import ChecksumMismatch, Conflict, InUse, NameTaken, StateConflict
@@ -26,6 +35,8 @@ from shared.model import (
     StepState,
     Vm,
 )
+from shared.parts.image_catalog import CatalogEntry
+from shared.records.identity import Share
 from shared.records.images import Image, ImageFormat, ImageState
 
 IMPORT = "image.import"
@@ -39,6 +50,8 @@ IMAGES_MAX = 10_000
 DEADLINE = timedelta(days=1)
 # A refused deletion names at most this many VMs that need the image.
 NAMED_MAX = 3
+# Leaves space for a suffix such as ".20260131-2" in a name of 63 characters.
+_STEM_MAX = 48
 
 
 class RegisterImage(Struct, frozen=True, kw_only=True, tag="register_image"):
@@ -54,15 +67,22 @@ class RegisterImage(Struct, frozen=True, kw_only=True, tag="register_image"):
     source: str
     importer: str
     sha256: str
+    catalog: CatalogEntry | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, IMAGES_LEVEL, "an image")
+        if self.catalog is not None:
+            require_level(transaction, TOPOLOGY_LEVEL, "the image catalog")
         existing = transaction.by_name(Image, self.name, self.tenant)
         if existing is not None and (
             existing.state is not ImageState.FAILED or has_content(existing)
         ):
-            raise NameTaken(f"the name {self.name!r} is taken by another image")
+            advice = f": to get a newer build, run novacron image update {self.name}"
+            raise NameTaken(
+                f"the name {self.name!r} is taken by another image"
+                f"{advice if self.catalog and existing.catalog else ''}"
+            )
         if existing is not None:
             _remove(transaction, existing, self.by)
         if transaction.count(Image) >= IMAGES_MAX:
@@ -77,10 +97,108 @@ class RegisterImage(Struct, frozen=True, kw_only=True, tag="register_image"):
             source=self.source,
             importer=self.importer,
             sha256=self.sha256,
+            catalog=self.catalog,
         )
         transaction.put(image)
         transaction.event("image.created", image.id, self.by, tenant=image.tenant, name=image.name)
         return _open(transaction, IMPORT if self.source else UPLOAD, image, self.by).id
+
+
+class UpdateImage(Struct, frozen=True, kw_only=True, tag="update_image"):
+    """Starts importing the latest build of an image as ``id``. Returns the id of the operation.
+
+    Raises NotFound, StateConflict, and what RegisterImage raises.
+    """
+
+    id: str
+    image_id: str
+    catalog: CatalogEntry
+    importer: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        current = transaction.resource(Image, self.image_id)
+        if current.superseded:
+            raise StateConflict(
+                f"{current.name!r} is an old build: update the image that has replaced it"
+            )
+        if current.state in UNREADY or _next_build(transaction, current) is not None:
+            raise StateConflict(
+                f"{current.name!r} is already being imported or updated: see novacron op ls"
+            )
+        operation_id = RegisterImage(
+            id=self.id,
+            name=_next_build_name(current),
+            tenant=current.tenant,
+            source=self.catalog.url,
+            importer=self.importer,
+            sha256="",
+            catalog=self.catalog,
+            by=self.by,
+        ).decide(transaction)
+        # Until it has content, the new build holds the checksum that needs no download.
+        checksum = current.checksum if current.state is ImageState.READY else ""
+        build = transaction.resource(Image, self.id)
+        transaction.put(replace(build, replaces=current.id, checksum=checksum))
+        _copy_share(transaction, current, build)
+        return operation_id
+
+
+class SkipUpdate(Struct, frozen=True, kw_only=True, tag="skip_image_update"):
+    """Ends an update that found no newer build. Returns ``image_id``, that of the unneeded image.
+
+    Raises NotFound, StateConflict.
+    """
+
+    image_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        build = transaction.resource(Image, self.image_id)
+        if has_content(build):
+            raise StateConflict(f"{build.name!r} already has its content")
+        current = transaction.find(Image, build.replaces)
+        if current is not None and current.catalog != build.catalog:
+            transaction.put(replace(current, catalog=build.catalog, updated_at=transaction.now))
+        operation = _operation(transaction, build.id)
+        if operation is not None:
+            notes = ("the published checksum is unchanged, so nothing was downloaded",)
+            ended = replace(operation, steps=(), phase="", notes=notes)
+            end_operation(transaction, ended, OperationEvent.SUCCEEDED)
+        _remove(transaction, build, self.by)
+        return build.id
+
+
+def _next_build_name(image: Image) -> str:
+    return f"{image.name[:_STEM_MAX]}.updating"
+
+
+def _next_build(transaction: Transaction, image: Image) -> Image | None:
+    """Return the image that an update in progress imports."""
+    build = transaction.by_name(Image, _next_build_name(image), image.tenant)
+    return build if build is not None and build.replaces == image.id else None
+
+
+def _take_over_name(transaction: Transaction, build: Image, by: Author) -> Image:
+    """Rename the image that a build replaces; return the build with its name and settings."""
+    old = transaction.resource(Image, build.replaces)
+    dated = name = f"{old.name[:_STEM_MAX]}.{old.created_at:%Y%m%d}"
+    number = 1
+    while transaction.by_name(Image, name, old.tenant) is not None:
+        number += 1
+        name = f"{dated}-{number}"
+    transaction.put(replace(old, name=name, superseded=True, updated_at=transaction.now))
+    _copy_share(transaction, old, build)
+    transaction.event("image.updated", old.id, by, tenant=old.tenant, name=old.name, old_build=name)
+    return replace(build, name=old.name, protected=old.protected, replaces="")
+
+
+def _copy_share(transaction: Transaction, old: Image, build: Image) -> None:
+    share = transaction.find(Share, old.id)
+    if share is None:
+        forget_share(transaction, build.id)
+    else:
+        transaction.put(replace(share, id=build.id))
 
 
 class StoreContent(Struct, frozen=True, kw_only=True, tag="store_content"):
@@ -97,6 +215,7 @@ class StoreContent(Struct, frozen=True, kw_only=True, tag="store_content"):
     virtual_bytes: int
     sha256: str
     segments_sha256: str
+    checksum: str = ""
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -119,6 +238,7 @@ class StoreContent(Struct, frozen=True, kw_only=True, tag="store_content"):
                 virtual_bytes=self.virtual_bytes,
                 sha256=self.sha256,
                 segments_sha256=self.segments_sha256,
+                checksum=self.checksum or image.checksum,
                 replicas=(self.replica,),
                 fault=None,
             )
@@ -215,6 +335,8 @@ class ReleaseImage(Struct, frozen=True, kw_only=True):
         image = transaction.resource(Image, self.image_id)
         if image.state is not ImageState.IMPORTING or not has_content(image):
             raise StateConflict(f"{image.name!r} is {image.state.value}")
+        if image.replaces:
+            image = _take_over_name(transaction, image, self.by)
         transaction.put(replace(image, state=ImageState.READY, updated_at=transaction.now))
         transaction.event("image.ready", image.id, self.by, tenant=image.tenant, name=image.name)
         operation = _operation(transaction, image.id)
@@ -269,6 +391,8 @@ class DeleteImage(Struct, frozen=True, kw_only=True, tag="delete_image"):
         if users:
             raise InUse(f"{image.name!r} is used by disks or CD drives of {_named(image, users)}")
         transaction.audit("image.delete", image.id, self.by, image.tenant)
+        if (build := _next_build(transaction, image)) is not None:
+            _remove(transaction, build, self.by)
         _remove(transaction, image, self.by)
         return image.id
 
@@ -295,7 +419,10 @@ def has_content(image: Image) -> bool:
 
 
 def give_up(transaction: Transaction, image: Image, fault: Problem) -> None:
-    """Mark an image as failed, and end its open operation."""
+    """Mark an image as failed, and end its open operation.
+
+    A failed update or download from the catalog leaves no image: its operation has the reason.
+    """
     transaction.put(
         replace(
             image, state=ImageState.FAILED, importer="", fault=fault, updated_at=transaction.now
@@ -312,6 +439,8 @@ def give_up(transaction: Transaction, image: Image, fault: Problem) -> None:
     operation = _operation(transaction, image.id)
     if operation is not None:
         end_operation(transaction, operation, OperationEvent.FAILED, fault)
+    if image.replaces or (image.catalog is not None and not has_content(image)):
+        _remove(transaction, image, Author("leader"))
 
 
 def _remove(transaction: Transaction, image: Image, by: Author) -> None:

@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from datetime import timedelta
 
-from controlplane.commands.resources.images import FailImage, StoreContent
+from controlplane.commands.resources.images import FailImage, SkipUpdate, StoreContent
 from controlplane.commands.transaction import Author
 from controlplane.images.contents import ImageContents
 from controlplane.images.download import Source
@@ -20,8 +20,17 @@ from controlplane.images.intake import Content, Intake
 from controlplane.images.sources import ImageSources
 from controlplane.services.context import Execute
 from shared.derived.problems import problem, problem_of
-from shared.errors import Conflict, Disconnected, NotFound, NovacronError, SourceFailed, Unavailable
+from shared.errors import (
+    ChecksumMismatch,
+    Conflict,
+    Disconnected,
+    NotFound,
+    NovacronError,
+    SourceFailed,
+    Unavailable,
+)
 from shared.model import Problem
+from shared.parts.image_catalog import CatalogEntry
 from shared.records.images import Image
 from shared.runtime.clock import Clock
 
@@ -56,7 +65,10 @@ class ImageImports:
         self._report_progress = report_progress
         self._sources: dict[str, Source] = {}
         self._failures: dict[str, int] = {}
-        self._outcomes: dict[str, Content | Problem] = {}
+        # None: an update has found no newer build.
+        self._outcomes: dict[str, Content | Problem | None] = {}
+        self._checksums: dict[str, str] = {}
+        self._retried: set[str] = set()
 
     async def bring(self, image: Image) -> None:
         """Download an image and record its content, or the reason for a failure.
@@ -66,23 +78,26 @@ class ImageImports:
         """
         if image.id not in self._outcomes:
             self._outcomes[image.id] = await self._fetched(image)
-        outcome = self._outcomes[image.id]
+        outcome, checksum = self._outcomes[image.id], self._checksums.get(image.id, "")
         try:
-            await self._execute(_command(image, self._replica, outcome))
+            await self._execute(_command(image, self._replica, outcome, checksum))
         except (NotFound, Conflict) as late:
             log.info("the import of %s is no longer needed: %s", image.id, late)
         self.forget(image.id)
 
     def forget(self, image_id: str) -> None:
         self._published.forget(image_id)
-        for known in (self._sources, self._failures, self._outcomes):
+        self._retried.discard(image_id)
+        for known in (self._sources, self._failures, self._outcomes, self._checksums):
             known.pop(image_id, None)
 
-    async def _fetched(self, image: Image) -> Content | Problem:
+    async def _fetched(self, image: Image) -> Content | Problem | None:
         left = image.created_at + self._limit - self._clock.now()
         try:
             async with asyncio.timeout(left.total_seconds()):
-                return await self._fetch(image)
+                if image.catalog is not None:
+                    return await self._fetch_build(image, image.catalog)
+                return await self._fetch(image, image.sha256)
         except TimeoutError:
             return problem(
                 "deadline_exceeded", f"the image was not downloaded within {self._limit}"
@@ -102,7 +117,30 @@ class ImageImports:
                 "internal", f"the import failed unexpectedly: see the log of {self._replica}"
             )
 
-    async def _fetch(self, image: Image) -> Content:
+    async def _fetch_build(self, image: Image, entry: CatalogEntry) -> Content | None:
+        """Download an entry's latest build, unless the image to update is that build.
+
+        A publisher may replace its files between the two requests, so the first failure starts the
+        import again, with the checksum file.
+        """
+        try:
+            if image.id not in self._checksums:
+                self._checksums[image.id] = await self._published.checksum(entry)
+            checksum = self._checksums[image.id]
+            return None if checksum == image.checksum else await self._fetch(image, checksum)
+        except (ChecksumMismatch, SourceFailed) as error:
+            if image.id not in self._retried:
+                self.forget(image.id)
+                self._retried.add(image.id)
+                raise Disconnected(str(error)) from error
+            if isinstance(error, SourceFailed):
+                raise
+            raise ChecksumMismatch(
+                f"{entry.url} does not match its checksum in {entry.checksum_url}, also after a "
+                "retry: try again later, since the server may be in the middle of an update"
+            ) from error
+
+    async def _fetch(self, image: Image, checksum: str) -> Content:
         source = self._sources.get(image.id)
         if source is None:
             source = self._sources[image.id] = self._published.open(image)
@@ -110,7 +148,7 @@ class ImageImports:
         async with self._contents.intake(image.id, start) as intake:
             async with aclosing(source.pieces(start)) as pieces:
                 await intake.add(self._watched(image.id, source, intake, pieces))
-            return await intake.finish(image.sha256)
+            return await intake.finish(checksum)
 
     async def _watched(
         self, image_id: str, source: Source, intake: Intake, pieces: AsyncGenerator[bytes]
@@ -129,7 +167,12 @@ class ImageImports:
             yield piece
 
 
-def _command(image: Image, replica: str, outcome: Content | Problem) -> StoreContent | FailImage:
+def _command(
+    image: Image, replica: str, outcome: Content | Problem | None, checksum: str
+) -> StoreContent | FailImage | SkipUpdate:
+    by = Author(f"replica:{replica}")
+    if outcome is None:
+        return SkipUpdate(image_id=image.id, by=by)
     if isinstance(outcome, Problem):
         return FailImage(image_id=image.id, importer=replica, fault=outcome)
     return StoreContent(
@@ -140,5 +183,6 @@ def _command(image: Image, replica: str, outcome: Content | Problem) -> StoreCon
         virtual_bytes=outcome.virtual_bytes,
         sha256=outcome.sha256,
         segments_sha256=outcome.segments_sha256,
-        by=Author(f"replica:{replica}"),
+        checksum=checksum,
+        by=by,
     )

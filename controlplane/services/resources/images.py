@@ -1,4 +1,4 @@
-"""Serves images: create, import, upload, protect."""
+"""Serves images: create, import, update, upload, protect."""
 
 from __future__ import annotations
 
@@ -9,10 +9,12 @@ from controlplane.commands.resources.images import (
     ProtectImage,
     RegisterImage,
     StoreContent,
+    UpdateImage,
     has_content,
 )
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.operation_starts import check_capacity, start_operation
+from controlplane.services.resources.image_catalog import find_entry
 from controlplane.services.resources.named_resources import (
     ResourceKind,
     find_item,
@@ -25,7 +27,7 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import Versioned
-from shared.errors import StateConflict
+from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.records.images import Image, ImageState
 
 
@@ -37,6 +39,9 @@ async def make_image(context: Context, principal: Principal, new: NewImage) -> O
     raises.
     """
     check_name(new.name)
+    if new.catalog is not None and new.source is not None:
+        message = "cannot be combined with source: the catalog's entry has the URL"
+        raise ValidationFailed((FieldError("/catalog", "not_allowed", message),))
     check_capacity(context)
     image_id, source = context.new_id("image"), new.source
     command = RegisterImage(
@@ -46,6 +51,33 @@ async def make_image(context: Context, principal: Principal, new: NewImage) -> O
         source="" if source is None else context.sources.accept(image_id, source.url),
         importer="" if source is None else context.replica,
         sha256="" if source is None or source.sha256 is None else source.sha256,
+        by=principal.author,
+    )
+    if new.catalog is not None:
+        entry = find_entry(context, new.catalog)
+        command = replace(command, source=entry.url, importer=context.replica, catalog=entry)
+    return await start_operation(context, command)
+
+
+@needs(write_permission(Image))
+async def update_image(context: Context, principal: Principal, reference: str) -> OperationView:
+    """Import the latest build of an image, which takes over the name once it is ready.
+
+    Raises Forbidden, NotFound, StateConflict, ValidationFailed when the catalog's entry is gone,
+    StoreFull, and what committing raises.
+    """
+    image = find_item(context, principal, IMAGES, reference).record
+    if image.catalog is None:
+        raise StateConflict(
+            f"{image.name!r} was not imported from the catalog, so it has no newer build: import "
+            "one under another name (novacron image import NAME --from ENTRY)"
+        )
+    check_capacity(context)
+    command = UpdateImage(
+        id=context.new_id("image"),
+        image_id=image.id,
+        catalog=find_entry(context, image.catalog.name),
+        importer=context.replica,
         by=principal.author,
     )
     return await start_operation(context, command)

@@ -10,12 +10,14 @@ from controlplane.services.revisions import epoch_of, object_revision
 from controlplane.services.schemas.record_views import view_from
 from controlplane.state import ClusterState, Versioned
 from shared.model import Problem
+from shared.parts.image_catalog import CatalogEntry
 from shared.records.images import Image, ImageFormat, ImageState
 
 
 class ImageView(Struct, frozen=True, kw_only=True):
     """A disk image. ``received_bytes``: the part of an upload that has arrived at the responding
-    replica. ``vms``: the number of VMs with a disk created from the image.
+    replica. ``vms``: the number of VMs with a disk created from the image. ``catalog``: the entry
+    that it was imported from. ``superseded``: a newer build has taken over its name.
     """
 
     id: str
@@ -35,6 +37,8 @@ class ImageView(Struct, frozen=True, kw_only=True):
     vms: int
     protected: bool
     fault: Problem | None
+    catalog: CatalogEntry | None
+    superseded: bool
 
 
 class ImageList(Struct, frozen=True, kw_only=True):

@@ -307,10 +307,14 @@ class ImageSource(Struct, frozen=True, kw_only=True):
 
 
 class NewImage(Struct, frozen=True, kw_only=True):
-    """An image to create; without a ``source`` it waits for an upload of its content."""
+    """An image to create; without ``source`` or ``catalog`` it waits for an upload of its content.
+
+    ``catalog`` is the name of an entry of the image catalog.
+    """
 
     name: Name
     source: ImageSource | None = None
+    catalog: Reference | None = None
 
 
 class ImagePatch(Struct, frozen=True, kw_only=True):

@@ -19,6 +19,7 @@ from controlplane.commands.vm.vm_allocation import parts_of, unknown_network
 from controlplane.commands.vm.vm_patch import partial_hugepages, too_many_labels, uneven_sockets
 from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.spec.hardware import hardware_faults
+from controlplane.services.spec.image_cpu import cpu_level_faults
 from controlplane.services.spec.user_data import cloud_init_faults
 from controlplane.state import ClusterState
 from shared.errors import FieldError, ValidationFailed
@@ -56,7 +57,8 @@ def check_new_vm(state: ClusterState, tenant: str, new: NewVm) -> None:
 def new_vm_faults(state: ClusterState, tenant: str, new: NewVm) -> tuple[FieldError, ...]:
     """Return all faults of a new VM."""
     memory = partial_hugepages(new.spec) if new.spec.memory_mib >= MEMORY_MIB_MIN else ()
-    return (*part_faults(state, tenant, new), *_boot(new.spec), *memory)
+    cpu = cpu_level_faults(state, tenant, new.spec)
+    return (*part_faults(state, tenant, new), *_boot(new.spec), *memory, *cpu)
 
 
 def part_faults(state: ClusterState, tenant: str, new: NewVm) -> tuple[FieldError, ...]:

@@ -36,19 +36,24 @@ def copied_spec(vm: Vm, names: Collection[str], *, keep_addresses: bool = False)
         )
         for nic, port in zip(vm.spec.nics, ports, strict=True)
     )
-    cdroms = tuple(Cdrom(image=cdrom.image) for cdrom in vm.spec.cdroms)
-    return replace(vm.spec, disks=disks, nics=nics, cdroms=cdroms, power=Power.RUNNING)
+    return replace(vm.spec, disks=disks, nics=nics, power=Power.RUNNING)
 
 
 def without_deleted_references(state: ClusterState, tenant: str, spec: VmSpec) -> VmSpec:
     """Return the spec without CDs and SSH keys that are gone: a guest that has run needs none."""
-    cdroms = (
-        cdrom if cdrom.image is None or usable(state, Image, cdrom.image, tenant) else Cdrom()
-        for cdrom in spec.cdroms
-    )
+    cdroms = (_copied_cdrom(state, tenant, cdrom) for cdrom in spec.cdroms)
     keys = (key for key in spec.guest.ssh_keys if state.named(SshKey, key, tenant) is not None)
     guest = replace(spec.guest, ssh_keys=tuple(keys))
     return replace(spec, cdroms=tuple(cdroms), guest=guest)
+
+
+def _copied_cdrom(state: ClusterState, tenant: str, cdrom: Cdrom) -> Cdrom:
+    """Return a drive with the same build of its image, or else with the image of that name."""
+    pinned = usable(state, Image, cdrom.pinned, tenant) if cdrom.pinned else None
+    if pinned is not None and pinned.superseded:
+        return Cdrom(image=pinned.id)
+    is_usable = cdrom.image is not None and usable(state, Image, cdrom.image, tenant)
+    return Cdrom(image=cdrom.image) if is_usable else Cdrom()
 
 
 def exposed_nics(state: ClusterState, tenant: str, vm: Vm) -> Iterator[FieldError]:

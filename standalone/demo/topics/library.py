@@ -5,11 +5,11 @@ from __future__ import annotations
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from shared.text.units import MIB
 from standalone.demo.builder import HISTORY_DAYS, Builder, Step
 from standalone.simulated_node import SHARED_POOL
 
-IMAGES = ("debian-13", "ubuntu-2404", "rocky-10")
+# With their catalog entries, whose publishers are simulated.
+IMAGES = {"debian-13": "debian-13", "ubuntu-2404": "ubuntu-24.04", "rocky-10": "rocky-10"}
 # vCPUs, memory in GiB, and root disk in GiB.
 FLAVORS = {
     "micro": (1, 2, 10),
@@ -27,10 +27,8 @@ TEMPLATES = {
 
 
 async def _create(builder: Builder) -> None:
-    for name in IMAGES:
-        await builder.post("/images", name=name)
-        # Simulated guests never read their disks, so a small raw file will do.
-        await builder.request("PUT", f"/images/{name}/content", name.encode().ljust(MIB, b"\0"))
+    for name, entry in IMAGES.items():
+        await builder.post("/images", name=name, catalog=entry)
     await builder.finish_operations()
     for name, (vcpus, memory_gib, root_gib) in FLAVORS.items():
         await builder.post(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from shared.records import images
-from tests.worlds.samples.library import AT, PROBLEM
+from tests.worlds.samples.library import AT, CATALOG_ENTRY, PROBLEM
 
 IMAGES = (
     images.Image(
@@ -23,6 +23,10 @@ IMAGES = (
         replicas=("r1", "r2"),
         fault=PROBLEM,
         protected=True,
+        catalog=CATALOG_ENTRY,
+        checksum="22" * 64,
+        replaces="image-0",
+        superseded=True,
     ),
     images.ImageRequest(image="image-1", first=3),
     images.ImageHead(digests=b"digest"),

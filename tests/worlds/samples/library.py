@@ -28,6 +28,7 @@ from shared.parts.cluster_settings import (
     WebhookSettings,
 )
 from shared.parts.cpu_models import CpuSettings
+from shared.parts.image_catalog import CatalogEntry, CatalogMirror, CatalogSettings
 from shared.parts.node_faults import NodeFault, NodeFaultKind, ReportedFault
 from shared.parts.ovn import OvnNetwork, OvnService, OvnState
 from shared.parts.placement_policies import PlacementPolicy, SpareNodes
@@ -50,6 +51,13 @@ from shared.records import (
     templates,
     volumes,
     webhooks,
+)
+from shared.records.public_certificate import (
+    AcmeOrder,
+    AcmeState,
+    EncryptedKey,
+    IssuedCertificate,
+    PublicCertificate,
 )
 from shared.records.recommendations import Dismissal, Dismissals
 from shared.records.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
@@ -176,6 +184,31 @@ LIBRARY: tuple[Struct, ...] = (
         directory=Directory(urls=("ldaps://dc1",), base="dc=example", person="uid={},dc=example"),
         rules=(
             GroupRole(group="ops", tenant="tenant-1", role=identity.Role.OPERATOR, label="Ops"),
+        ),
+    ),
+    PublicCertificate(
+        issued=IssuedCertificate(
+            host="cloud.example.com",
+            chain=b"chain",
+            key=EncryptedKey("k1", b"certificate"),
+            names=("*.example.com",),
+            issuer="CN=Example CA",
+            fingerprint="5e1f",
+            not_before=AT,
+            not_after=AT,
+        ),
+        acme=AcmeState(
+            host="cloud.example.com",
+            directory="https://ca.test/directory",
+            ca="ca",
+            email="ops@example.com",
+            http_port=80,
+            account_key=EncryptedKey("k1", b"account"),
+            thumbprint="dGh1bWI",
+            order=AcmeOrder("https://ca.test/order/1", EncryptedKey("k1", b"order")),
+            due_at=AT,
+            failures=1,
+            error="timed out",
         ),
     ),
     Dismissals(
@@ -446,6 +479,15 @@ NODE_FIELDS: dict[str, Any] = {
     "ovn_behind_since": AT,
 }
 
+CATALOG_ENTRY = CatalogEntry(
+    name="base",
+    description="Base image",
+    url="http://images.invalid/base.qcow2",
+    checksum_url="http://images.invalid/SHA256SUMS",
+    login="admin",
+    cpu_level="x86-64-v2",
+    internal=True,
+)
 CLUSTER = Cluster(
     id="cluster-1",
     cell="k3f9q2",
@@ -454,6 +496,9 @@ CLUSTER = Cluster(
     created_at=AT,
     restored=Restored(backup_at=AT, at=AT, recovering=False),
     cpu=CpuSettings(model="x86-64-v3"),
+    image_catalog=CatalogSettings(
+        mirror=CatalogMirror(url="http://mirror.invalid", internal=True), entries=(CATALOG_ENTRY,)
+    ),
     node_loss=node_power.NodeLossSettings(off_after_s=60),
     scheduler=PlacementLimits(
         cpu_overcommit=2.0,

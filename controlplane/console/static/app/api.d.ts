@@ -50,6 +50,11 @@ export interface Answers {
   "DELETE /images/{}": ImageView;
   "PATCH /images/{}": ImageView;
   "PUT /images/{}/content": OperationView;
+  "POST /images/{}/actions/update": OperationView;
+  "GET /image-catalog": ImageCatalogView;
+  "POST /image-catalog/entries": ImageCatalogView;
+  "DELETE /image-catalog/entries/{}": ImageCatalogView;
+  "PUT /image-catalog/mirror": ImageCatalogView;
   "GET /migrations": MigrationList;
   "GET /migrations/{}": MigrationView;
   "GET /operations": OperationList;
@@ -261,6 +266,10 @@ export interface Answers {
   "GET /selftests": SelftestList;
   "POST /selftests": OperationView | SelftestPlanView;
   "GET /selftests/{}": SelftestView;
+  "GET /cluster/certificate": CertificateView;
+  "PUT /cluster/certificate": CertificateView;
+  "DELETE /cluster/certificate": CertificateView;
+  "POST /cluster/certificate/actions/renew": CertificateView;
 }
 
 /** The bodies of requests, in the same way. */
@@ -283,6 +292,8 @@ export interface Bodies {
   "POST /nodes/{}/actions/drain": DrainOrderInput;
   "POST /images": NewImageInput;
   "PATCH /images/{}": ImagePatchInput;
+  "POST /image-catalog/entries": CatalogEntryInput;
+  "PUT /image-catalog/mirror": CatalogMirrorInput;
   "POST /volumes": NewVolumeInput;
   "PATCH /volumes/{}": VolumePatchInput;
   "POST /volumes/{}/actions/attach": AttachOrderInput;
@@ -360,6 +371,7 @@ export interface Bodies {
   "POST /service-accounts/{}/actions/trust": TrustOrderInput;
   "POST /service-accounts/{}/actions/untrust": TrustEndInput;
   "POST /selftests": NewSelftestInput;
+  "PUT /cluster/certificate": CertificateRequestInput;
 }
 
 /**
@@ -382,6 +394,26 @@ export interface Accuracy {
   off_percent: number;
   unchanged_off_percent: number;
   in_range_percent: number;
+}
+
+/** `ca` verifies a private directory. Replicas answer challenges on `http_port`. */
+export interface AcmeRequestInput {
+  agree_tos?: boolean;
+  directory?: string;
+  ca?: string;
+  email?: string;
+  http_port?: number;
+}
+
+/** `due_at` is the next renewal or retry, and null during one. `error` is the last one's. */
+export interface AcmeView {
+  directory: string;
+  ca: string;
+  email: string;
+  http_port: number;
+  due_at: string | null;
+  failures: number;
+  error: string;
 }
 
 /** A NIC that the VM's source does not describe, on a network here. */
@@ -897,6 +929,66 @@ export interface CaseView {
 }
 
 /**
+ * An image that can be imported by name. `url` always leads to its latest build. `login` is the
+ * user who gets a VM's SSH keys, and `cpu_level` the lowest CPU level that the image boots on.
+ * `internal`: the servers of both URLs may use http and private addresses.
+ */
+export interface CatalogEntry {
+  name: string;
+  description: string;
+  url: string;
+  checksum_url: string;
+  login: string;
+  cpu_level: string;
+  internal: boolean;
+}
+
+/**
+ * An image that can be imported by name. `url` always leads to its latest build. `login` is the
+ * user who gets a VM's SSH keys, and `cpu_level` the lowest CPU level that the image boots on.
+ * `internal`: the servers of both URLs may use http and private addresses.
+ */
+export interface CatalogEntryInput {
+  name: string;
+  description?: string;
+  url: string;
+  checksum_url: string;
+  login?: string;
+  cpu_level?: string;
+  internal?: boolean;
+}
+
+/** An entry with the URLs that an import would use. `custom`: an administrator added it. */
+export interface CatalogEntryView {
+  name: string;
+  description: string;
+  url: string;
+  checksum_url: string;
+  login: string;
+  cpu_level: string;
+  internal: boolean;
+  custom: boolean;
+}
+
+/**
+ * A server with the files of the built-in entries at `url`/HOST/PATH; null for none. `internal`:
+ * it may use http and a private address.
+ */
+export interface CatalogMirror {
+  url: string | null;
+  internal: boolean;
+}
+
+/**
+ * A server with the files of the built-in entries at `url`/HOST/PATH; null for none. `internal`:
+ * it may use http and a private address.
+ */
+export interface CatalogMirrorInput {
+  url?: string | null;
+  internal?: boolean;
+}
+
+/**
  * A CD drive with an image in it, by id or name, or empty. `pinned` is the image's id, which is
  * looked up when the image is inserted.
  */
@@ -912,6 +1004,20 @@ export interface Cdrom {
 export interface CdromInput {
   image?: string | null;
   pinned?: string | null;
+}
+
+/** Either `certificate` with its intermediates and `key`, both as PEM, or `acme`. */
+export interface CertificateRequestInput {
+  certificate?: string;
+  key?: string;
+  acme?: AcmeRequestInput | null;
+}
+
+/** `host` is the public URL's DNS name, if it has one. `issued` is what replicas serve. */
+export interface CertificateView {
+  host: string;
+  issued: IssuedCertificateView | null;
+  acme: AcmeView | null;
 }
 
 /**
@@ -1964,6 +2070,12 @@ export interface IdentityProviderView {
   rules: GroupRoleView[];
 }
 
+/** The images that can be imported by name. */
+export interface ImageCatalogView {
+  entries: CatalogEntryView[];
+  mirror: CatalogMirror;
+}
+
 /**
  * The format of the content; once recorded it is never detected again. ISO: a CD or DVD.
  * Releases before 0.5 do not know it, and took ISOs for RAW.
@@ -1992,7 +2104,8 @@ export type ImageState = "failed" | "importing" | "ready" | "unknown" | "waiting
 
 /**
  * A disk image. `received_bytes`: the part of an upload that has arrived at the responding
- * replica. `vms`: the number of VMs with a disk created from the image.
+ * replica. `vms`: the number of VMs with a disk created from the image. `catalog`: the entry
+ * that it was imported from. `superseded`: a newer build has taken over its name.
  */
 export interface ImageView {
   id: string;
@@ -2012,6 +2125,8 @@ export interface ImageView {
   vms: number;
   protected: boolean;
   fault: Problem | null;
+  catalog: CatalogEntry | null;
+  superseded: boolean;
 }
 
 /** The imported VM is powered off if it has not shut down after `shutdown_timeout_s`. */
@@ -2212,6 +2327,16 @@ export interface Issued {
   peers_ca: string;
   qemu_ca: string;
   expires_at: string;
+}
+
+/** `fingerprint` is SHA-256. `chain_length` includes the certificate itself. */
+export interface IssuedCertificateView {
+  names: string[];
+  issuer: string;
+  fingerprint: string;
+  chain_length: number;
+  not_before: string;
+  not_after: string;
 }
 
 /**
@@ -2827,10 +2952,14 @@ export interface NewFlavorInput {
   description?: string;
 }
 
-/** An image to create; without a `source` it waits for an upload of its content. */
+/**
+ * An image to create; without `source` or `catalog` it waits for an upload of its content.
+ * `catalog` is the name of an entry of the image catalog.
+ */
 export interface NewImageInput {
   name: string;
   source?: ImageSourceInput | null;
+  catalog?: string | null;
 }
 
 /**
@@ -3752,12 +3881,16 @@ export interface PlannedVm {
   price: MonthPriceView | null;
 }
 
-/** `shared`: the other nodes' pools of this name hold the same files. */
+/**
+ * `shared`: the other nodes' pools of this name hold the same files. `disks` are the physical
+ * disks below the pool, if known.
+ */
 export interface PoolFacts {
   name: string;
   capacity_gib: number;
   free_gib: number;
   shared: boolean;
+  disks: string[] | null;
 }
 
 /** The storage pools of one name: one if they are `shared`, else the sum of all nodes. */

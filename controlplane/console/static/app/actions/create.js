@@ -22,7 +22,7 @@ import { choices, labelsOf } from "../parts/form.js";
 import { networkChoices } from "../parts/networks.js";
 import { notifyFailure } from "../parts/notices.js";
 import { Dialog } from "../parts/overlay.js";
-import { Empty, Loading, ProblemBand } from "../parts/page.js";
+import { Loading, ProblemBand } from "../parts/page.js";
 import {
   allSources,
   firstForm,
@@ -38,6 +38,7 @@ import { COUNT_MAX, namesOf, orderOf, sourceOfVm } from "./create_order.js";
 import { CreatePlan } from "./create_plan.js";
 import { SECTION_POINTERS, Sections } from "./create_sections.js";
 import { usePlan } from "./plan.js";
+import { Catalog } from "./image_catalog.js";
 
 /** @import { VmOrderInput } from "../api" */
 /** @typedef {import("./create_order.js").Form} Form */
@@ -169,10 +170,10 @@ export function CreateDialog({ close, like }) {
 function NoSource({ close }) {
   const link = h(
     "a",
-    { class: "button primary", href: "/library?tab=image", onClick: close },
-    "Add an image",
+    { class: "button", href: "/library?tab=image", onClick: close },
+    "Add your own image",
   );
-  return h(Empty, { action: link }, "To create a VM, add an image or a template first.");
+  return h("div", null, h("p", null, "To create a VM, add an image or a template first."), h(Catalog, { isOpen: true }), link);
 }
 
 /**
@@ -212,6 +213,7 @@ function Basics({ form, source, vm, fault, names, change }) {
       onChange: (from) =>
         change({ ...suggestedName(form, from), from, size: "", keys: null, networks: null }),
     }),
+    h(Catalog, { key: "catalog", isOpen: false }),
     h(SelectField, {
       key: "size",
       label: "Size",
@@ -266,7 +268,7 @@ function Basics({ form, source, vm, fault, names, change }) {
 
 /** @param {{value: string, vm: Source | null, error: string, onChange: (from: string) => void}} props */
 function From({ value, vm, error, onChange }) {
-  const images = tables.image.all().filter((each) => each.state === "ready");
+  const images = tables.image.all().filter((each) => each.state === "ready" && !each.superseded);
   /** @type {[string, string, {name: string, description?: string}[]][]} */
   const groups = [
     ["vm", "Existing VM", vm ? [vm] : []],

@@ -98,7 +98,7 @@ function busiestNetwork() {
 
 /** Return all that VMs can be made from. */
 export function allSources() {
-  const images = tables.image.all().filter((each) => each.state === "ready");
+  const images = tables.image.all().filter((each) => each.state === "ready" && !each.superseded);
   return [
     ...tables.template.all().map((each) => `template:${each.name}`),
     ...images.map((each) => `${each.format === "iso" ? "cd" : "image"}:${each.name}`),

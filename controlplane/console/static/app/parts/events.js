@@ -204,6 +204,7 @@ const OTHERS = {
     `will receive ${data.since ? `its events since ${fullTime(data.since)}` : counted(data.events, "event")} again`,
   "webhook.secret_rotated": () => "has a new secret",
   "event_sink.replayed": (data) => `will receive history since ${fullTime(data.since)} again`,
+  "image.updated": () => "was replaced by a newer build",
   "image.ready": () => "is ready",
   "image.failed": (data) => `could not be imported${because(data.reason)}`,
   "alert_route.failing": (data) => `cannot deliver its messages${because(data.why)}`,

@@ -1,9 +1,11 @@
-/** Images: drop a file, or import from an address. */
+/** Images: drop a file, or import from the catalog or a URL. */
 
 import { h, useRef, useState } from "../../../vendor/ui.js";
+import { Catalog, updateItems } from "../../actions/image_catalog.js";
 import { send } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { forbidden } from "../../core/session.js";
+import { table } from "../../core/store.js";
 import { imageName, upload, uploads } from "../../core/uploads.js";
 import { Badge } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
@@ -29,8 +31,8 @@ export const IMAGE = {
   id: "image",
   title: "Images",
   noun: "image",
-  about: "An image is a base disk or an installation ISO for VMs. Drop a file above to upload one.",
-  above: DropPlace,
+  about: "An image is a base disk or an installation ISO for VMs. Import one from the catalog, or drop a file above.",
+  above: Sources,
   columns: [
     NAME,
     {
@@ -69,7 +71,7 @@ export const IMAGE = {
   ],
   lost: () =>
     "VMs created from this image keep running: nodes retain the data that their disks need.",
-  more: (row) => [protection("image", row)],
+  more: (row) => [...updateItems(row), protection("image", row)],
   make: importImage,
 };
 
@@ -77,6 +79,9 @@ export const IMAGE = {
 function ImageState(row) {
   const sending = uploads.value.get(row.name);
   if (sending && row.state === "waiting") return h(Sending, { sending });
+  if (row.superseded && row.state === "ready") {
+    return h(Badge, { look: "idle", icon: "dot" }, "Old build");
+  }
   const [look, icon, word] = STATES[row.state] ?? ["idle", "dot", row.state];
   const detail = row.fault?.detail ?? "";
   return h("span", { title: detail }, h(Badge, { look, icon }, word), detail && ` ${detail}`);
@@ -111,6 +116,12 @@ function importImage() {
     send: ({ name, url, sha256 }, key) =>
       send("POST", "/images", { name, source: { url, sha256: sha256 || null } }, { key }),
   });
+}
+
+function Sources() {
+  const images = table("image");
+  const isOpen = images.state.value === "ready" && images.all().length === 0;
+  return [h(Catalog, { isOpen }), h(DropPlace, {})];
 }
 
 /** Takes files that are dropped or chosen. */

@@ -135,8 +135,9 @@ function Addresses({ vm }) {
 /** Return the command that logs in; empty if the user is not known. @param {VmView} vm */
 function loginOf(vm) {
   const image = vm.spec.disks.find((disk) => disk.source)?.source?.image;
-  const name = (image && table("image").find(image)?.name) ?? image ?? "";
-  const user = USERS.find(([start]) => name.toLowerCase().startsWith(start))?.[1];
+  const found = image ? table("image").find(image) : undefined;
+  const name = found?.name ?? image ?? "";
+  const user = found?.catalog?.login || USERS.find(([start]) => name.toLowerCase().startsWith(start))?.[1];
   const [address] = vm.status.addresses;
   return user && address ? `ssh ${user}@${address}` : "";
 }
