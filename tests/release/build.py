@@ -68,7 +68,7 @@ def build(
     return tuple(archives)
 
 
-def build_whole(dist: Path) -> Path:
+def build_whole(dist: Path, source: Path = REPOSITORY) -> Path:
     """Build the wheel of the whole project in ``dist`` and return it."""
     dist.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as scratch:
@@ -76,36 +76,36 @@ def build_whole(dist: Path) -> Path:
         tree = Path(scratch) / "novacron"
         tree.mkdir()
         for name in ("pyproject.toml", "README.md"):
-            shutil.copy(REPOSITORY / name, tree / name)
+            shutil.copy(source / name, tree / name)
         for name in WHOLE:
             shutil.copytree(
-                REPOSITORY / name, tree / name, ignore=shutil.ignore_patterns("__pycache__")
+                source / name, tree / name, ignore=shutil.ignore_patterns("__pycache__")
             )
-        _pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(tree))
-    return dist / f"novacron-{VERSION}-py3-none-any.whl"
+        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(tree))
+    return dist / f"novacron-{version_of(source)}-py3-none-any.whl"
 
 
 def _build_wheels(projects: tuple[Path, ...], own: Path, tools: Path) -> None:
     """Build the wheel of each project; all have the same build system, installed here once."""
     needed = tomllib.loads((projects[0] / "pyproject.toml").read_text())["build-system"]["requires"]
-    _pip("install", "--target", str(tools), *needed)
+    pip("install", "--target", str(tools), *needed)
     words = ("wheel", "--no-build-isolation", "--no-deps", "--wheel-dir", str(own))
-    _pip(*words, *map(str, projects), PYTHONPATH=str(tools))
+    pip(*words, *map(str, projects), PYTHONPATH=str(tools))
 
 
 def _gather(part: Part, version: str, own: Path, root: Path, unit_dir: Path) -> None:
     """Put everything that a part is installed from under ``root``."""
     wheels = root / "wheels"
     requirement = f"{part.distribution}=={version}"
-    _pip("wheel", "--find-links", str(own), "--wheel-dir", str(wheels), requirement)
-    (root / "requirements.txt").write_text("".join(map(_pinned, sorted(wheels.iterdir()))))
+    pip("wheel", "--find-links", str(own), "--wheel-dir", str(wheels), requirement)
+    (root / "requirements.txt").write_text("".join(map(pinned, sorted(wheels.iterdir()))))
     units = root / "systemd"
     units.mkdir()
     for file in unit_dir.glob(f"{part.distribution}.*"):
         shutil.copy(file, units / file.name)
 
 
-def _pinned(wheel: Path) -> str:
+def pinned(wheel: Path) -> str:
     name, version, *_ = wheel.name.split("-")
     digest = hashlib.sha256(wheel.read_bytes()).hexdigest()
     return f"{name}=={version} --hash=sha256:{digest}\n"
@@ -128,7 +128,7 @@ def _nobodys(entry: tarfile.TarInfo) -> tarfile.TarInfo:
     return entry
 
 
-def _pip(*words: str, **environment: str) -> None:
+def pip(*words: str, **environment: str) -> None:
     subprocess.run(
         [sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check", *words],
         check=True,

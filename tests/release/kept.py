@@ -1,4 +1,4 @@
-"""Builds the archives of a tree once, and keeps them for the other tests that install them."""
+"""Builds the archives and the package of a tree once, for all tests that install them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.machine_cache import cached
-from tests.release import build, parts
+from tests.release import build, package, parts
 from tests.release.parts import REPOSITORY
 
 
@@ -19,6 +19,19 @@ def put_archives(dist: Path, source: Path = REPOSITORY) -> None:
     shutil.copytree(built, dist, dirs_exist_ok=True)
 
 
+def put_package(dist: Path, source: Path = REPOSITORY) -> Path:
+    """Put the Debian package of a tree into ``dist`` and return it."""
+
+    def fill(entry: Path) -> None:
+        put_archives(entry, source)
+        package.build_package(entry, source)
+
+    more = _files(source, ("standalone", "ansible", "packaging"))
+    built = cached("package", (*_recipe(source), Path(package.__file__), *more), fill)
+    dist.mkdir(exist_ok=True)
+    return Path(shutil.copy(next(built.glob("*.deb")), dist))
+
+
 def _ignore(line: str) -> None:
     pass
 
@@ -26,10 +39,14 @@ def _ignore(line: str) -> None:
 def _recipe(source: Path) -> Iterator[str | Path]:
     """Yield all that decides how the archives of a tree turn out."""
     yield from (sys.version, Path(build.__file__), Path(parts.__file__), source / "pyproject.toml")
-    packages = [source / part.name for part in parts.parts_of(source)]
-    for directory in (*packages, source / "shared", source / "systemd"):
+    packages = [part.name for part in parts.parts_of(source)]
+    yield from _files(source, (*packages, "shared", "systemd"))
+
+
+def _files(source: Path, directories: tuple[str, ...]) -> Iterator[str | Path]:
+    for directory in directories:
         # The console's manual is a link to docs/.
-        walk = os.walk(directory, followlinks=True)
+        walk = os.walk(source / directory, followlinks=True)
         for path in sorted(Path(folder, name) for folder, _, names in walk for name in names):
             if path.suffix != ".pyc":
                 yield from (str(path.relative_to(source)), path)

@@ -1,5 +1,5 @@
 ---
-# The version to install, and the directory with the archives from `./dev build`.
+# The version to install, and the directory with its release archives.
 novacron_version: 0.7.0
 novacron_archive_dir: "{{ inventory_dir }}/../../../dist"
 ansible_host: "{{ novacron_address }}"

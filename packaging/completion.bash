@@ -1,0 +1,1 @@
+eval "$(novacron completion bash 2>/dev/null)"

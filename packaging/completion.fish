@@ -1,0 +1,1 @@
+novacron completion fish 2>/dev/null | source
