@@ -1,4 +1,4 @@
-"""Builds the root file system of a machine: Debian with its kernel and the README's packages.
+"""Builds the root file system of a machine: Debian with its kernel and our dependencies.
 
 It has nothing of NovaCron. The packages that only the Ansible roles install are in apt's cache,
 because machines reach no mirror.
@@ -6,27 +6,25 @@ because machines reach no mirror.
 
 from __future__ import annotations
 
-import re
 import shutil
 import subprocess
 from pathlib import Path
 
+from tests.lab.containers.bootstrap import SUITES
 from tests.lab.containers.full_root import LOCK_PACKAGES
-from tests.lab.layout import REPOSITORY, LabError
+from tests.lab.layout import LabError
 from tests.machine_cache import cached
+from tests.release.package import DEPENDS, RECOMMENDS
 
-SUITES = {12: "bookworm", 13: "trixie"}
 # A slow mirror and a busy machine; the usual is four minutes.
 BUILD_LIMIT_S = 3_600.0
 
 _SYSTEM_PACKAGES = (
     *("systemd-sysv", "dbus", "udev", "kmod", "linux-image-amd64", "initramfs-tools", "zstd"),
     *("apparmor", "openssh-server", "sudo", "iproute2", "procps", "pciutils", "ca-certificates"),
-    *("nftables", "nfs-kernel-server", "e2fsprogs", "python3-apt", "python3-pip"),
+    *("nftables", "nfs-kernel-server", "e2fsprogs", "python3-apt"),
 )
-_ROLE_PACKAGES = (
-    *("openvswitch-switch", "ovn-host", "ovn-central", "etcd-client", "borgbackup", "ldap-utils"),
-)
+_ROLE_PACKAGES = ("openvswitch-switch", "ovn-host", "ovn-central", "etcd-client")
 _MASKED = (
     *("apt-daily.timer", "apt-daily-upgrade.timer", "dpkg-db-backup.timer", "man-db.timer"),
     *("logrotate.timer", "fstrim.timer", "e2scrub_all.timer", "e2scrub_reap.service"),
@@ -44,15 +42,12 @@ done
 mkdir tmp
 export TMPDIR="$PWD/tmp"
 """
-# Defines `inside`, which runs a command in ./root, where apt and pip reach the builder's mirrors.
+# Defines `inside`, which runs a command in ./root, where apt reaches the builder's mirrors.
 ENTER_ROOT = """\
 mount -t proc proc root/proc
 cp --remove-destination /etc/resolv.conf /etc/hosts root/etc
-[ ! -e /etc/pip.conf ] || cp /etc/pip.conf root/etc
-cp /etc/ssl/certs/ca-certificates.crt root/etc/ssl/builder.crt
 inside() {
-    chroot root env -i PATH=/usr/sbin:/usr/bin DEBIAN_FRONTEND=noninteractive \\
-        PIP_CERT=/etc/ssl/builder.crt "$@"
+    chroot root env -i PATH=/usr/sbin:/usr/bin DEBIAN_FRONTEND=noninteractive "$@"
 }
 """
 _BUILD = """\
@@ -67,7 +62,7 @@ printf '#!/bin/sh\\nexit 101\\n' >root/usr/sbin/policy-rc.d
 chmod 755 root/usr/sbin/policy-rc.d
 inside apt-get update
 # With the recommended packages, as users get them, except for sound and video.
-inside apt-get install --yes --install-recommends {readme} \\
+inside apt-get install --yes --install-recommends {dependencies} swtpm swtpm-tools \\
     qemu-system-gui- gstreamer1.0-libav- gstreamer1.0-plugins-good-
 inside apt-get clean
 inside apt-get install --yes --download-only --install-recommends {roles}
@@ -86,18 +81,16 @@ def ensure_debian(release: int) -> Path:
         suite=SUITES[release],
         system=",".join(_SYSTEM_PACKAGES),
         enter=ENTER_ROOT,
-        readme=" ".join(readme_packages()),
+        dependencies=" ".join((*DEPENDS, *RECOMMENDS)),
         roles=" ".join((*_ROLE_PACKAGES, *(LOCK_PACKAGES if release >= 13 else ()))),
         masked=" ".join(_MASKED),
     )
     return cached("machine-root", [script], lambda entry: run_confined(script, entry))
 
 
-def readme_packages() -> list[str]:
-    """Return the packages that the README installs on one machine."""
-    text = (REPOSITORY / "README.md").read_text().replace("\\\n", "")
-    (packages,) = re.findall(r"^sudo apt install (.+)$", text, re.MULTILINE)
-    return list(packages.split())
+def suite_of(debian: Path) -> str:
+    """Return the release of a directory from ``ensure_debian``, such as bookworm."""
+    return SUITES[int((debian / "root/etc/debian_version").read_text().split(".")[0])]
 
 
 def run_confined(script: str, directory: Path) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 
 from controlplane.cli.answers.vm import VmView
 from tests.contract.agent_guest import AGENT_CMDLINE
+from tests.lab.containers.full_node import FullNode
 from tests.lab.guests.guest_image import INITRD_NAME, KERNEL_NAME, QUICK_BOOT
 from tests.lab.guests.numbered_blocks import require_all
 from tests.lab.layout import LabError
@@ -46,7 +47,7 @@ def tiny_guest(switches: str = "") -> str:
 class Guest:
     """The guest of ``vm``, while it runs on ``machine``."""
 
-    def __init__(self, machine: Machine, vm: VmView) -> None:
+    def __init__(self, machine: Machine | FullNode, vm: VmView) -> None:
         self.machine = machine
         self.vm = vm
         # The disk after these has the cloud-init data.

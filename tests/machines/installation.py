@@ -7,7 +7,6 @@ or dependencies change; `sources.py` copies changed Python modules to running ma
 
 from __future__ import annotations
 
-import shutil
 import time
 import tomllib
 from collections.abc import Iterator
@@ -16,14 +15,14 @@ from pathlib import Path
 from shared.version import VERSION
 from tests.contract import agent_guest
 from tests.lab.commands import run
+from tests.lab.containers.builder import build_archives, build_package
 from tests.lab.containers.full_node import FullNode
-from tests.lab.containers.full_root import build_archives_in
 from tests.lab.containers.site import Site
 from tests.lab.guests import guest_image
 from tests.lab.layout import REPOSITORY
 from tests.lab.remote_shell import make_key
 from tests.machine_cache import cached
-from tests.machines.debian_root import ENTER_ROOT, run_confined
+from tests.machines.debian_root import ENTER_ROOT, run_confined, suite_of
 from tests.machines.emulator import (
     CONTROL,
     GATEWAY,
@@ -35,7 +34,6 @@ from tests.machines.emulator import (
 )
 from tests.machines.slot import Slot
 from tests.machines.sources import copy_sources
-from tests.release.build import WHOLE
 
 # All else has the roles' defaults.
 SETTINGS: dict[str, object] = {
@@ -60,9 +58,7 @@ mkdir root work
 mount -t overlay overlay -o lowerdir={debian}/root,upperdir=upper,workdir=work root
 """
 _README_STEPS = """\
-inside systemctl enable etcd
-inside python3 -m venv /opt/novacron/venv
-inside sh -c "cd /usr/src/novacron && /opt/novacron/venv/bin/pip install '.[node]'"
+inside sh -c "cd /srv/package && apt install --yes ./novacron_*.deb"
 umount root/proc
 """
 _PACK = """\
@@ -84,13 +80,14 @@ def ensure_cluster_disks(debian: Path) -> Path:
 
 def ensure_single_disk(debian: Path) -> Path:
     """Return a directory with the raw disk of ``SINGLE``, and the SSH key."""
-    return cached("machine-single", _recipe(debian), lambda entry: _install_single(debian, entry))
+    recipe = (*_recipe(debian), *_files(REPOSITORY / "packaging"))
+    return cached("machine-single", recipe, lambda entry: _install_single(debian, entry))
 
 
 def ensure_archives(debian: Path) -> Path:
     """Return the archives for this Debian's Python; their modules may be older than the tree's."""
     recipe = (str(debian), *_packaging())
-    return cached("machine-dist", recipe, lambda dist: build_archives_in(debian / "root", dist))
+    return cached("machine-dist", recipe, lambda dist: build_archives(suite_of(debian), dist))
 
 
 def container(machine: Machine) -> FullNode:
@@ -153,11 +150,7 @@ def _install_single(debian: Path, entry: Path) -> None:
     upper = entry / "upper"
     _write(upper / "root" / ".ssh" / "authorized_keys", make_key(entry / "key"))
     _write(upper / "etc/hostname", SINGLE.name)
-    clone = upper / "usr/src/novacron"
-    for name in WHOLE:
-        shutil.copytree(REPOSITORY / name, clone / name, ignore=shutil.ignore_patterns("*.pyc"))
-    for name in ("pyproject.toml", "README.md"):
-        shutil.copy(REPOSITORY / name, clone)
+    build_package(suite_of(debian), upper / "srv/package")
     _pack(SINGLE, debian, entry, ENTER_ROOT + _README_STEPS)
 
 

@@ -13,8 +13,8 @@ from tests.lab.layout import REPOSITORY
 from tests.machines.emulator import Machine
 from tests.release.build import WHOLE
 
-# The environments of the playbook, and the README's.
-_FIND_ENVIRONMENTS = "ls -d /opt/novacron/*/*/environment/lib/*/* /opt/novacron/venv/lib/*/*"
+# The environments of the playbook, and the package's.
+_FIND_ENVIRONMENTS = "ls -d /opt/novacron/*/*/environment/lib/*/* /opt/novacron/*/up/lib/*/*"
 
 
 def copy_sources(machine: Machine) -> bool:

@@ -21,7 +21,7 @@ from tests.machines.sources import copy_sources
 
 pytestmark = pytest.mark.machines
 
-NOVACRON = f"NOVACRON_TIMEOUT_FACTOR={TIMEOUT_FACTOR} /opt/novacron/venv/bin/novacron"
+NOVACRON = f"NOVACRON_TIMEOUT_FACTOR={TIMEOUT_FACTOR} novacron"
 MIGRATION_PORT = 49_215
 
 

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Mapping
+from pathlib import Path
 from types import TracebackType
 
 from tests.lab import layout, machine, network, signals
@@ -24,12 +25,12 @@ COMMANDS = ("ip", "mmdebstrap", "ssh", "ssh-keygen", "systemd-nspawn", "unshare"
 
 
 class FullLab:
-    """``suites`` names the release of Debian of nodes that do not have this machine's."""
+    """``roots`` has the root file systems of nodes that do not get the default of `ensure_root`."""
 
     def __init__(
-        self, nodes: int, *, tunnels: bool = False, suites: Mapping[str, str] | None = None
+        self, nodes: int, *, tunnels: bool = False, roots: Mapping[str, Path] | None = None
     ) -> None:
-        self._suites = suites or {}
+        self._roots = roots or {}
         self.link = SupervisorLink()
         self.nodes = tuple(
             FullNode(name=f"n{i + 1}", address=layout.node_address(i), has_tunnels=tunnels)
@@ -46,7 +47,7 @@ class FullLab:
         missing = [command for command in COMMANDS if shutil.which(command) is None]
         if missing:
             raise LabError(f"missing: {', '.join(missing)}; `./dev test` installs what brings them")
-        roots = {node.name: ensure_root(self._suites.get(node.name, "")) for node in self.nodes}
+        roots = {node.name: self._roots.get(node.name) or ensure_root() for node in self.nodes}
         try:
             with signals.held():
                 machine.claim(self.link, lambda line: None)

@@ -15,7 +15,7 @@ from collections.abc import Mapping
 from http import HTTPStatus
 from pathlib import Path
 from types import TracebackType
-from typing import Any, cast
+from typing import Any
 
 import msgspec
 import psutil
@@ -39,13 +39,14 @@ REST_LIMIT_S = 180.0
 # What a VM of the lab boots.
 BOOT = f"--vcpus 1 --memory 192MiB --kernel {KERNEL_NAME} --initrd {INITRD_NAME}"
 # Of machines in containers: their cgroups are read-only, and there is no AppArmor.
+QEMU_SETTINGS: dict[str, object] = {
+    "cgroup_controllers": [],
+    "security_driver": "none",
+    "namespaces": [],
+    "stdio_handler": "file",
+}
 SETTINGS: dict[str, object] = {
-    "agent_qemu_settings": {
-        "cgroup_controllers": [],
-        "security_driver": "none",
-        "namespaces": [],
-        "stdio_handler": "file",
-    },
+    "agent_qemu_settings": QEMU_SETTINGS,
     "agent_labels": {"name": "{{ inventory_hostname }}"},
     "agent_pools": ["default", "shared"],
     "agent_shared_pools": ["shared"],
@@ -267,8 +268,7 @@ def guests_of(node: FullNode) -> str:
 
 def start_old_guest(node: FullNode) -> None:
     """Have a guest run on a machine that NovaCron is not on yet, as somebody has made it."""
-    settings = cast("dict[str, object]", SETTINGS["agent_qemu_settings"])
-    lines = "".join(f"{key} = {json.dumps(value)}\n" for key, value in settings.items())
+    lines = "".join(f"{key} = {json.dumps(value)}\n" for key, value in QEMU_SETTINGS.items())
     for place, text in (("/etc/libvirt/qemu.conf", lines), ("/root/old.xml", OLD_GUEST_XML)):
         node.run(f"echo {shlex.quote(text)} >>{place}")
     node.run("systemctl restart libvirtd && virsh define /root/old.xml")

@@ -21,8 +21,10 @@ _CONFIG = (
 )
 
 
-def make_boot_disk(path: Path, size_bytes: int = GIB) -> Path:
-    """Write a raw disk with the guest of a running lab whose plan has ``guest_agent``."""
+def make_boot_disk(
+    path: Path, size_bytes: int = GIB, artefacts: Path = STATE_DIR / "artefacts"
+) -> Path:
+    """Write a raw disk with the guest in ``artefacts``, by default a lab's with ``guest_agent``."""
     with path.open("wb") as disk:
         disk.truncate(size_bytes)
     run("mformat", "-i", str(path), "-T", FIRST_MIB * 2 * KIB, "-h", 16, "-s", 63, "::")
@@ -30,8 +32,8 @@ def make_boot_disk(path: Path, size_bytes: int = GIB) -> Path:
         scratch = Path(name)
         (scratch / "config").write_text(_CONFIG)
         for source, target in (
-            (STATE_DIR / "artefacts" / KERNEL_NAME, "kernel"),
-            (STATE_DIR / "artefacts" / INITRD_NAME, "initrd"),
+            (artefacts / KERNEL_NAME, "kernel"),
+            (artefacts / INITRD_NAME, "initrd"),
             (scratch / "config", "syslinux.cfg"),
         ):
             run("mcopy", "-i", str(path), str(source), f"::{target}")

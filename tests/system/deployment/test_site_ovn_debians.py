@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from tests.lab.containers.builder import build_archives
 from tests.lab.containers.full_lab import FullLab
 from tests.lab.containers.full_ovn import (
     create,
@@ -14,7 +15,7 @@ from tests.lab.containers.full_ovn import (
     losing_nothing,
     talk,
 )
-from tests.lab.containers.full_root import build_archives_in, ensure_root, own_suite
+from tests.lab.containers.full_root import ensure_root, own_suite
 from tests.lab.containers.site import REST_LIMIT_S, Site
 from tests.lab.guests.talking_guest import talking
 from tests.lab.link import wait_until
@@ -31,8 +32,9 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     dist = tmp_path_factory.mktemp("dist")
     put_archives(dist)
     for suite in set(SUITES.values()) - {own_suite()}:
-        build_archives_in(ensure_root(suite), dist)
-    with FullLab(2, tunnels=True, suites=SUITES) as lab:
+        build_archives(suite, dist)
+    roots = {name: ensure_root(suite) for name, suite in SUITES.items()}
+    with FullLab(2, tunnels=True, roots=roots) as lab:
         site = Site(lab.nodes, lab.nodes[:1], dist)
         site.add_replica(lab.nodes[1])
         describe_tunnels(site)

@@ -1,70 +1,50 @@
-"""Runs the commands of docs/tutorial.md on an empty machine, in their order."""
+"""Runs the commands of docs/tutorial.md on a fresh server, with a real Debian guest."""
 
 from __future__ import annotations
 
-import json
 import re
-import shlex
-import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from tests.lab.containers.full_lab import FullLab
-from tests.lab.containers.full_node import FullNode
-from tests.lab.containers.site import PLAYBOOK_LIMIT_S, SETTINGS
+from tests.lab.containers.builder import build_package
+from tests.lab.containers.fresh_server import (
+    USE_CATALOG_MIRROR,
+    as_user,
+    fresh_server,
+    publish_image,
+)
+from tests.lab.containers.full_root import own_suite
 from tests.lab.guests.debian_image import ensure_debian_image
-from tests.release.kept import put_archives
 from tests.source_tree import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-INVENTORY = "ansible/inventories/mine"
-# The machine reaches no package index. A reader waits for the guest, and accepts its host key.
+# The emulated guest boots twice, on a machine that may be busy.
+LIMIT_S = 2_400.0
+# A reader waits for the guest, and accepts its host key. Each command is printed with its time.
 PRELUDE = """\
-set -ex
-export LC_ALL=C.UTF-8 PIP_NO_INDEX=1 PIP_FIND_LINKS=/srv/clone/wheels
 ssh() {
-    until command ssh -n -o StrictHostKeyChecking=accept-new "$1" true; do sleep 5; done
+    until command ssh -n -o StrictHostKeyChecking=accept-new "$1" true; do sleep 5; done 2>/dev/null
     command ssh -n "$@"
 }
-cd /srv/clone
+PS4='[$SECONDS s] '
+set -x
 """
 
 
-def copy_clone(node: FullNode, directory: Path) -> None:
-    """Give the machine what a reader builds or downloads."""
-    clone = directory / "clone"
-    shutil.copytree(ROOT / "ansible", clone / "ansible")
-    (clone / "dist").mkdir()
-    put_archives(clone / "dist")
-    shutil.copy(ensure_debian_image(), clone / "debian-13-generic-amd64.qcow2")
-    download = ("pip", "download", "--quiet", "--dest", str(clone / "wheels"), "ansible-core")
-    subprocess.run((sys.executable, "-m", *download), check=True)
-    with (clone / "ansible/inventories/one/group_vars/all.yml").open("a") as variables:
-        variables.write(f"agent_qemu_settings: {json.dumps(SETTINGS['agent_qemu_settings'])}\n")
-    node.copy(Path(shutil.make_archive(str(clone), "tar", clone)), Path("/srv/clone.tar"))
-    node.run("mkdir /srv/clone && tar -xf /srv/clone.tar -C /srv/clone")
-
-
-def tutorial_script(address: str) -> str:
+def tutorial_script() -> str:
     page = (ROOT / "docs/tutorial.md").read_text()
-    script = "".join(
-        f"echo {shlex.quote(block)} >{INVENTORY}/hosts.yml\n" if language == "yaml" else block
-        for language, block in re.findall(r"```(\w*)\n(.*?)```", page, re.DOTALL)
-    )
+    script = "".join(re.findall(r"```\w*\n(.*?)```", page, re.DOTALL))
+    before, command, after = script.partition("novacron image import")
     backup = "$(novacron backup ls --vm web-1 | awk 'NR == 2 {print $1}')"
-    script = script.replace("./dev build\n", "").replace("BACKUP", backup)
-    return PRELUDE + script.replace("192.0.2.11", address)
+    return PRELUDE + before + USE_CATALOG_MIRROR + command + after.replace("BACKUP", backup)
 
 
 def test_tutorial_restores_the_deleted_file(tmp_path: Path) -> None:
-    with FullLab(1) as lab:
-        (node,) = lab.nodes
-        copy_clone(node, tmp_path)
-        script = shlex.quote(tutorial_script(node.address))
-        output = node.run(f"set -o pipefail; bash -c {script} 2>&1 | tee log", 2 * PLAYBOOK_LIMIT_S)
+    package = build_package(own_suite(), tmp_path / "dist")
+    with fresh_server(own_suite(), package) as server:
+        publish_image(server, ensure_debian_image())
+        output = server.run(as_user(f"({tutorial_script()}) 2>&1 | tee log"), LIMIT_S)
     print(output)
     assert output.splitlines()[-1] == "important data"
