@@ -17,6 +17,7 @@ import msgspec
 from cryptography import x509
 from msgspec import Struct
 
+from agent.relay.settings import QEMU_SOCKETS_DIR
 from controlplane.cell_files import ENCRYPTION_KEYS, CellFiles
 from shared.runtime import durable_files
 from shared.runtime.clock import SystemClock
@@ -84,12 +85,16 @@ def make_cell(layout: Layout, record: Record, before: Record | None) -> None:
         f"members/{record.name}/etcd",
     ]
     moved = before is not None and before.address != record.address
-    files.reissue([stem for stem in stems if moved or _ends_soon(layout.pki_dir / f"{stem}.crt")])
+    files.reissue([stem for stem in stems if moved or expires_soon(layout.pki_dir / f"{stem}.crt")])
     files.add_replica(record.name, record.address)
     files.add_member(record.name, record.address)
     _hand_over(layout, record.name)
     _configure(layout.replica_config, _replica_config(layout, record), _group(REPLICA_USER, layout))
     _configure(layout.agent_config, _agent_config(layout, record), _group(AGENT_USER, layout))
+    write_record(layout, record)
+
+
+def write_record(layout: Layout, record: Record) -> None:
     durable_files.replace(layout.record_file, msgspec.json.encode(record), 0o644)
 
 
@@ -125,6 +130,10 @@ def _make_directories(layout: Layout) -> None:
         QEMU_TLS_DIR.mkdir(parents=True)
         shutil.chown(QEMU_TLS_DIR, AGENT_USER, QEMU_GROUP)
         QEMU_TLS_DIR.chmod(0o2750)
+    if layout.is_system:
+        QEMU_SOCKETS_DIR.mkdir(exist_ok=True)
+        shutil.chown(QEMU_SOCKETS_DIR, AGENT_USER, QEMU_GROUP)
+        QEMU_SOCKETS_DIR.chmod(0o710)
 
 
 def _hand_over(layout: Layout, name: str) -> None:
@@ -252,7 +261,7 @@ def _group(user: str, layout: Layout) -> str:
     return user if layout.is_system else ""
 
 
-def _ends_soon(path: Path) -> bool:
+def expires_soon(path: Path) -> bool:
     if not path.exists():
         return False
     certificate = x509.load_pem_x509_certificate(path.read_bytes())

@@ -1,4 +1,4 @@
-"""Joins this machine to its own cluster as a node, with a join token like any other node."""
+"""Joins this machine's agent and vault to its cluster, with join tokens like any others."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from shared.runtime.clock import SystemClock
 from shared.runtime.config import load_config
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from standalone.cell import Record
-from standalone.layout import AGENT_USER, Layout
-from standalone.parts import ENVIRONMENT, agent_command
-from standalone.programs import as_user
+from standalone.layout import Layout
+from standalone.parts import agent
+from standalone.programs import Program, as_user
 
 JOIN_LIMIT_S = 60.0 * TIMEOUT_FACTOR
 
@@ -33,15 +33,20 @@ def admit(layout: Layout, record: Record, client: Client, python: Path) -> None:
             path_of("admissions", record.name, "actions", "revoke"),
             {"reason": "novacron up joins the node again"},
         )
-    token = client.post(path_of("join-tokens"), {"nodes": [record.name]}).decode(NewJoinTokenView)
+    join(agent(layout, python), record, client, {"nodes": [record.name]})
+
+
+def join(program: Program, record: Record, client: Client, scope: dict[str, object]) -> None:
+    """Run a program's `join` with a new token for ``scope``. Raises CliError."""
+    token = client.post(path_of("join-tokens"), scope).decode(NewJoinTokenView)
     joined = subprocess.run(
         (
-            *as_user(AGENT_USER if layout.is_system else ""),
-            *agent_command(layout, python),
+            *as_user(program.user),
+            *program.command,
             *("join", "--token-file", "-", "--endpoint", record.url),
         ),
         input=token.token,
-        env=ENVIRONMENT,
+        env=program.environment,
         cwd="/",
         capture_output=True,
         text=True,
@@ -49,7 +54,7 @@ def admit(layout: Layout, record: Record, client: Client, python: Path) -> None:
         check=False,
     )
     if joined.returncode != 0:
-        raise CliError(f"this machine cannot join its own cluster: {joined.stderr.strip()}")
+        raise CliError(f"the {program.name} cannot join its cluster: {joined.stderr.strip()}")
 
 
 def _is_admitted(layout: Layout) -> bool:

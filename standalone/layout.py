@@ -14,9 +14,14 @@ from msgspec import Struct
 REPLICA_USER = "novacron"
 AGENT_USER = "novacron-agent"
 MEMBER_USER = "etcd"
+VAULT_USER = "novacron-vault"
 UNIT_DIR = Path("/etc/systemd/system")
 # In start order. The roles install the last two as well, and use Debian's own etcd unit.
 SERVICES = ("novacron-etcd", "novacron-controlplane", "novacron-agent")
+# Optional, unlike the others.
+VAULT_SERVICE = "novacron-vault"
+# The default of the role `vault`, which therefore can take over the targets in it.
+BACKUPS_DIR = Path("/srv/backups")
 
 
 class Layout(Struct, frozen=True, kw_only=True):
@@ -61,6 +66,23 @@ class Layout(Struct, frozen=True, kw_only=True):
     def record_file(self) -> Path:
         """Return the path of the cluster's ``cell.Record``."""
         return self.data_dir / "up.json"
+
+    @property
+    def vault_config(self) -> Path:
+        return self.config_dir / "vault.toml"
+
+    @property
+    def vault_record(self) -> Path:
+        """Return the path of ``local_vault.Progress``; 0.6 would drop it from ``record_file``."""
+        return self.data_dir / "up-vault.json"
+
+    @property
+    def target_dir(self) -> Path:
+        return (BACKUPS_DIR if self.is_system else self.data_dir / "backups") / "local"
+
+    @property
+    def passphrase_file(self) -> Path:
+        return self.config_dir / "backup-passphrase"
 
 
 SYSTEM = Layout(

@@ -1,4 +1,4 @@
-"""Builds the command lines and environments of a cluster's programs: etcd, replica and agent."""
+"""Builds the command lines and environments of a cluster's programs."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from pathlib import Path
 
 from shared.runtime import timeouts
 from standalone.cell import KEYS, QUOTA_BYTES, Record
-from standalone.layout import AGENT_USER, MEMBER_USER, REPLICA_USER, Layout
+from standalone.layout import AGENT_USER, MEMBER_USER, REPLICA_USER, VAULT_USER, Layout
 from standalone.ports import LOOPBACK
 from standalone.programs import Program
 from standalone.requirements import SYSTEM_PATH
 
 # The port on which etcd members of a larger cluster reach each other.
 PEERS_PORT = 2380
-MEMBER, REPLICA, AGENT = "etcd", "controlplane", "agent"
+MEMBER, REPLICA, AGENT, VAULT = "etcd", "controlplane", "agent", "vault"
 ENVIRONMENT = {
     "PATH": SYSTEM_PATH,
     "LANG": "C.UTF-8",
@@ -76,14 +76,19 @@ def replica(layout: Layout, python: Path) -> Program:
 def agent(layout: Layout, python: Path) -> Program:
     return Program(
         name=AGENT,
-        command=agent_command(layout, python),
+        command=(str(python), "-P", "-m", "agent", "--config", str(layout.agent_config)),
         environment=ENVIRONMENT,
         user=AGENT_USER if layout.is_system else "",
     )
 
 
-def agent_command(layout: Layout, python: Path) -> tuple[str, ...]:
-    return (str(python), "-P", "-m", "agent", "--config", str(layout.agent_config))
+def vault(layout: Layout, python: Path) -> Program:
+    return Program(
+        name=VAULT,
+        command=(str(python), "-P", "-m", "vault", "--config", str(layout.vault_config)),
+        environment=ENVIRONMENT,
+        user=VAULT_USER if layout.is_system else "",
+    )
 
 
 def _credentials(layout: Layout) -> dict[str, str]:

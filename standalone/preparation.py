@@ -20,7 +20,7 @@ from shared.version import VERSION, release_of
 from standalone import requirements
 from standalone.cell import PortNumbers, Record, make_cell, read_record
 from standalone.cpu import cpu
-from standalone.layout import SERVICES, Layout, is_installed, unit_file
+from standalone.layout import SERVICES, VAULT_SERVICE, Layout, is_installed, unit_file
 from standalone.machine import node_name, own_address
 from standalone.ports import in_use
 
@@ -35,13 +35,14 @@ class CellOptions(Struct, frozen=True, kw_only=True):
 
     address: str = ""
     api_port: int = 0
+    vault: bool = False
 
 
 def prepare(layout: Layout, options: CellOptions, warn: Callable[[str], None]) -> Record:
     """Create or update the cluster's files. Raises CliError with all problems."""
     before = read_record(layout)
     _refuse_others(layout, before)
-    _refuse_newer(before)
+    refuse_newer(before)
     record = _new_record(before, options)
     findings = list(_examine(layout, record))
     report = "\n".join(lines(findings))
@@ -94,12 +95,12 @@ def _refuse_others(layout: Layout, before: Record | None) -> None:
         )
 
 
-def _refuse_newer(before: Record | None) -> None:
+def refuse_newer(before: Record | None) -> None:
     if before is not None and release_of(before.version) > release_of(VERSION):
         raise CliError(
             f"NovaCron {before.version} last ran this cluster, and this is {VERSION}: an older "
             "version cannot read all stored data",
-            f"python3 -m pip install 'novacron[node]>={before.version}'",
+            f"install {before.version} or newer; its `novacron up --rollback` undoes an upgrade",
         )
 
 
@@ -143,7 +144,7 @@ def _addresses() -> set[str]:
 
 def _make_users() -> None:
     """Create the system users that the programs run as."""
-    files = [str(UNITS / f"{service}.sysusers") for service in SERVICES]
+    files = [str(UNITS / f"{service}.sysusers") for service in (*SERVICES, VAULT_SERVICE)]
     try:
         subprocess.run(("systemd-sysusers", *files), check=True, capture_output=True, text=True)
     except subprocess.CalledProcessError as error:

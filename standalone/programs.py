@@ -117,14 +117,20 @@ class Programs:
 
     def end(self) -> None:
         """Stop all programs in reverse start order. Guests keep running."""
-        for _, process in reversed(self._running.values()):
-            process.terminate()
-            try:
-                process.wait(END_LIMIT_S)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
-        self._running.clear()
+        for name in reversed(list(self._running)):
+            self.stop(name)
+
+    def stop(self, name: str) -> None:
+        """Stop a program if it was started, and do not restart it."""
+        if name not in self._running:
+            return
+        _, process = self._running.pop(name)
+        process.terminate()
+        try:
+            process.wait(END_LIMIT_S)
+        except subprocess.TimeoutExpired:
+            process.kill()
+            process.wait()
 
     def _bound_log(self, name: str) -> None:
         path = self.log_file(name)

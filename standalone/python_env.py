@@ -19,7 +19,7 @@ from shared.version import VERSION
 
 PLACE = Path("/opt/novacron") / VERSION / "up"
 # Their first lines contain the path of their environment.
-SCRIPTS = ("novacron", "novacron-agent", "novacron-controlplane")
+SCRIPTS = ("novacron", "novacron-agent", "novacron-controlplane", "novacron-vault")
 
 
 def readable_environment() -> Path:
@@ -36,8 +36,7 @@ def own_environment() -> Path:
     if prefix == Path(sys.base_prefix) or not packages.is_relative_to(prefix):
         raise CliError(
             f"NovaCron is installed in {packages}, outside a virtual environment",
-            "install it in a virtual environment: python3 -m venv /opt/novacron/venv && "
-            "/opt/novacron/venv/bin/pip install 'novacron[node]'",
+            "use the Debian package (sudo apt install ./novacron_*.deb), or a virtual environment",
         )
     if not _is_open(Path(sys.base_prefix)):
         raise CliError(
@@ -46,7 +45,8 @@ def own_environment() -> Path:
             "/usr/bin/python3 -m venv DIRECTORY",
         )
     mark, version = PLACE / "copied-from", _digest()
-    if prefix != PLACE and not (mark.exists() and mark.read_text() == version):
+    is_current = mark.exists() and mark.read_text() == version
+    if prefix.resolve() != PLACE.resolve() and not is_current:
         _copy(prefix, mark.name, version)
     return PLACE
 

@@ -36,6 +36,7 @@ PACKAGES = {
 USEFUL_PACKAGES = {
     "dnsmasq-base": ("dnsmasq", "networks that assign addresses"),
     "ebtables": ("ebtables", "networks"),
+    "openssh-client": ("ssh", "imports"),
     "ovmf": ("/usr/share/OVMF/OVMF_CODE_4M.fd", "VMs that boot with UEFI"),
 }
 # Proxmox VE brings its own QEMU, and Debian's package replaces that.

@@ -17,10 +17,12 @@ from pathlib import Path
 from controlplane.cli.core.client import Client
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.terminal import Terminal
+from shared.errors import NovacronError
 from standalone import parts
 from standalone.cell import Record, read_record
 from standalone.joining import admit
 from standalone.layout import Layout, is_installed, layout_for
+from standalone.local_vault import LocalVault
 from standalone.ports import in_use
 from standalone.preparation import CellOptions, prepare, refuse_proxmox
 from standalone.programs import Programs
@@ -39,10 +41,8 @@ def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) ->
             "This machine's cluster runs as systemd services: systemctl status novacron-agent"
         )
         return
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # as nohup has it
-        signal.signal(signal.SIGHUP, signal.default_int_handler)
-    with _locked(layout) as is_locked:
+    interrupt_on_signals()
+    with locked(layout) as is_locked:
         if not is_locked:
             record = read_record(layout)
             where = "" if record is None else f": {record.url}"
@@ -53,6 +53,9 @@ def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) ->
         programs = Programs(layout.log_dir, terminal.tell)
         try:
             _start(layout, record, programs, Path(python), terminal)
+            with connected(layout, record, terminal) as client:
+                vault = LocalVault(layout, record, client, terminal.tell)
+                _start_vault(layout, vault, programs, Path(python), options)
             greet(layout, record, terminal, environ, Path(python))
             terminal.print(
                 f"Logs: {layout.log_dir}. Ctrl-C stops the control plane; VMs keep running."
@@ -87,8 +90,30 @@ def _start(
         programs.wait_until(parts.AGENT, lambda: is_connected(record), READY_LIMIT_S)
 
 
+def _start_vault(
+    layout: Layout, vault: LocalVault, programs: Programs, python: Path, options: CellOptions
+) -> None:
+    """Start the vault if possible; the cluster also runs without it."""
+    try:
+        if vault.prepare(python, is_requested=options.vault):
+            port = vault.port
+            programs.start(parts.vault(layout, python))
+            programs.wait_until(parts.VAULT, lambda: bool(in_use([port])), READY_LIMIT_S)
+            vault.ensure_target()
+    except (NovacronError, OSError) as error:
+        programs.stop(parts.VAULT)
+        vault.report_absence(error)
+
+
+def interrupt_on_signals() -> None:
+    """Treat SIGTERM and a closed terminal like Ctrl-C."""
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # as nohup has it
+        signal.signal(signal.SIGHUP, signal.default_int_handler)
+
+
 @contextlib.contextmanager
-def _locked(layout: Layout) -> Iterator[bool]:
+def locked(layout: Layout) -> Iterator[bool]:
     """Lock the cluster for the length of the block; yield False if another process runs it."""
     layout.run_dir.mkdir(parents=True, exist_ok=True)
     with (layout.run_dir / "up.lock").open("wb") as lock:

@@ -6,12 +6,16 @@ import contextlib
 import http.client
 import os
 import random
+import shutil
 import subprocess
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
+from msgspec.structs import replace
+
+from controlplane.cli.answers.backup import BackupTargetView
 from controlplane.cli.answers.node import NodeView
-from controlplane.cli.core.client import Client, path_of
+from controlplane.cli.core.client import Client, decode, path_of
 from controlplane.cli.core.context import ClientContext
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.login_link import browser_step
@@ -29,13 +33,17 @@ IN_SESSION = b"novacron_agent_session_connected 1.0"
 FIRST_STEPS = """\
 In another terminal:
   novacron vm ls
-To create a VM with SSH access from a cloud image (qcow2) of Debian or another distribution:
-  novacron image import debian-13 URL
+To create a VM with SSH access (`novacron image catalog` lists other distributions):
+  novacron image import debian-13
   novacron network create nat --nat --subnet 10.77.1.0/24
-  novacron ssh-key add me ~/.ssh/id_ed25519.pub
-  novacron vm create web-1 --vcpus 1 --memory 1GiB --image debian-13 --disk root=10 --nic nat \
---ssh-key me
-  ssh debian@ADDRESS    # `novacron vm ls` shows the address"""
+  novacron vm create web-1 --vcpus 1 --memory 1GiB --image debian-13 --nic nat \
+--ssh-key ~/.ssh/id_ed25519.pub
+  ssh debian@ADDRESS    # `vm create` prints this command"""
+FIRST_BACKUP = """\
+To back it up to {directory}:
+  novacron backup run web-1
+The backups' passphrase is in {passphrase}.
+Save a copy on another machine: backups cannot be read without it."""
 
 
 def greet(
@@ -48,6 +56,7 @@ def greet(
     """Log the user in, and print the cluster's addresses and the first steps."""
     with connected(layout, record, terminal) as client:
         node = client.get_as(NodeView, path_of("nodes", record.name))
+        targets = client.collect(path_of("backup-targets")).items
         in_browser = _in_browser(client)
     try:
         log_in(environ, _context(layout, record), python)
@@ -66,16 +75,23 @@ def greet(
             f"`novacron node adopt {record.name} --dry-run` shows how to adopt them"
         )
     terminal.print(FIRST_STEPS)
+    if any(decode(target, BackupTargetView).url == str(layout.target_dir) for target in targets):
+        terminal.print(
+            FIRST_BACKUP.format(directory=layout.target_dir, passphrase=layout.passphrase_file)
+        )
     terminal.print(in_browser)
     scripts = python.parent
-    if str(scripts) not in environ.get("PATH", "").split(os.pathsep):
+    path = environ.get("PATH", "")
+    if str(scripts) not in path.split(os.pathsep) and not shutil.which("novacron", path=path):
         terminal.print(f"The command is in {scripts}: export PATH={scripts}:$PATH")
 
 
 @contextlib.contextmanager
-def connected(layout: Layout, record: Record, terminal: Terminal) -> Iterator[Client]:
+def connected(
+    layout: Layout, record: Record, terminal: Terminal, tenant: str = ""
+) -> Iterator[Client]:
     """Yield a client that acts as the cluster's first administrator."""
-    with client_of(_context(layout, record), terminal) as client:
+    with client_of(replace(_context(layout, record), tenant=tenant), terminal) as client:
         yield client
 
 

@@ -1,7 +1,7 @@
 """A machine of the tests' own for `novacron up`: libvirt, network, files and users of its own.
 
 It is a private libvirtd (``libvirt_process``) whose namespaces have more that is their own: what is
-written to the machine's /etc, /var and /opt lies in memory over what is there.
+written to the machine's /etc, /var, /opt and /srv lies in memory over what is there.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _COVER = """
 set -e
 mkdir -p "$1/over"
 mount -t tmpfs tmpfs "$1/over"
-for directory in etc var opt; do
+for directory in etc var opt srv; do
     mkdir -p "$1/over/$directory" "$1/over/work-$directory"
     mount -t overlay overlay "/$directory" \
         -o "lowerdir=/$directory,upperdir=$1/over/$directory,workdir=$1/over/work-$directory"

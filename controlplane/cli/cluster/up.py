@@ -41,24 +41,36 @@ class Address(click.ParamType[str]):
     type=click.IntRange(1, 65535),
     help="Port of the API; later runs reuse it.  [default: 8443]",
 )
+@click.option("--vault", is_flag=True, help="Add this machine's vault and backup target again.")
 @click.option(
-    "--install", "how", flag_value="install", help="Install as systemd services (needs root)."
+    "--install",
+    is_flag=True,
+    help="Install as systemd services, or upgrade them to this version (needs root).",
 )
 @click.option(
-    "--uninstall", "how", flag_value="uninstall", help="Remove the services; VMs keep running."
+    "--rollback",
+    is_flag=True,
+    help="Return the services to the previous version, unless the upgrade is finalized.",
 )
+@click.option("--uninstall", is_flag=True, help="Remove the services; VMs keep running.")
 @pass_invocation
 def up(
-    invocation: Invocation, simulated: bool, address: str, api_port: int | None, how: str | None
+    invocation: Invocation, address: str, api_port: int | None, vault: bool, **modes: bool
 ) -> None:
     """Run a single-node cluster on this machine.
 
-    Logs you in and runs until Ctrl-C. The machine needs libvirt, QEMU and etcd; the command lists
-    missing packages. VMs keep running when the cluster stops, and the next `novacron up` manages
-    them again. Existing libvirt domains are not changed. For a sample cluster, use `novacron demo`.
+    Logs you in and runs until Ctrl-C. The machine needs libvirt, QEMU and etcd, and borg for
+    backups and imports; the command lists missing packages. VMs keep running when the cluster
+    stops, and the next `novacron up` manages them again. Existing libvirt domains are not changed.
+    For a sample cluster, use `novacron demo`.
     """
-    if simulated and (address or api_port is not None or how is not None):
-        raise click.UsageError("--simulated cannot be combined with other options")
+    chosen = [mode for mode, is_set in modes.items() if is_set]
+    for mode in ("simulated", "rollback"):
+        if modes[mode] and (address or api_port is not None or vault or len(chosen) > 1):
+            raise click.UsageError(f"--{mode} cannot be combined with other options")
+    if len(chosen) > 1:
+        raise click.UsageError("--install cannot be combined with --uninstall")
+    simulated = modes["simulated"]
     try:
         # Imported here: nodes of a larger cluster have this command, but not all packages it needs.
         if simulated:
@@ -66,24 +78,28 @@ def up(
             from standalone import simulated_up
         else:
             from standalone.preparation import CellOptions
-            from standalone.service import install, uninstall
+            from standalone.service import install, rollback, uninstall
             from standalone.up import run
     except ModuleNotFoundError as error:
         raise missing_extra(error, "simulated" if simulated else "node") from error
     if simulated:
         simulated_up.run(invocation.terminal, invocation.environ)
-    elif how == "uninstall":
+    elif modes["rollback"]:
+        rollback(invocation.terminal)
+    elif modes["uninstall"]:
         uninstall(invocation.terminal)
     else:
-        cell_options = CellOptions(address=address, api_port=api_port or 0)
-        start = install if how == "install" else run
+        cell_options = CellOptions(address=address, api_port=api_port or 0, vault=vault)
+        start = install if modes["install"] else run
         start(invocation.terminal, invocation.environ, cell_options)
 
 
 def missing_extra(error: ModuleNotFoundError, extra: str) -> CliError:
     return CliError(
         f"this installation cannot run a cluster: the Python module {error.name!r} is missing",
-        f"python3 -m pip install 'novacron[{extra}]'",
+        "install the Debian package: sudo apt install ./novacron_*.deb"
+        if extra == "node"
+        else f"python3 -m pip install 'novacron[{extra}]'",
     )
 
 

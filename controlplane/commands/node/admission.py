@@ -168,7 +168,9 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
         If its certificate is from release 0.5, OVN would take that for the node's.
         """
         vault = transaction.by_name(Vault, self.name)
-        if vault is not None and host_and_port(vault.address)[0].lower() != self.address.lower():
+        # The vault of `novacron up` is on the loopback of the only machine.
+        own = (self.address.lower(), "127.0.0.1")
+        if vault is not None and host_and_port(vault.address)[0].lower() not in own:
             raise Conflict(
                 f"the vault at {vault.address} has the name {self.name!r}: give this node a "
                 "different name"

@@ -47,6 +47,7 @@ def test_the_first_steps_end_with_a_link(
     layout.pki_dir.mkdir()
     (layout.pki_dir / "admin.token").write_text("nck_key-1_secret\n")
     api.on("GET", "nodes/tower", a_node(name="tower"))
+    api.on("GET", "backup-targets", {"items": [], "next_cursor": None, "revision": "1"})
     api.on("POST", "login-links", answer)
     ports = PortNumbers(api=urlsplit(api.url).port or 0)
     record = Record(name="tower", address="192.0.2.7", ports=ports)
@@ -57,4 +58,5 @@ def test_the_first_steps_end_with_a_link(
     greet(layout, record, terminal, environ, python)
 
     assert "novacron vm ls" in terminal.stdout
+    assert "backup run" not in terminal.stdout
     assert terminal.stdout.splitlines()[-1] == line

@@ -4,9 +4,15 @@
     path: "{{ vault_tls_dir }}/vault.pem"
   register: vault_identity
 
+# Such a vault has joined with the loopback's address, which other machines cannot reach.
+- name: Check whether `novacron up` has set up the vault
+  ansible.builtin.stat:
+    path: /var/lib/novacron/up-vault.json
+  register: vault_of_up
+
 - name: Join the cluster
   when:
-    - not vault_identity.stat.exists or vault_rejoin | bool
+    - not vault_identity.stat.exists or vault_rejoin | bool or vault_of_up.stat.exists
     - not ansible_check_mode
   block:
     # Runs on the machine with the initial admin token, so that this token is never copied.
@@ -40,3 +46,8 @@
         that: vault_joined.rc == 0
         fail_msg: "{{ vault_joined.stderr }}"
         quiet: true
+
+    - name: Take the vault over from `novacron up`
+      ansible.builtin.file:
+        path: /var/lib/novacron/up-vault.json
+        state: absent

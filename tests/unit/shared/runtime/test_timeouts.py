@@ -18,7 +18,7 @@ from controlplane.election import ElectionSettings
 from shared.errors import ConfigInvalid
 from shared.runtime.config import load_config
 from shared.runtime.timeouts import VARIABLE, read_factor
-from standalone.service import set_timeout_factor
+from standalone.systemd_units import set_timeout_factor
 from tests.source_tree import ROOT, files, imports_any
 
 # One limit of each program, with its value for the factor 3.

@@ -1,0 +1,119 @@
+"""Installs and removes the cluster's systemd units, and the links to the version that they run.
+
+A version is its Python environment, ``/opt/novacron/VERSION/up``, which also contains its units.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from pathlib import Path
+
+from controlplane.cli.core.errors import CliError
+from shared.runtime import durable_files, timeouts
+from standalone.layout import SERVICES, SYSTEM, VAULT_SERVICE, unit_file
+from standalone.python_env import PLACE
+
+MEMBER, REPLICA, AGENT = SERVICES
+# The units run the environments behind the links in here; the roles point them to their own.
+CURRENT = PLACE.parents[1] / "current"
+# Creates the directory for QEMU's sockets at each boot.
+TMPFILES = Path(f"/etc/tmpfiles.d/{AGENT}.conf")
+# As in the units.
+START_LIMIT_S = 300
+
+
+def place(service: str, environment: Path) -> None:
+    """Have a service run a version from its next start on, with that version's unit."""
+    units = package_of(environment) / "units"
+    durable_files.replace(unit_file(service), (units / f"{service}.service").read_bytes(), 0o644)
+    set_timeout_factor(unit_file(service), timeouts.TIMEOUT_FACTOR)
+    if service == AGENT:
+        _write(TMPFILES, (units / f"{service}.tmpfiles").read_text(encoding="utf-8"))
+    if service == VAULT_SERVICE:
+        _write(_vault_drop_in(), f"[Service]\nReadWritePaths=-{SYSTEM.target_dir.parent}\n")
+    if service != MEMBER:
+        set_link(link_of(service), Path(os.path.relpath(environment, CURRENT)))
+    systemctl("daemon-reload")
+    systemctl("enable", "--quiet", service)
+
+
+def remove(service: str) -> None:
+    """Stop a service and remove its unit; its data is kept."""
+    if not unit_file(service).exists():
+        return
+    systemctl("disable", "--quiet", "--now", service)
+    link_of(service).unlink(missing_ok=True)
+    set_timeout_factor(unit_file(service), 1)
+    if service == AGENT:
+        TMPFILES.unlink(missing_ok=True)
+    if service == VAULT_SERVICE:
+        _vault_drop_in().unlink(missing_ok=True)
+    unit_file(service).unlink()
+    systemctl("daemon-reload")
+
+
+def package_of(environment: Path) -> Path:
+    """Return this package's directory in an environment. Raises CliError."""
+    for package in environment.glob("lib/python*/site-packages/standalone"):
+        return package
+    raise CliError(f"NovaCron is not installed in {environment} any more")
+
+
+def link_of(service: str) -> Path:
+    return CURRENT / service.removeprefix("novacron-")
+
+
+def target_of(link: Path) -> Path | None:
+    """Return where a link points, without resolving links above it, such as a moved /opt."""
+    return Path(os.path.normpath(link.parent / link.readlink())) if link.is_symlink() else None
+
+
+def set_link(link: Path, target: Path) -> None:
+    """Create or replace a symbolic link atomically."""
+    link.parent.mkdir(parents=True, exist_ok=True)
+    link.parent.chmod(0o755)
+    draft = link.with_name(f".{link.name}.draft")
+    draft.unlink(missing_ok=True)
+    draft.symlink_to(target)
+    draft.replace(link)
+    durable_files.sync_directory(link.parent)
+
+
+def is_taken_over(service: str) -> bool:
+    """Return whether a service runs an environment that a playbook has installed."""
+    environment = target_of(link_of(service))
+    return environment is not None and environment.name != PLACE.name
+
+
+def set_timeout_factor(unit: Path, factor: int) -> None:
+    """Give a service the factor of its time limits, in a drop-in file; 1 needs none."""
+    drop_in = Path(f"{unit}.d", "timeout-factor.conf")
+    if factor == 1:
+        drop_in.unlink(missing_ok=True)
+        return
+    settings = f"Environment={timeouts.VARIABLE}={factor}\nTimeoutStartSec={START_LIMIT_S * factor}"
+    _write(drop_in, f"[Service]\n{settings}\n")
+
+
+def is_active(service: str) -> bool:
+    try:
+        systemctl("is-active", "--quiet", service)
+    except CliError:
+        return False
+    return True
+
+
+def systemctl(*words: str) -> None:
+    done = subprocess.run(("systemctl", *words), capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise CliError(f"systemctl {' '.join(words)}: {done.stderr.strip()}", "journalctl -xe")
+
+
+def _vault_drop_in() -> Path:
+    return Path(f"{unit_file(VAULT_SERVICE)}.d", "directories.conf")
+
+
+def _write(file: Path, text: str) -> None:
+    file.parent.mkdir(exist_ok=True)
+    durable_files.replace(file, text.encode(), 0o644)
