@@ -9,6 +9,7 @@ from pathlib import Path
 from shared.errors import NovacronError
 from shared.messages.vault import TargetState
 from shared.runtime.clock import Clock
+from shared.runtime.physical_disks import disks_of
 from vault.engines import Engines
 from vault.faults import EngineFault
 from vault.locations import SSH
@@ -59,16 +60,17 @@ class TargetWatch:
         threading.Thread(target=self._check, args=(known,), daemon=True).start()
 
     def _check(self, known: KnownTarget) -> None:
-        free_bytes, problem = None, ""
+        free_bytes, problem, disks = None, "", None
         try:
             if known.url.startswith(SSH):
                 self._engines.ask({"do": "check", **known.access}, limit_s=IDLE_TIMEOUT_S)
             else:
                 free_bytes, problem = _directory(Path(known.url))
+                disks = disks_of(Path(known.url))
         except (EngineFault, NovacronError) as error:
             problem = str(error)
         state = TargetState(
-            target=known.target, url=known.url, free_bytes=free_bytes, problem=problem
+            target=known.target, url=known.url, free_bytes=free_bytes, problem=problem, disks=disks
         )
         with self._lock:
             self._states[known.target] = state

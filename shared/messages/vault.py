@@ -180,12 +180,16 @@ VaultRequest = (
 
 
 class TargetState(Struct, frozen=True, kw_only=True):
-    """``problem`` is why a target cannot be used now, empty if it can."""
+    """``problem`` is why a target cannot be used now, empty if it can.
+
+    ``disks`` are the physical disks below its directory, if known.
+    """
 
     target: str
     url: str
     free_bytes: int | None = None
     problem: str = ""
+    disks: tuple[str, ...] | None = None
 
 
 class VaultStatus(Struct, frozen=True, kw_only=True, tag="status"):

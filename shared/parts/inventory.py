@@ -31,12 +31,16 @@ class NumaCell(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class PoolFacts(Struct, frozen=True, kw_only=True, gc=False):
-    """``shared``: the other nodes' pools of this name hold the same files."""
+    """``shared``: the other nodes' pools of this name hold the same files.
+
+    ``disks`` are the physical disks below the pool, if known.
+    """
 
     name: str
     capacity_gib: float
     free_gib: float
     shared: bool = False
+    disks: tuple[str, ...] | None = None
 
 
 class DeviceFacts(Struct, frozen=True, kw_only=True, gc=False):

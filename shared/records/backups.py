@@ -144,7 +144,8 @@ class BackupTarget(Record, frozen=True, kw_only=True):
     """A place for backups that a vault writes to: a directory of its own, or ``ssh://…``.
 
     Its passphrase is known to the vault alone, and to whoever wrote it down at the creation.
-    ``control_plane_at`` is the time of the control plane's own newest backup there.
+    ``control_plane_at`` is the time of the control plane's own newest backup there. ``disks`` are
+    the physical disks below its directory, as the vault reports them; None if unknown.
     """
 
     name: Name
@@ -154,6 +155,7 @@ class BackupTarget(Record, frozen=True, kw_only=True):
     free_bytes: int | None = None
     problem: str = ""
     control_plane_at: datetime | None = None
+    disks: tuple[str, ...] | None = None
 
 
 Count = Annotated[int, Meta(ge=0, le=BACKUPS_MAX)]

@@ -24,6 +24,7 @@ from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
 from shared.messages.queries import DestinationQuestion
 from shared.parts.attachments import PoolFile
 from shared.parts.inventory import PoolFacts
+from shared.runtime.physical_disks import disks_of
 from shared.text.units import GIB, KIB
 
 CONSOLE_LOG_SUFFIX = ".log"
@@ -61,14 +62,25 @@ def ensure_pool(connection: libvirt.virConnect, name: str, target: Path) -> None
 def read_pool(connection: libvirt.virConnect, name: str, *, shared: bool) -> PoolFacts | None:
     """Return the facts of a pool; None when libvirt does not know it."""
     try:
-        state, capacity, _, available = connection.storagePoolLookupByName(name).info()
+        pool = connection.storagePoolLookupByName(name)
+        state, capacity, _, available = pool.info()
+        disks = _disks_below(pool)
     except libvirt.libvirtError as error:
         if error.get_error_code() != libvirt.VIR_ERR_NO_STORAGE_POOL:
             raise
         return None
     # A stopped pool reports outdated values, and takes no new volumes.
     free_gib = available / GIB if state == libvirt.VIR_STORAGE_POOL_RUNNING else 0.0
-    return PoolFacts(name=name, capacity_gib=capacity / GIB, free_gib=free_gib, shared=shared)
+    return PoolFacts(
+        name=name, capacity_gib=capacity / GIB, free_gib=free_gib, shared=shared, disks=disks
+    )
+
+
+def _disks_below(pool: libvirt.virStoragePool) -> tuple[str, ...] | None:
+    try:
+        return disks_of(target_of(pool))
+    except HypervisorError:
+        return None
 
 
 def pool_target(connection: libvirt.virConnect, name: str) -> Path:

@@ -10,8 +10,10 @@ from controlplane.features.backups.services.backup_summary import BackupLack, Ba
 from controlplane.services.issue import NAME, NAMES_MAX, Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
+from shared.model import Node
 from shared.parts.schedules import known_zone
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
+from shared.text.addresses import host_and_port
 
 # Nothing renews a vault's certificate: somebody has to find the time for it.
 CERTIFICATE_WARNING = timedelta(days=60)
@@ -22,6 +24,7 @@ def check_backups(state: ClusterState, now: datetime) -> Iterator[Issue]:
         yield from _vault(vault.record, now)
     for target in state.all_of(BackupTarget):
         yield from _target(target.record)
+        yield from _shared_disk(state, target.record)
     yield from _incomplete(state)
     for plan in state.all_of(BackupPlan):
         if plan.record.paused:
@@ -113,6 +116,49 @@ def _incomplete(state: ClusterState) -> Iterator[Issue]:
                 verdict=FindingVerdict.FAILED,
                 since=failure.at,
             )
+
+
+def _shared_disk(state: ClusterState, target: BackupTarget) -> Iterator[Issue]:
+    """Yield a target that one failed disk would or might destroy together with VMs."""
+    vault = state.find(Vault, target.vault)
+    if vault is None or target.problem or target.url.startswith("ssh://"):
+        return
+    pools = [
+        pool
+        for stored in state.nodes.values()
+        if stored.record.inventory is not None and _is_same_machine(vault, stored.record)
+        for pool in stored.record.inventory.pools
+    ]
+    shared = [
+        f"{disk} (pool {pool.name})"
+        for pool in pools
+        for disk in pool.disks or ()
+        if disk in (target.disks or ())
+    ]
+    if shared:
+        yield Issue(
+            code=FindingCode.BACKUP_SAME_DISK,
+            kind="backup-target",
+            id=target.id,
+            name=target.name,
+            detail="is on the same disk as VMs, so one disk failure destroys both",
+            own=f": {', '.join(shared)}",
+            remedy="move the backups to another disk or host; see docs/backup.md",
+        )
+    elif any(target.disks is None or pool.disks is None for pool in pools):
+        yield Issue(
+            code=FindingCode.BACKUP_DISK_UNKNOWN,
+            kind="backup-target",
+            id=target.id,
+            name=target.name,
+            detail="may be on the same disk as VMs: its disks or those of a pool are unknown",
+            remedy="a new target is checked within a minute; otherwise compare with lsblk",
+        )
+
+
+def _is_same_machine(vault: Vault, node: Node) -> bool:
+    host = host_and_port(vault.address)[0]
+    return vault.name == node.name or host.lower() in (node.address.lower(), "127.0.0.1")
 
 
 def _target(target: BackupTarget) -> Iterator[Issue]:

@@ -58,6 +58,7 @@ BACKUPS: tuple[Struct, ...] = (
         free_bytes=9,
         problem="it is full",
         control_plane_at=AT,
+        disks=("sda",),
     ),
     backups.BackupPlan(
         id="backup-plan-1",

@@ -71,7 +71,11 @@ INVENTORY = inventory.Inventory(
         models=("EPYC", "qemu64"),
     ),
     numa=(inventory.NumaCell(id=0, memory_mib=257500, cpus=(0, 1, 2, 3)),),
-    pools=(inventory.PoolFacts(name="default", capacity_gib=931.5, free_gib=12.25, shared=True),),
+    pools=(
+        inventory.PoolFacts(
+            name="default", capacity_gib=931.5, free_gib=12.25, shared=True, disks=("sda",)
+        ),
+    ),
     networks=("lan",),
     bridges=(attachments.BridgeFacts(name="br0", vlans=True),),
     artefacts=("tiny-initrd", "tiny-kernel"),

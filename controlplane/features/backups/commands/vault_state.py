@@ -70,6 +70,7 @@ def noted(
                 target,
                 free_bytes=target.free_bytes if free is None else free,
                 problem=state.problem,
+                disks=state.disks,
             )
         if found != target:
             yield found
