@@ -23,6 +23,9 @@ from controlplane.encryption import Encryptor
 from controlplane.features.alerts.port import Receivers
 from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.backups.tls_calls import TlsVaults
+from controlplane.features.certificate.responder import ChallengeResponder
+from controlplane.features.certificate.serving import CertificateSelector
+from controlplane.features.certificate.transport import AcmeTransport, HttpsTransport
 from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
 from controlplane.features.ovn.databases import OvnDatabases
 from controlplane.features.ovn.port import Databases
@@ -156,7 +159,7 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
     )
     replica = ControlPlane(_settings(config, end_of(tls.certificate)), ports)
     agents = _agents_port(bootstrap.cluster.cell, replica)
-    api = ApiServer(build_app(replica.context(), metrics, ROUTES), _api_settings(config))
+    api = ApiServer(build_app(replica.context(), metrics, ROUTES), _api_settings(config, replica))
     await agents.start(_agents_listen(config), tls, agents_ca)
     log.info("serving", extra={"api": config.api.listen, "agents": config.agents.listen})
     try:
@@ -191,6 +194,8 @@ def _adapters(
     ports[SinkTransport] = NetworkSinks(config.alerts)
     ports[Databases] = _ovn(config, agents_ca, clock)
     ports[ProviderTransport] = NetworkTransport()
+    ports[AcmeTransport] = HttpsTransport()
+    ports[ChallengeResponder] = ChallengeResponder(_api_listen(config)[0])
     ledger_files = LedgerFolder(ledger_directory(config.data_dir))
     ports[LedgerStorage] = LedgerStorage(ledger_files, ledger_thread)
     return ports
@@ -227,11 +232,19 @@ def _image_ports(config: ControlPlaneConfig, threads: ThreadOffload) -> ReplicaI
     return ReplicaImagePorts(folder, threads, fetcher(config.images))
 
 
-def _api_settings(config: ControlPlaneConfig) -> ApiServerSettings:
+def _api_listen(config: ControlPlaneConfig) -> tuple[str, int]:
     advertised = urlsplit(config.api.advertise).hostname or ""
-    host, port = host_and_port(listening_at(config.api.listen, advertised))
+    return host_and_port(listening_at(config.api.listen, advertised))
+
+
+def _api_settings(config: ControlPlaneConfig, replica: ControlPlane) -> ApiServerSettings:
+    host, port = _api_listen(config)
     return ApiServerSettings(
-        host=host, port=port, certificate=config.tls.certificate, key=config.tls.key
+        host=host,
+        port=port,
+        certificate=config.tls.certificate,
+        key=config.tls.key,
+        select_certificate=replica.context().ports[CertificateSelector].select,
     )
 
 

@@ -29,6 +29,7 @@ from shared.records.ledger_head import LedgerHead
 from shared.records.networks import Network
 from shared.records.placement_rules import PlacementRule
 from shared.records.price_lists import PriceList
+from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from shared.records.standbys import Standby, StandbySeries
@@ -122,6 +123,7 @@ OTHERS: tuple[type[Record], ...] = (
     Backlog,
     DeadLetters,
     Dismissals,
+    PublicCertificate,
 )
 
 # The records for which the leader sends history.

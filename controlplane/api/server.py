@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import socket
 import ssl
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import uvicorn
@@ -39,12 +39,16 @@ STOP_S = 8
 
 
 class ApiServerSettings(Struct, frozen=True, kw_only=True):
-    """The address to listen on, and the TLS certificate; without one, plain HTTP (for tests)."""
+    """The address to listen on, and the TLS certificate; without one, plain HTTP (for tests).
+
+    ``select_certificate`` may return another certificate for the name that a client asks for (SNI).
+    """
 
     host: str
     port: int
     certificate: Path | None = None
     key: Path | None = None
+    select_certificate: Callable[[str], ssl.SSLContext | None] = lambda name: None
 
 
 class ApiServer:
@@ -247,4 +251,10 @@ def _tls(settings: ApiServerSettings) -> ssl.SSLContext | None:
     except (OSError, ssl.SSLError) as error:
         fault = FieldError("/tls/certificate", "unreadable", str(error))
         raise ConfigInvalid("of the API's TLS", (fault,)) from error
+
+    def select(connection: ssl.SSLSocket | ssl.SSLObject, name: str | None, _: object) -> None:
+        if name and (selected := settings.select_certificate(name)):
+            connection.context = selected
+
+    context.sni_callback = select
     return context

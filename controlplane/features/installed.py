@@ -5,6 +5,7 @@ from __future__ import annotations
 from controlplane.feature import Feature
 from controlplane.features.alerts.feature import FEATURE as ALERTS
 from controlplane.features.backups.feature import FEATURE as BACKUPS
+from controlplane.features.certificate.feature import FEATURE as CERTIFICATE
 from controlplane.features.costs.feature import FEATURE as COSTS
 from controlplane.features.forecast.feature import FEATURE as FORECAST
 from controlplane.features.imports.feature import FEATURE as IMPORTS
@@ -31,4 +32,5 @@ FEATURES: tuple[Feature, ...] = (
     RECOMMENDATIONS,
     SIGN_ON,
     SELFTEST,
+    CERTIFICATE,
 )

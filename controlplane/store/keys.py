@@ -12,6 +12,7 @@ from shared.records.cloud_init import SealedSeed
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import LoginLink, Preferences, Session, Share, SigningKey
 from shared.records.ledger_head import LedgerHead
+from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
 from shared.records.sign_on import Guesses, LogOut
 from shared.records.standbys import StandbySeries
@@ -54,6 +55,7 @@ _FOLDERS: dict[type[Record], str] = {
     BackupSeries: f"{LIBRARY}backups/",
     StandbySeries: f"{LIBRARY}standby-series/",
     Dismissals: f"{LIBRARY}dismissals/",
+    PublicCertificate: f"{LIBRARY}certificates/",
     LedgerHead: f"{LIBRARY}ledger/",
     Positions: f"{LIBRARY}positions/",
     Backlog: f"{LIBRARY}backlogs/",

@@ -89,6 +89,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("kind", "name"),
         "Expiry time of a node's or replica's certificate.",
     ),
+    "novacron_public_certificate_at_risk": (
+        ("host",),
+        "1 if the public certificate expires soon, or its ACME orders keep failing.",
+    ),
     "novacron_api_key_ending": (
         ("owner", "key", "key_id"),
         "1 for each API key in use that expires or is suspended within a week, or just was.",

@@ -34,6 +34,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.join_token import JoinTokenText, parse_join_token
 from shared.text.text_files import read_given
 from shared.transport import client_tls, http_answer
+from shared.transport.api_connection import ApiConnection
 from shared.transport.tls import clock_remedy
 
 # A running replica answers at once; a write waits up to 6 s for a leader.
@@ -100,11 +101,11 @@ class Joining:
         Raises NovacronError for a lasting fault.
         """
         deadline_s, endpoints = self._deadline_s, self._endpoints
-        context = _trusted(_until(deadline_s, endpoints, lambda e: _read_ca(e, self._token)))
+        ca = _until(deadline_s, endpoints, lambda e: _read_ca(e, self._token))
         body = msgspec.json.encode({"token": self._text, **fields})
         is_reported = False
         while True:
-            data = _until(deadline_s, endpoints, lambda e: _request(e, context, "POST", path, body))
+            data = _until(deadline_s, endpoints, lambda e: _request(e, ca, "POST", path, body))
             try:
                 answer = msgspec.json.decode(data, type=_Answer[kind])  # type: ignore[valid-type]
             except msgspec.DecodeError as error:
@@ -131,9 +132,7 @@ def _read_ca(endpoint: str, token: JoinTokenText) -> str:
     none.
     """
     # The connection is unverified: the answer is compared with the token's fingerprint.
-    text = _request(endpoint, client_tls.unverified(), "GET", "/api/v1/ca").decode(
-        "ascii", "replace"
-    )
+    text = _request(endpoint, None, "GET", "/api/v1/ca").decode("ascii", "replace")
     for pem in _CERTIFICATE.findall(text):
         der = ssl.PEM_cert_to_DER_cert(pem)
         if hashlib.sha256(der).hexdigest() == token.ca_sha256:
@@ -172,17 +171,14 @@ def _pause(deadline_s: float, otherwise: NovacronError) -> None:
     time.sleep(PAUSE_S)
 
 
-def _request(
-    endpoint: str, context: ssl.SSLContext, method: str, path: str, body: bytes = b""
-) -> bytes:
+def _request(endpoint: str, ca: str | None, method: str, path: str, body: bytes = b"") -> bytes:
     """Return a response's body. Raises Unavailable, Unauthenticated, or the problem's error."""
     url = urlsplit(endpoint)
     if url.scheme != "https" or not url.hostname:
         fault = FieldError("/endpoint", "bad_format", f"{endpoint} is not https://NAME:PORT")
         raise ValidationFailed((fault,))
-    connection = http.client.HTTPSConnection(
-        url.hostname, url.port or 443, timeout=REQUEST_LIMIT_S, context=context
-    )
+    context = client_tls.unverified() if ca is None else _trusted(ca)
+    connection = ApiConnection(url.hostname, url.port or 443, REQUEST_LIMIT_S, context, ca or "")
     try:
         connection.request(method, path, body, {"Content-Type": "application/json"})
         response = connection.getresponse()

@@ -7,6 +7,7 @@ from standalone.demo.builder import LEDGER_TIMES, Builder
 from standalone.demo.clock import DemoClock
 from standalone.demo.topics import (
     backups,
+    certificate,
     costs,
     imports,
     library,
@@ -34,6 +35,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *networks.STEPS,
         *library.STEPS,
         *costs.STEPS,
+        *certificate.STEPS,
         *vms.STEPS,
         *storage.STEPS,
         *backups.steps(present),

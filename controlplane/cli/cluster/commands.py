@@ -6,6 +6,7 @@ import click
 
 from controlplane.cli.answers.cluster import ClusterView, LeaderView, RestoreView
 from controlplane.cli.cluster.backup import backup
+from controlplane.cli.cluster.certificate import certificate
 from controlplane.cli.cluster.rebalance import rebalance
 from controlplane.cli.cluster.restore import restore
 from controlplane.cli.cluster.selftest import selftest
@@ -126,6 +127,7 @@ def repair_store(invocation: Invocation, form: str | None) -> None:
 
 
 cluster.add_command(backup)
+cluster.add_command(certificate)
 cluster.add_command(rebalance)
 cluster.add_command(restore)
 cluster.add_command(selftest)

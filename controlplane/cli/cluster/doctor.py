@@ -145,10 +145,11 @@ def _api_port(
     replica: str, name: str, port: int, now: datetime, *, is_reported: bool
 ) -> CellFinding:
     # The API was queried with full verification before; this only reads the certificate's dates.
+    # Without SNI it is the replica's own, never the public one.
     try:
         with (
             socket.create_connection((name, port), CONNECT_LIMIT_S) as connection,
-            client_tls.unverified().wrap_socket(connection, server_hostname=name) as link,
+            client_tls.unverified().wrap_socket(connection) as link,
         ):
             der = link.getpeercert(binary_form=True)
     except OSError as error:

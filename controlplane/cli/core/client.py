@@ -38,6 +38,7 @@ from shared.errors import SourceUnreachable, TooManyRequests, Unauthenticated
 from shared.runtime.retry import Backoff
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.transport import client_tls, http_answer
+from shared.transport.api_connection import ApiConnection
 from shared.transport.tls import SCHEME, ProcessRole, clock_remedy, parse_identity
 
 BASE = "/api/v1"
@@ -132,6 +133,7 @@ class Client:
         self._terminal = terminal
         self._rng = rng
         self._tls = _tls_context(context.ca)
+        self._ca = context.ca
         self._connection: http.client.HTTPSConnection | None = None
         self._revision = ""
         self._has_reported_limit = False
@@ -413,12 +415,12 @@ class Client:
         message = f"cannot reach the API: {'; '.join(faults)}"
         if untrusted == len(faults):
             hint = clock_hint or "check the address, and log in with this cluster's CA (--ca FILE)"
-            raise Untrusted(message, hint)
+            raise Untrusted(message, hint + _public_url_hint(self._endpoints[0], self._ca))
         raise Unreachable(message, "check the address, and that the control plane is running")
 
     def _connect(self, endpoint: Endpoint) -> http.client.HTTPSConnection:
-        connection = http.client.HTTPSConnection(
-            endpoint.host, endpoint.port, timeout=self._connect_timeout_s, context=self._tls
+        connection = ApiConnection(
+            endpoint.host, endpoint.port, self._connect_timeout_s, self._tls, self._ca
         )
         try:
             connection.connect()
@@ -453,6 +455,18 @@ def _lines(response: http.client.HTTPResponse) -> Iterator[bytes]:
         if len(line) > LINE_BYTES_MAX:
             raise UnexpectedAnswer(f"a line of the stream is longer than {LINE_BYTES_MAX} bytes")
         yield line.rstrip(b"\r\n")
+
+
+def _public_url_hint(endpoint: Endpoint, ca_pem: str) -> str:
+    """Return the remedy for a DNS name, which may have the cluster's public certificate."""
+    if ":" in endpoint.host or endpoint.host.replace(".", "").isdecimal():
+        return ""
+    if ca_pem:
+        return (
+            "; if this is the public URL with its own certificate, log in again without --ca and "
+            f"NOVACRON_CA: novacron login --endpoint {endpoint.url}"
+        )
+    return "; if the public certificate is expired or removed, use --ca and a replica's address"
 
 
 def _tls_context(ca_pem: str) -> ssl.SSLContext:

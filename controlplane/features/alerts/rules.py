@@ -343,6 +343,15 @@ RULES: tuple[AlertRule, ...] = (
         summary="The certificate of replica {name} expires within two weeks",
     ),
     AlertRule(
+        name="public_certificate_at_risk",
+        figure="novacron_public_certificate_at_risk",
+        by=("host",),
+        above=0,
+        for_s=5 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="The certificate for {host} expires soon, or cannot be renewed",
+    ),
+    AlertRule(
         name="api_key_ends",
         figure="novacron_api_key_ending",
         by=("owner", "key", "key_id"),

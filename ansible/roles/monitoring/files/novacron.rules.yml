@@ -44,6 +44,8 @@ groups:
         expr: max by (node) (last_over_time(novacron_node_power_unreachable[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:certificate_end_timestamp_seconds
         expr: max by (kind, name) (last_over_time(novacron_certificate_end_timestamp_seconds[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:public_certificate_at_risk
+        expr: max by (host) (last_over_time(novacron_public_certificate_at_risk[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:api_key_ending
         expr: max by (owner, key, key_id) (last_over_time(novacron_api_key_ending[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:backup_timestamp_seconds
@@ -243,6 +245,14 @@ groups:
         annotations:
           summary: "The certificate of replica {{ $labels.name }} expires within two weeks"
           runbook_url: docs/runbooks/replica-certificate-ends.md
+      - alert: NovaCronPublicCertificateAtRisk
+        expr: novacron:public_certificate_at_risk > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The certificate for {{ $labels.host }} expires soon, or cannot be renewed"
+          runbook_url: docs/runbooks/public-certificate-at-risk.md
       - alert: NovaCronApiKeyEnds
         expr: novacron:api_key_ending > 0
         for: 5m

@@ -30,6 +30,7 @@ from shared.records.ledger_head import LedgerHead
 from shared.records.networks import Network
 from shared.records.placement_rules import PlacementRule
 from shared.records.price_lists import PriceList
+from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from shared.records.standbys import Standby, StandbySeries
@@ -78,7 +79,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     backups = [BackupPlan, BackupSeries, BackupTarget, Vault, Standby, StandbySeries]
     accounts = [Tenant, User, ServiceAccount, Session, LoginLink, Preferences, SigningKey, Share]
     known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
-    known += [EventSink, Dismissals, Webhook]
+    known += [EventSink, Dismissals, PublicCertificate, Webhook]
     known += [IdentityProvider, Guesses, LogOut]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     assert not set(below) - set(known), "add the new kind to this test"

@@ -9,6 +9,7 @@ import { Button } from "../../parts/button.js";
 import { openForm } from "../../parts/form.js";
 import { listing } from "../../parts/listing.js";
 import { Card, Empty, Facts, Loading, ProblemBand } from "../../parts/page.js";
+import { Certificate } from "./certificate.js";
 
 /** @import { LimitView, SettingsView } from "../../api" */
 
@@ -42,6 +43,7 @@ export function Settings() {
     ),
     // A replica of 0.5 has no such settings.
     settings.trusted_proxies && h(ProxySettings, { key: "proxy", settings, not, reload }),
+    h(Certificate, { key: "certificate", url: settings.public_url, not }),
     settings.webhook_hosts && h(WebhookHosts, { key: "webhooks", settings, not, reload }),
     h(
       Card,

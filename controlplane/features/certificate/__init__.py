@@ -1,0 +1,1 @@
+"""A certificate that browsers trust, for the public URL: uploaded, or ordered by ACME."""
