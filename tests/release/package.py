@@ -87,7 +87,7 @@ def assemble(data: Path, dist: Path, version: str, debian: str, source: Path = R
         _add_ansible(source / "ansible", root, version)
         shutil.copytree(source / "docs", root / DOC_DIR / "manual")
         changelog = gzip.compress((source / "CHANGELOG.md").read_bytes(), mtime=0)
-        (root / DOC_DIR / "changelog.gz").write_bytes(changelog)
+        (root / DOC_DIR / "NEWS.gz").write_bytes(changelog)
         _add_templates(source / "packaging", root, version, debian)
         (root / "DEBIAN/md5sums").write_text(
             "".join(

@@ -74,7 +74,7 @@ def _write_data(data: Path, version: str, build: str) -> None:
         archive.add(wheel, f"wheels/{wheel.name}")
 
 
-@pytest.fixture(scope="module", params=SUITES)
+@pytest.fixture(scope="module", params=["12", pytest.param("13", marks=pytest.mark.long)])
 def packages(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Packages:
     return Packages(tmp_path_factory.mktemp("packages"), request.param)
 
@@ -126,6 +126,7 @@ def test_other_release_is_refused_and_no_package_changes(
     assert system.run(STATES) == before
 
 
+@pytest.mark.long
 def test_apt_brings_a_node_s_packages_but_no_compiler(system: Chroot, packages: Packages) -> None:
     plan = system.run(f"apt-get install --simulate {packages.get('1.0')}")
     for name in ("libvirt-daemon-system", "qemu-system-x86", "etcd-server", "borgbackup"):
@@ -136,6 +137,7 @@ def test_apt_brings_a_node_s_packages_but_no_compiler(system: Chroot, packages: 
 
 
 @pytest.mark.parametrize("existed", [False, True])
+@pytest.mark.long
 def test_only_an_existing_etcd_is_enabled(
     system: Chroot, packages: Packages, existed: bool
 ) -> None:
@@ -176,6 +178,7 @@ def test_other_build_replaces_only_an_unused_environment(
     assert system.run("novacron").startswith("second")
 
 
+@pytest.mark.long
 def test_environment_of_an_older_python_is_rebuilt(system: Chroot, packages: Packages) -> None:
     system.run(f"{INSTALL} {packages.get('1.0')}")
     _link_agent(system, "1.0/up")
@@ -193,6 +196,7 @@ def test_killed_installation_can_be_repeated(system: Chroot, packages: Packages)
     assert system.run("ls -A /opt/novacron").split() == ["1.0", "archives"]
 
 
+@pytest.mark.long
 def test_wheel_with_a_wrong_hash_installs_nothing(system: Chroot, packages: Packages) -> None:
     output = system.run(f"{INSTALL} {packages.get('1.0', 'damaged')}", fails=True)
     assert "DO NOT MATCH THE HASHES" in output
@@ -201,6 +205,7 @@ def test_wheel_with_a_wrong_hash_installs_nothing(system: Chroot, packages: Pack
     assert system.run("find /opt /etc /usr -name '*novacron*'") == ""
 
 
+@pytest.mark.long
 def test_settings_of_root_do_not_affect_the_environment(system: Chroot, packages: Packages) -> None:
     system.run("printf '[install]\\nuser = true' >/etc/pip.conf")
     system.run(f"umask 077; PIP_TARGET=/srv PYTHONHOME=/srv {INSTALL} {packages.get('1.0')}")
@@ -238,6 +243,7 @@ def test_removal_after_an_interrupted_upgrade_keeps_the_running_version(
     assert system.run("/opt/novacron/current/agent/bin/novacron").startswith("first")
 
 
+@pytest.mark.long
 def test_real_package_installs_offline(tmp_path_factory: pytest.TempPathFactory) -> None:
     package = put_package(tmp_path_factory.mktemp("dist"))
     with debian_chroot(debian_release(), tmp_path_factory.mktemp("root"), package.parent) as system:

@@ -21,7 +21,8 @@
     that: release_version is version(release_collection, '<=')
     fail_msg: >-
       This collection belongs to {{ release_collection }}: install the collection of {{ release_version }} first
-      (ansible-galaxy collection install --force ./ansible)
+      (its Debian package, or in a clone: ansible-galaxy collection install --force ./ansible). A collection in
+      ~/.ansible/collections hides that of the package
     quiet: true
 
 - name: Check that the release archive exists
