@@ -173,8 +173,8 @@ def test_clients_of_the_clusters_ca_work_under_the_public_name(site):
     assert "api_port" in findings
     assert "certificate_expire" not in findings
     token, config = site.folder / "token", site.folder / "vault.toml"
-    token.write_text(site.cli("vault join-token v1"))
-    config.write_text(tomli_w.dumps({"name": "v1", "state_dir": str(site.folder)}))
+    token.write_text(site.cli("backup vault join-token v1"))
+    config.write_text(tomli_w.dumps({"name": "v1", "address": HOST, "state_dir": str(site.folder)}))
     site.python(*f"-m vault --config {config} join --endpoint {URL} --token-file {token}".split())
 
     other = f"https://{OTHER_HOST}:8443"

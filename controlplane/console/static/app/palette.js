@@ -88,7 +88,7 @@ const TABS = [
   ["/activity?tab=audit", "Audit", "audit:read", "logs"],
   ["/cluster", "Control plane", "cluster:read", "replicas,etcd,leader,quorum"],
   ["/cluster?tab=joining", "Node enrolment", "cluster:read", "join tokens,approve,add node"],
-  ["/cluster?tab=settings", "Settings", "cluster:read", "configuration,options,cpu model,evc"],
+  ["/cluster?tab=settings", "Settings", "cluster:read", "configuration,options,cpu model,evc,tls"],
   ["/cluster?tab=upkeep", "Backup and upgrade", "cluster:read", "updates"],
   ["/cluster?tab=selftest", "Self-test", "cluster:read", "selftest,check hardware"],
   ["/costs", "Report", "costs:read"],
