@@ -78,7 +78,6 @@ function upload(view, reload) {
 /** @param {CertificateView} view @param {() => unknown} reload */
 function order(view, reload) {
   /** @type {import("../../parts/form.js").FormField[]} */
-import { ask } from "../../parts/overlay.js";
   const fields = [
     { name: "directory", label: "ACME directory", hint: "Leave empty for Let's Encrypt." },
     { name: "ca", label: "CA of a private directory (PEM)", type: "lines" },
