@@ -70,6 +70,7 @@ def replica(layout: Layout, python: Path) -> Program:
         command=(str(python), "-P", "-m", "controlplane", "--config", str(layout.replica_config)),
         environment={**ENVIRONMENT, **_credentials(layout)},
         user=REPLICA_USER if layout.is_system else "",
+        capability="net_bind_service",  # ACME challenges arrive on port 80
     )
 
 

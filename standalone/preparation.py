@@ -5,6 +5,7 @@ All problems are reported at once, before anything is changed.
 
 from __future__ import annotations
 
+import os
 import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -51,6 +52,8 @@ def prepare(layout: Layout, options: CellOptions, warn: Callable[[str], None]) -
     if findings:
         warn(report)
     if layout.is_system:
+        # The programs' users must be able to enter new parent directories, such as /etc/pki.
+        os.umask(0o022)
         _make_users()
     make_cell(layout, record, before)
     return record

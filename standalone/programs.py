@@ -41,6 +41,7 @@ class Program(Struct, frozen=True, kw_only=True):
     command: tuple[str, ...]
     environment: Mapping[str, str]
     user: str = ""
+    capability: str = ""
 
 
 class _LogLine(Struct, frozen=True):
@@ -51,13 +52,14 @@ class _LogLine(Struct, frozen=True):
     error: str = ""
 
 
-def as_user(user: str, *options: str) -> tuple[str, ...]:
-    """Return the command prefix that runs a program as a user, without capabilities."""
+def as_user(user: str, *options: str, capability: str = "") -> tuple[str, ...]:
+    """Return the command prefix that runs a program as a user, with at most one capability."""
     if user:
         known = pwd.getpwnam(user)
         ids = (f"--reuid={known.pw_uid}", f"--regid={known.pw_gid}", "--init-groups")
-        rights = ("--inh-caps=-all", "--bounding-set=-all", "--no-new-privs")
-        options = (*options, *ids, *rights)
+        allowed = f"-all,+{capability}" if capability else "-all"
+        rights = (f"--{kind}={allowed}" for kind in ("inh-caps", "ambient-caps", "bounding-set"))
+        options = (*options, *ids, *rights, "--no-new-privs")
     return ("setpriv", *options, "--")
 
 
@@ -74,16 +76,18 @@ class Programs:
         return self._log_dir / f"{name}.log"
 
     def start(self, program: Program) -> None:
+        # If this process is killed, the kernel ends the program.
+        prefix = as_user(program.user, "--pdeathsig=TERM", capability=program.capability)
         with self.log_file(program.name).open("ab") as log:
             process = subprocess.Popen(
-                # If this process is killed, the kernel ends the program.
-                (*as_user(program.user, "--pdeathsig=TERM"), *program.command),
+                (*prefix, *program.command),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 env=dict(program.environment),
                 cwd="/",
                 start_new_session=True,
+                umask=0o077,  # as in the units
             )
         self._running[program.name] = (program, process)
 

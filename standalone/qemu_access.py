@@ -32,7 +32,7 @@ def allow_in_apparmor(profiles: Path = APPARMOR) -> None:
 def missing_rights() -> Iterator[Finding]:
     """Report what root has to grant once to a user who runs the cluster."""
     user = getpass.getuser()
-    if not os.access(QEMU_DIR, os.R_OK | os.X_OK):
+    if QEMU_DIR.exists() and QEMU_DIR.stat().st_gid not in (os.getegid(), *os.getgroups()):
         yield warning(
             "backups",
             f"{user} cannot read disks from QEMU",

@@ -57,10 +57,11 @@ def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) ->
                 vault = LocalVault(layout, record, client, terminal.tell)
                 _start_vault(layout, vault, programs, Path(python), options)
             greet(layout, record, terminal, environ, Path(python))
-            terminal.print(
-                f"Logs: {layout.log_dir}. Ctrl-C stops the control plane; VMs keep running."
-            )
             with contextlib.suppress(KeyboardInterrupt):
+                terminal.print(
+                    f"Use another terminal for these commands. Logs: {layout.log_dir}\n"
+                    "Ctrl-C stops the control plane; VMs keep running."
+                )
                 while True:
                     time.sleep(POLL_S)
                     programs.supervise()

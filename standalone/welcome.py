@@ -31,7 +31,7 @@ READY_LIMIT_S = 120.0 * TIMEOUT_FACTOR
 ANSWER_LIMIT_S = 5.0 * TIMEOUT_FACTOR
 IN_SESSION = b"novacron_agent_session_connected 1.0"
 FIRST_STEPS = """\
-In another terminal:
+To list VMs:
   novacron vm ls
 To create a VM with SSH access (`novacron image catalog` lists other distributions):
   novacron image import debian-13
@@ -66,9 +66,8 @@ def greet(
             f"--ca {layout.tls_dir / 'ca.crt'} --token-file {layout.pki_dir / 'admin.token'}"
         )
     others = len(node.foreign_domains)
-    terminal.print(
-        f"NovaCron runs on {record.name}: {record.url}, from other machines {record.outer_url}"
-    )
+    outer = "" if record.address == LOOPBACK else f", from other machines {record.outer_url}"
+    terminal.print(f"NovaCron runs on {record.name}: {record.url}{outer}")
     if others:
         terminal.print(
             f"{others} existing {'domain is' if others == 1 else 'domains are'} not managed; "

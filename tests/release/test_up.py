@@ -79,6 +79,7 @@ class Machine:
             cwd="/",
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
+            umask=0o077,  # as on hardened machines
             text=True,
         ) as entered:
             assert entered.stdout is not None
@@ -181,10 +182,10 @@ def test_import_works_at_once_and_doctor_sees_the_disk(machine: Machine, tmp_pat
         inside(machine.libvirt, "sh", "-c", 'echo "$1" > /run/authorized_keys', "sh", line)
         machine.novacron("flavor", "create", "least", "--vcpus", "1", "--memory", "64MiB")
         machine.novacron("import", "copy", "nas", "office", "--flavor", "least")
-        machine.novacron("import", "start", "office", "--confirm-off", "--yes")
+        machine.novacron("import", "start", "office", "--confirm-off")
         await_ticks(machine, "office")
         code = "backup_same_disk" if disks_of(tmp_path) else "backup_disk_unknown"
-        await_output(machine, code, "api", "GET", "/findings")
+        await_output(machine, code, "api", "GET", "findings")
 
 
 def start_sshd(machine: Machine, port: int) -> None:

@@ -158,7 +158,7 @@ def _shared_disk(state: ClusterState, target: BackupTarget) -> Iterator[Issue]:
 
 def _is_same_machine(vault: Vault, node: Node) -> bool:
     host = host_and_port(vault.address)[0]
-    return vault.name == node.name or host.lower() in (node.address.lower(), "127.0.0.1")
+    return vault.name == node.name or host.lower() == node.address.lower()
 
 
 def _target(target: BackupTarget) -> Iterator[Issue]:

@@ -23,7 +23,7 @@ from shared.model import (
     Operation,
     Power,
 )
-from shared.parts.inventory import VersionFacts
+from shared.parts.inventory import PoolFacts, VersionFacts
 from shared.parts.node_faults import NodeFault, NodeFaultKind
 from shared.parts.node_power import NodeOff, OffProof, PowerFault
 from shared.parts.restores import NodeRecovery, Restored, Unproven
@@ -269,6 +269,31 @@ async def test_fault_of_the_cluster_is_a_finding_with_its_remedy(
     assert finding["remedy"]
     if finding["subject_kind"] == "node":
         assert finding["subject_id"] == cell.node(subject.removeprefix("node ")).id
+
+
+@pytest.mark.parametrize(
+    ("host", "url", "of_target", "of_pool", "codes"),
+    [
+        ("127.0.0.1", "/b", ("sda", "sdb"), ("sda",), ["backup_same_disk"]),
+        ("127.0.0.1", "/b", ("sdb",), ("sda",), []),
+        ("192.0.2.1", "/b", None, ("sda",), ["backup_disk_unknown"]),
+        ("192.0.2.1", "/b", ("sdb",), None, ["backup_disk_unknown"]),
+        ("192.0.2.1", "ssh://nas/b", None, ("sda",), []),
+        ("192.0.2.99", "/b", ("sda",), ("sda",), []),
+    ],
+)
+async def test_backup_target_on_a_node_needs_its_own_disk(
+    host: str, url: str, of_target: Any, of_pool: Any, codes: list[str]
+) -> None:
+    cell = Cell()
+    pool = PoolFacts(name="default", capacity_gib=100, free_gib=90, disks=of_pool)
+    cell.change_inventory(pools=(pool,))
+    cell.change_node("n1", address="192.0.2.1")
+    name = "n1" if host == "127.0.0.1" else "v1"
+    cell.state.put(Vault(id="v", name=name, created_at=BORN, address=f"{host}:8446"), 1)
+    cell.state.put(replace(TARGET, url=url, disks=of_target), 1)
+
+    assert [finding["code"] for finding in await cell.bad()] == codes
 
 
 async def test_clocks_that_differ_are_told(cell: Cell, monkeypatch: pytest.MonkeyPatch) -> None:
