@@ -10,10 +10,10 @@ from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from shared.errors import StateConflict
 from shared.records.public_certificate import PUBLIC_CERTIFICATE, AcmeState, PublicCertificate
 
-_LEADER = Author("certificate-renewal")
+_LEADER = Author("leader")
 
 
-class SetCertificate(Struct, frozen=True, kw_only=True, tag="set_certificate"):
+class SetPublicCertificate(Struct, frozen=True, kw_only=True, tag="set_public_certificate"):
     """Stores an upload, or enables ACME; the present certificate is served until the CA issues."""
 
     record: PublicCertificate
@@ -29,7 +29,7 @@ class SetCertificate(Struct, frozen=True, kw_only=True, tag="set_certificate"):
         return PUBLIC_CERTIFICATE
 
 
-class RenewCertificate(Struct, frozen=True, kw_only=True, tag="renew_certificate"):
+class RenewPublicCertificate(Struct, frozen=True, kw_only=True, tag="renew_public_certificate"):
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -43,7 +43,7 @@ class RenewCertificate(Struct, frozen=True, kw_only=True, tag="renew_certificate
         return PUBLIC_CERTIFICATE
 
 
-class RemoveCertificate(Struct, frozen=True, kw_only=True, tag="remove_certificate"):
+class RemovePublicCertificate(Struct, frozen=True, kw_only=True, tag="remove_public_certificate"):
     by: Author
 
     def decide(self, transaction: Transaction) -> str:

@@ -9,9 +9,9 @@ from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.features.certificate.acme import thumbprint
 from controlplane.features.certificate.chain import validated
 from controlplane.features.certificate.commands import (
-    RemoveCertificate,
-    RenewCertificate,
-    SetCertificate,
+    RemovePublicCertificate,
+    RenewPublicCertificate,
+    SetPublicCertificate,
 )
 from controlplane.features.certificate.keys import encrypt_key, new_key
 from controlplane.features.certificate.schemas import (
@@ -64,21 +64,21 @@ async def set_certificate(
         errors += invalid.errors
     if errors:
         raise ValidationFailed(tuple(errors))
-    await context.execute(SetCertificate(record=record, by=principal.author))
+    await context.execute(SetPublicCertificate(record=record, by=principal.author))
     return await certificate_view(context)
 
 
 @needs(Permission.CLUSTER_WRITE)
 async def renew_certificate(context: Context, principal: Principal) -> CertificateView:
     """Raises StateConflict without ACME."""
-    await context.execute(RenewCertificate(by=principal.author))
+    await context.execute(RenewPublicCertificate(by=principal.author))
     return await certificate_view(context)
 
 
 @needs(Permission.CLUSTER_WRITE)
 async def remove_certificate(context: Context, principal: Principal) -> CertificateView:
     """Raises StateConflict if there is none."""
-    await context.execute(RemoveCertificate(by=principal.author))
+    await context.execute(RemovePublicCertificate(by=principal.author))
     return await certificate_view(context)
 
 
