@@ -71,6 +71,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/api/app.py": "the prefix of a process's request ids; no decision reads them",
     },
     "socket": {
+        "shared/transport/api_connection.py": "repeats a handshake without SNI",
         "controlplane/features/alerts/lookups.py": "asks the system's resolver",
         "controlplane/api/server.py": "uvicorn hands its sockets over",
         "agent/relay/": "a relay is two sockets, and a connection is handed to its process",
@@ -89,6 +90,8 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/machine.py": "asks what the machine is called",
     },
     "ssl": {
+        "controlplane/features/certificate/": "serves the public certificate, and verifies its CA",
+        "shared/transport/api_connection.py": "repeats a handshake without SNI",
         "controlplane/features/webhooks/": "webhooks and sinks have certificates",
         "shared/transport/client_tls.py": "makes the contexts of all who connect to others",
         "agent/relay/": "relay processes speak TLS without gRPC, which takes long to load",

@@ -24,6 +24,7 @@ from shared.text.chat_urls import without_chat_path
 # ``test_audit_changes`` holds this list against the fields of all records.
 SECRET = frozenset(
     {
+        "account_key",
         "family",
         "key_sha256",
         "password",

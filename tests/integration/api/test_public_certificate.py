@@ -27,6 +27,10 @@ ADDRESSES = {"r1": "127.0.0.1", "r2": "127.0.0.2", "r3": "127.0.0.3"}
 URL = f"https://{HOST}:8443"
 OTHER_HOST = "other.example.test"
 ISSUED, ORDERED = "Issued certificate serial", "Added order"
+ANSIBLE_REQUEST = (
+    "import runpy, sys; api = runpy.run_path('ansible/plugins/module_utils/api.py'); "
+    "api['_open'](sys.argv[1] + '/healthz', sys.argv[2])"
+)
 
 
 def wait_for(is_done):
@@ -120,7 +124,9 @@ def test_issue_and_renewal_survive_the_leader(site):
     # The first leader dies during the validation, the second before it fetches the certificate.
     for count, (line, moment) in enumerate(((order, "Pulled a task"), ("renew", ISSUED)), start=1):
         leader = site.cli("cluster leader -o name").strip()
-        pebble.resolve_to(next(address for name, address in ADDRESSES.items() if name != leader))
+        follower = ADDRESSES["r3" if leader == "r2" else "r2"]
+        pebble.resolve_to(follower)
+        site.login(f"--endpoint https://{follower}:8443 {site.pinned}")
         fetched = pebble.count("POST /certZ/")
         site.certificate(f"{line} --no-wait")
         wait_for(lambda moment=moment, count=count: pebble.count(moment) == count)
@@ -176,11 +182,14 @@ def test_clients_of_the_clusters_ca_work_under_the_public_name(site):
     token.write_text(site.cli("backup vault join-token v1"))
     config.write_text(tomli_w.dumps({"name": "v1", "address": HOST, "state_dir": str(site.folder)}))
     site.python(*f"-m vault --config {config} join --endpoint {URL} --token-file {token}".split())
+    site.python("-c", ANSIBLE_REQUEST, URL, site.cell.files.ca_file)
 
     other = f"https://{OTHER_HOST}:8443"
     site.cli(f"cluster settings --public-url {other}")
     assert "again without --ca" in site.login(f"--endpoint {other} {site.pinned}", None)
     site.login(f"--endpoint {other}")
+    refusal = site.python("-c", ANSIBLE_REQUEST, other, site.cell.files.ca_file, status=1)
+    assert f"not for {OTHER_HOST}" in refusal
 
 
 @pytest.mark.long

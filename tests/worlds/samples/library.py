@@ -187,6 +187,7 @@ LIBRARY: tuple[Struct, ...] = (
         ),
     ),
     PublicCertificate(
+        id="certificate-1",
         issued=IssuedCertificate(
             host="cloud.example.com",
             chain=b"chain",

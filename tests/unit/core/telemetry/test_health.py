@@ -13,6 +13,7 @@ from controlplane.commands.cluster.cluster import RecordBackup
 from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.features.alerts.rules import RULES
+from controlplane.features.certificate.checks import certificate_figures
 from controlplane.features.costs.budget_watch import budget_figures
 from controlplane.store.space import StoreHealth
 from controlplane.telemetry.exporter import Metrics
@@ -61,6 +62,7 @@ class Watched(MoveWorld):
                 store=lambda: self.store,
                 features=(
                     lambda _: budget_figures([]),
+                    lambda now: certificate_figures(self.state, now),
                     lambda _: {name: {} for name in OF_FEATURES},
                 ),
             ),

@@ -48,6 +48,7 @@ NAMES = {
     "owner": "ci",
     "key": "deploy",
     "key_id": "key-1",
+    "host": "cloud.example.com",
 }
 # Rules whose fault shows after a while: in an hour of history, or in the moment of a change.
 OWN_TESTS = {"pool_fills", "foreign_writes"}

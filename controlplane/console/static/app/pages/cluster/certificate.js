@@ -88,14 +88,17 @@ function order(view, reload) {
       type: "number",
       hint: `Port 80 of ${view.host} must lead to this port of the replicas.`,
     },
-    { name: "agree_tos", label: "I agree to the CA's terms of service", type: "check" },
   ];
   openForm({
     title: "Order a certificate by ACME",
     verb: "Order",
     text: warning(view),
     values: { directory: "", ca: "", email: "", http_port: 80, agree_tos: false, ...view.acme },
-    fields: fields.map((field) => ({ ...field, pointer: `/acme/${field.name}` })),
+    fields: [
+      ...fields.map((field) => ({ ...field, pointer: `/acme/${field.name}` })),
+      // A checkbox shows no error, so the form does.
+      { name: "agree_tos", label: "I agree to the CA's terms of service", type: "check" },
+    ],
     send: ({ directory, ca, email, http_port, agree_tos }, key) => {
       const acme = { directory: directory.trim() || undefined, ca, email, agree_tos };
       return send("PUT", PATH, { acme: { ...acme, http_port: Number(http_port) } }, { key });
