@@ -7,7 +7,7 @@ import click
 from controlplane.cli.answers.resource import ImageCatalogView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
-from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation, yes_option
 from controlplane.cli.core.output import Format, Table
 
 internal_option = click.option(
@@ -63,7 +63,8 @@ def add_entry(invocation: Invocation, /, **entry: object) -> None:
 @catalog.command("rm")
 @click.argument("name")
 @pass_invocation
-def remove_entry(invocation: Invocation, name: str) -> None:
+@yes_option
+def remove_entry(invocation: Invocation, name: str, yes: bool) -> None:
     """Remove a custom catalog entry. Images imported from it stay."""
     invocation.client.delete(path_of("image-catalog", "entries", name))
     invocation.terminal.print(f"{name} removed from the catalog")

@@ -22,9 +22,9 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.wait import Waiting, run_operations
-from controlplane.cli.resources.ssh_key import key_name
 from controlplane.cli.vm.explain import refusal_summary, show_plan
 from controlplane.cli.vm.fields import spec_fields
+from controlplane.cli.vm.key_files import key_name
 from controlplane.cli.vm.options import Document, TextFile, body_of, option_hint, vm_options
 from controlplane.cli.vm.state import node_of
 

@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from controlplane.commands.resources.images import NoteCopy, RegisterImage, StoreContent
+from controlplane.commands.resources.images import (
+    NoteCopy,
+    RegisterImage,
+    StoreContent,
+    UpdateImage,
+)
 from controlplane.commands.transaction import Author
+from controlplane.images.catalog import BUILT_IN
 from shared.model import DEFAULT_TENANT, DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.records.images import ImageFormat, ImageState
@@ -17,7 +23,7 @@ CONTENT = bytes(range(256)) * 20
 BY = Author("admin")
 
 
-async def add_image(cluster: SimCluster) -> str:
+async def add_image(cluster: SimCluster, replaces: str = "") -> str:
     """Put the image on every replica's disk, as if it had come there long ago; return its id."""
     context = cluster.context()
     image_id, digest = context.new_id("image"), sha256(CONTENT)
@@ -29,7 +35,8 @@ async def add_image(cluster: SimCluster) -> str:
     register = RegisterImage(
         id=image_id, name=IMAGE, tenant=DEFAULT_TENANT, source="", importer="", sha256="", by=BY
     )
-    await context.execute(register)
+    update = UpdateImage(id=image_id, image_id=replaces, catalog=BUILT_IN[0], importer="", by=BY)
+    await context.execute(update if replaces else register)
     await context.execute(
         StoreContent(
             image_id=image_id,

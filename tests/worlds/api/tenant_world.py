@@ -15,6 +15,7 @@ from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.admission import MakeJoinToken
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.resources.flavors import CreateFlavor
+from controlplane.commands.resources.image_catalog import ChangeCatalog
 from controlplane.commands.resources.images import RegisterImage, StoreContent
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
@@ -38,6 +39,7 @@ from controlplane.features.standbys.commands.standbys import CreateStandby
 from controlplane.features.webhooks.commands.sinks import CreateSink
 from controlplane.features.webhooks.commands.webhooks import CreateWebhook
 from controlplane.features.webhooks.secrets import WebhookSecret, with_secret
+from controlplane.images.catalog import BUILT_IN
 from controlplane.registry import ROUTES
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.services.context import ConsoleConnection
@@ -333,6 +335,7 @@ class Cluster:
         )
         world.state.put(VAULT, world.state.revision)
         add_import(world)
+        world.apply(ChangeCatalog(add=BUILT_IN[0], by=SYSTEM))
         somebody = self._person("somebody", {}, "blue-group")
         for tenant in self.tenants.values():
             world.apply(SetRole(account_id=somebody, tenant=tenant, role=Role.VIEWER, by=SYSTEM))
@@ -342,6 +345,7 @@ class Cluster:
             "rebalance": world.apply(rebalance),
             "selftest": world.apply(_selftest()),
             "vault": VAULT.id,
+            "entry": BUILT_IN[0].name,
             "import_source": SOURCE.id,
             "import": COPIED.id,
             "backup_target": world.apply(CreateBackupTarget(target=TARGET, by=SYSTEM)),

@@ -52,7 +52,7 @@ const GROUPS = {
     ["/nodes", "Nodes", "server", "n", "nodes:read", "maintenance"],
     ["/storage", "Storage", "disk", "d", "volumes:read", "use-vms#disks-and-volumes"],
     ["/networks", "Networks", "network", "t", "networks:read", "networks"],
-    ["/library", "Images and templates", "layers", "l", "images:read", "use-vms#create-a-vm"],
+    ["/library", "Images and templates", "layers", "l", "images:read", "images"],
   ],
   Protect: [
     ["/backups", "Backups", "archive", "b", "vms:read", "backup"],

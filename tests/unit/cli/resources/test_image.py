@@ -6,8 +6,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from tests.worlds.cli.fake_api import Cli, FakeApi, Reply, an_operation, listing, problem
+from tests.worlds.cli.fake_api import Cli, FakeApi, Reply, a_vm, an_operation, listing, problem
 from tests.worlds.cli.fixtures import api, cell, cli
 
 __all__ = ["api", "cell", "cli"]
@@ -121,3 +123,20 @@ def test_show_tells_what_is_wrong(cli: Cli, api: FakeApi) -> None:
     api.on("GET", "images/debian", an_image("failed", fault=fault))
     assert cli.run("image", "show", "debian") == 0
     assert "it is VMDK" in cli.stdout
+
+
+def test_vm_create_adds_a_key_file_and_prints_the_ssh_command(
+    cli: Cli, api: FakeApi, file: Path
+) -> None:
+    key = Ed25519PrivateKey.generate().public_key()
+    file.write_bytes(key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH))
+    vm = a_vm(addresses=["10.0.0.7"])
+    vm["spec"] |= {"disks": [{"source": {"image": "base"}}], "guest": {"ssh_keys": ["key"]}}
+    api.on("GET", "ssh-keys", listing())
+    api.on("POST", "ssh-keys", {})
+    api.on("POST", "vms", an_operation("succeeded", "", target="vm-1"))
+    api.on("GET", "vms/vm-1", vm)
+    api.on("GET", "images/base", an_image(catalog={"login": "rocky"}))
+    assert cli.run("vm", "create", "web-1", "--template", "web", "--ssh-key", str(file)) == 0
+    assert "as SSH key key-" in cli.stderr
+    assert cli.stdout.endswith("ssh rocky@10.0.0.7\n")

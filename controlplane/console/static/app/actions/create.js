@@ -37,8 +37,8 @@ import {
 import { COUNT_MAX, namesOf, orderOf, sourceOfVm } from "./create_order.js";
 import { CreatePlan } from "./create_plan.js";
 import { SECTION_POINTERS, Sections } from "./create_sections.js";
-import { usePlan } from "./plan.js";
 import { Catalog } from "./image_catalog.js";
+import { usePlan } from "./plan.js";
 
 /** @import { VmOrderInput } from "../api" */
 /** @typedef {import("./create_order.js").Form} Form */
@@ -173,7 +173,13 @@ function NoSource({ close }) {
     { class: "button", href: "/library?tab=image", onClick: close },
     "Add your own image",
   );
-  return h("div", null, h("p", null, "To create a VM, add an image or a template first."), h(Catalog, { isOpen: true }), link);
+  return h(
+    "div",
+    null,
+    h("p", null, "To create a VM, add an image or a template first."),
+    h(Catalog, { isOpen: true }),
+    link,
+  );
 }
 
 /**

@@ -1,12 +1,13 @@
 /** Imports images from the catalog, and updates them. */
 
-import { h, signal } from "../../vendor/ui.js";
+import { h, signal, useEffect } from "../../vendor/ui.js";
 import { ApiProblem, get, pause, segment, send } from "../core/api.js";
 import { useRead } from "../core/read.js";
 import { forbidden } from "../core/session.js";
 import { table } from "../core/store.js";
 import { Button } from "../parts/button.js";
 import { ProblemBand } from "../parts/page.js";
+import { CatalogSettings } from "./image_catalog_settings.js";
 
 /** @import { CatalogEntryView, ImageView, OperationView } from "../api" */
 
@@ -15,36 +16,51 @@ const POLL_MS = 500;
 const status = signal("");
 const failure = signal(/** @type {ApiProblem | null} */ (null));
 
-/** Offers the entries that are not imported yet. @param {{isOpen: boolean}} props */
-export function Catalog({ isOpen }) {
-  const { data, problem } = useRead("/image-catalog");
+/** @param {{isOpen: boolean, hasSettings?: boolean}} props */
+export function Catalog({ isOpen, hasSettings }) {
+  const { data, problem, reload } = useRead("/image-catalog");
   const images = table("image").all();
   const taken = new Set(images.flatMap((image) => (image.state === "failed" ? [] : image.name)));
-  const entries = data?.entries.filter((entry) => !taken.has(entry.name)) ?? [];
+  useEffect(() => clearResult, []);
   return h(
     "div",
     { class: "catalog" },
-    entries.length > 0 &&
+    data &&
       h(
         "details",
         { open: isOpen },
         h("summary", null, "Import from the image catalog"),
-        h("ul", null, entries.map((entry) => h(Entry, { key: entry.name, entry }))),
+        h(
+          "ul",
+          null,
+          data.entries.map((entry) =>
+            h(Entry, { key: entry.name, entry, isTaken: taken.has(entry.name) }),
+          ),
+        ),
+        hasSettings &&
+          !forbidden("cluster:write") &&
+          h(CatalogSettings, { catalog: data, after: reload }),
       ),
     status.value && h("p", { role: "status" }, status.value),
     h(ProblemBand, { problem: failure.value ?? problem }),
   );
 }
 
-/** @param {{entry: CatalogEntryView}} props */
-function Entry({ entry: { name, description, login, cpu_level: level } }) {
+function clearResult() {
+  status.value = "";
+  failure.value = null;
+}
+
+/** @param {{entry: CatalogEntryView, isTaken: boolean}} props */
+function Entry({ entry: { name, description, login, cpu_level: level }, isTaken }) {
   const facts = [login && `user ${login}`, level].filter(Boolean).join(" · ");
-  const onClick = () => void follow(name, send("POST", "/images", { name, catalog: name }));
+  const not = isTaken ? "An image of this name exists" : forbidden("images:write");
+  const onClick = () => follow(name, send("POST", "/images", { name, catalog: name }));
   return h(
     "li",
     null,
     h("div", null, description || name, h("div", { class: "quiet" }, facts)),
-    h(Button, { label: `Import ${name}`, not: forbidden("images:write"), onClick }, "Import"),
+    h(Button, { label: `Import ${name}`, not, onClick }, "Import"),
   );
 }
 

@@ -31,7 +31,8 @@ export const IMAGE = {
   id: "image",
   title: "Images",
   noun: "image",
-  about: "An image is a base disk or an installation ISO for VMs. Import one from the catalog, or drop a file above.",
+  about:
+    "An image is a base disk or an installation ISO for VMs. Import one from the catalog, or drop a file above.",
   above: Sources,
   columns: [
     NAME,
@@ -121,7 +122,7 @@ function importImage() {
 function Sources() {
   const images = table("image");
   const isOpen = images.state.value === "ready" && images.all().length === 0;
-  return [h(Catalog, { isOpen }), h(DropPlace, {})];
+  return [h(Catalog, { isOpen, hasSettings: true }), h(DropPlace, {})];
 }
 
 /** Takes files that are dropped or chosen. */

@@ -137,7 +137,8 @@ function loginOf(vm) {
   const image = vm.spec.disks.find((disk) => disk.source)?.source?.image;
   const found = image ? table("image").find(image) : undefined;
   const name = found?.name ?? image ?? "";
-  const user = found?.catalog?.login || USERS.find(([start]) => name.toLowerCase().startsWith(start))?.[1];
+  const user =
+    found?.catalog?.login || USERS.find(([start]) => name.toLowerCase().startsWith(start))?.[1];
   const [address] = vm.status.addresses;
   return user && address ? `ssh ${user}@${address}` : "";
 }
