@@ -154,8 +154,7 @@ class Api:
     def _send(self, endpoint, method, path, data, headers):
         try:
             request = Request(endpoint + path, _encoded(data), headers, method=method)
-            opener = build_opener(HTTPSHandler(context=_trusting(self._ca)))
-            with opener.open(request, timeout=REQUEST_TIMEOUT_S) as answer:
+            with _open(request, self._ca) as answer:
                 text = answer.read()
         except HTTPError as error:
             raise _refusal(error) from error
@@ -175,6 +174,35 @@ def connect(module):
             )
         )
     return Api(*(module.params[name] for name in (*REQUIRED, "tenant")))
+
+
+class _WithoutSni(ssl.SSLContext):
+    """Verifies the host name without sending it, so that a replica serves its own certificate."""
+
+    def wrap_socket(self, sock, server_hostname):
+        self.check_hostname = False
+        link = super().wrap_socket(sock)
+        names = link.getpeercert().get("subjectAltName", ())
+        if server_hostname.lower() not in (name.lower() for kind, name in names if kind == "DNS"):
+            link.close()
+            raise ssl.SSLCertVerificationError(f"the certificate is not for {server_hostname}")
+        return link
+
+
+def _open(request, ca):
+    """Send a request; under the public host name, the first certificate may be of another CA."""
+
+    def send(context):
+        return build_opener(HTTPSHandler(context=context)).open(request, timeout=REQUEST_TIMEOUT_S)
+
+    try:
+        return send(_trusting(ca))
+    except URLError as error:
+        if not isinstance(error.reason, ssl.SSLCertVerificationError):
+            raise
+    context = _WithoutSni(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(ca)
+    return send(context)
 
 
 def _trusting(ca):
