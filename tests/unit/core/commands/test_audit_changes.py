@@ -47,6 +47,8 @@ HARMLESS |= {"host_key"}
 HARMLESS |= {"keys", "key_days", "wrong_passwords"}
 # That of the ledger's newest file.
 HARMLESS |= {"digest"}
+# The public certificate.
+HARMLESS |= {"chain"}
 # Here any text may be a secret, so each field is either listed as one or here.
 CREDENTIALS = (ApiKey, JoinToken, Admission, User, ServiceAccount, Session, LoginLink, SigningKey)
 OPEN = frozenset(

@@ -31,12 +31,14 @@ export function Certificate({ url, not }) {
     Card,
     {
       title: "TLS certificate",
-      actions: [
+      actions: h(
+        "div",
+        { class: "buttons" },
         h(Button, { not: cannotSet, onClick: () => upload(view, reload) }, "Upload"),
         h(Button, { not: cannotSet, onClick: () => order(view, reload) }, "ACME"),
         acme && h(Button, { not, onClick: () => renew(reload) }, "Renew"),
         (issued || acme) && h(Button, { not, onClick: () => remove(reload) }, "Remove"),
-      ],
+      ),
     },
     h(Facts, {
       facts: [
