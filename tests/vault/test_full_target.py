@@ -23,7 +23,7 @@ from shared.messages.vault import (
     TargetMade,
     VerifyBackup,
 )
-from tests.vault.disks import MIB, are_equal, make_disk, mark_changes, write
+from tests.vault.disks import MIB, are_equal, make_disk, mark_changes, opened, write
 from tests.vault.saving import DISK_MIB, VM, order, restored, save
 from tests.vault.vault_process import VaultProcess
 
@@ -79,6 +79,23 @@ def test_backups_can_be_deleted_in_a_full_target(
     assert vault.until(check, Stage.DONE, Stage.FAILED).problem is None
     vault.call(EndJob(work="verify-1"), Accepted)
     assert are_equal(restored(vault, directory, "backup-3", target=TARGET), disk)
+
+
+def test_backup_leaves_the_last_free_space_to_others(
+    vault: VaultProcess, directory: Path, place: Path
+) -> None:
+    disk = make_disk(directory / "vdc.qcow2", DISK_MIB)
+    write(disk, (1, 0, 1024))
+    save(vault, order("backup-1", "vda", target=TARGET), disk)
+    # The next backup would fit, since it is the same.
+    (place / "filler").write_bytes(bytes(int((free_mib(place) - 3) * MIB)))
+    request = order("backup-2", "vda", target=TARGET)
+    token = vault.until(request, Stage.WAITING).tokens["vda"]
+    with opened(disk, "vda") as connection:
+        vault.relay(connection, token).join()
+    problem = vault.until(request, Stage.DONE, Stage.FAILED).problem
+    assert problem is not None
+    assert problem.detail.endswith("is full: free or add space")
 
 
 def test_a_fault_says_how_much_room_a_deletion_lacks(

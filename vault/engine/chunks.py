@@ -8,8 +8,11 @@ from typing import Any
 
 from borg.item import Item
 
-from vault.engine import damage
+from vault.engine import damage, free_space
 from vault.engine.repositories import Opened
+
+# On NFS, each check of the free space is a request to the server.
+CHUNKS_PER_CHECK = 16
 
 
 class ChunkStore:
@@ -19,9 +22,13 @@ class ChunkStore:
         self._opened = opened
         self.damaged = damage.damaged_chunks(opened.repository)
         self._repaired: set[bytes] = set()
+        self._stored = 0
 
     def store(self, data: bytes, stats: Any) -> Any:
         """Return the entry of a chunk with this data, which has one more user now."""
+        if self._stored % CHUNKS_PER_CHECK == 0:
+            free_space.check_headroom(self._opened.repository)
+        self._stored += 1
         chunk = self._opened.key.id_hash(data)
         is_damaged = chunk in self.damaged
         entry = self._opened.cache.add_chunk(chunk, data, stats, overwrite=is_damaged, wait=False)

@@ -7,6 +7,7 @@ It asks for some 550 MB before it begins, whatever it needs. In a directory, les
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import shutil
 from collections.abc import Callable, Iterator
@@ -85,6 +86,17 @@ def compact(repository: Any, begin: Callable[[], object]) -> None:
         begin()
         repository.threshold = threshold
         repository.commit(compact=True, threshold=threshold)
+
+
+def check_headroom(repository: Any) -> None:
+    """Raise OSError before a backup takes the last free space of a directory's file system.
+
+    On a single machine, guests and etcd may write there too, and a full disk would stop them.
+    """
+    if isinstance(repository, DirectoryRepository):
+        path = repository.path
+        if shutil.disk_usage(path).free < _reserve_bytes(path):
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 def release_reserve(url: str) -> None:
