@@ -37,7 +37,7 @@ from tests.machines.guests import Guest
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 NEWER = f"{VERSION.rpartition('.')[0]}.99"
-# apt installs 300 packages, on a machine that may be busy.
+# apt installs over 200 packages, on a machine that may be busy.
 LIMIT_S = 1_200.0
 INSTALL = "sudo apt install ./novacron_*.deb"
 PARTS = ("controlplane", "agent", "vault")
@@ -160,7 +160,8 @@ class Story:
         assert self._ask("vm show web")["status"]["phase"] == "Running"
 
     def _run(self, script: str) -> str:
-        output = self._server.run(as_user(f"exec 2>&1\n{script}"), LIMIT_S)
+        # Hardened servers have this umask, and sudo passes it on.
+        output = self._server.run(as_user(f"umask 077; exec 2>&1\n{script}"), LIMIT_S)
         print(f"$ {script}\n{output[-2_000:]}[{time.monotonic() - self._began_s:.0f} s]")
         return output
 
@@ -192,8 +193,11 @@ class Story:
         return self._server.run(query).splitlines()
 
     def _checksums(self, directories: str) -> list[str]:
-        """List all files with their checksums, except the guest's growing log, and all links."""
-        files = "-type f ! -name '*.log' -exec cksum {} + -o -type l -printf '%p %l\\n'"
+        """List links, and files with checksums, except growing logs and the vault's reserve."""
+        files = (
+            "-type l -printf '%p %l\\n' -o "
+            "-type f ! -name '*.log' ! -name .novacron-reserve -exec cksum {} +"
+        )
         return sorted(self._server.run(f"find {directories} {files}").splitlines())
 
 
