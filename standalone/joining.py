@@ -39,20 +39,20 @@ def admit(layout: Layout, record: Record, client: Client, python: Path) -> None:
 def join(program: Program, record: Record, client: Client, scope: dict[str, object]) -> None:
     """Run a program's `join` with a new token for ``scope``. Raises CliError."""
     token = client.post(path_of("join-tokens"), scope).decode(NewJoinTokenView)
-    joined = subprocess.run(
-        (
-            *as_user(program.user),
-            *program.command,
-            *("join", "--token-file", "-", "--endpoint", record.url),
-        ),
-        input=token.token,
-        env=program.environment,
-        cwd="/",
-        capture_output=True,
-        text=True,
-        timeout=JOIN_LIMIT_S,
-        check=False,
-    )
+    words = ("join", "--token-file", "-", "--endpoint", record.url)
+    try:
+        joined = subprocess.run(
+            (*as_user(program.user), *program.command, *words),
+            input=token.token,
+            env=program.environment,
+            cwd="/",
+            capture_output=True,
+            text=True,
+            timeout=JOIN_LIMIT_S,
+            check=False,
+        )
+    except subprocess.TimeoutExpired as error:
+        raise CliError(f"the {program.name} did not join within {JOIN_LIMIT_S:.0f} s") from error
     if joined.returncode != 0:
         raise CliError(f"the {program.name} cannot join its cluster: {joined.stderr.strip()}")
 

@@ -15,7 +15,6 @@ import msgspec
 from msgspec import Struct
 
 from controlplane.cli.answers.backup import BackupTargetView, VaultView
-from controlplane.cli.backup.target import ADOPT_TIMEOUT_S
 from controlplane.cli.core.client import Client, decode, path_of
 from controlplane.cli.core.errors import CliError
 from shared.derived.findings import Finding, failed, lines
@@ -34,6 +33,8 @@ from vault.engines import PYTHON
 from vault.target_files import SECRET_MODE, TargetFiles
 
 TARGET = "local"
+# Adopting a target opens the repository of each VM.
+ADOPT_TIMEOUT_S = 900.0
 
 
 class Progress(Struct, frozen=True, kw_only=True):

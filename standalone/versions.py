@@ -9,7 +9,7 @@ from pathlib import Path
 
 from controlplane.cli.answers.cluster import ClusterView
 from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.cluster.backup import write_backup
+from controlplane.cli.core.backup_file import write_backup
 from controlplane.cli.core.client import BASE, Client, decode, path_of
 from controlplane.cli.core.errors import CliError
 from shared.version import VERSION, release_of
@@ -96,7 +96,7 @@ def check_rollback(previous: Path, client: Client, cluster: ClusterView | None) 
 
 def _vault_users(client: Client) -> list[str]:
     """Return a reason for each operation whose guest may be running from the vault."""
-    query = [("state", state) for state in ("pending", "running", "cancelling")]
+    query = tuple(("state", state) for state in ("pending", "running", "cancelling"))
     listed = client.collect(path_of("operations"), query).items
     return [
         f"{operation.kind} of {operation.target_name} needs the vault, which that version does "

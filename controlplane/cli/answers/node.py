@@ -40,6 +40,7 @@ class PoolFacts(Struct, frozen=True):
     capacity_gib: float | None = None
     free_gib: float | None = None
     shared: bool = False
+    disks: tuple[str, ...] | None = None
 
 
 class BridgeFacts(Struct, frozen=True):

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from pathlib import Path
-from typing import BinaryIO
 
 import click
 
 from controlplane.cli.core import output as out
+from controlplane.cli.core.backup_file import write_backup
 from controlplane.cli.core.client import BASE
-from controlplane.cli.core.complete_file import check_free, complete_file
-from controlplane.cli.core.errors import CliError
+from controlplane.cli.core.complete_file import check_free
 from controlplane.cli.core.invocation import Invocation, pass_invocation
-from controlplane.cluster_backup.format import BackupReader, Summary
-from shared.errors import RecordUnreadable
 
 NOT_IN_IT = (
     "not included: the CA's keys and other files that `novacron init` created, replicas' and "
@@ -44,26 +40,3 @@ def backup(invocation: Invocation, file: Path, force: bool) -> None:
         f"{summary.entries} history entries, {out.size(summary.size_bytes)}"
     )
     invocation.terminal.tell(NOT_IN_IT)
-
-
-def write_backup(file: Path, pieces: Iterable[bytes], *, force: bool) -> Summary:
-    """Write and check a backup in a temporary file, then move it to ``file``.
-
-    Raises CliError if the backup is damaged, or if ``file`` was created meanwhile.
-    """
-    with complete_file(file, force=force) as opened:
-        return _write_checked(opened, pieces)
-
-
-def _write_checked(opened: BinaryIO, pieces: Iterable[bytes]) -> Summary:
-    reading = BackupReader()
-    try:
-        for piece in pieces:
-            for _ in reading.feed(piece):
-                pass  # reading a frame checks it
-            opened.write(piece)
-        return reading.finished()
-    except RecordUnreadable as damaged:
-        raise CliError(
-            f"the backup arrived incomplete or damaged: {damaged}", "run the command again"
-        ) from damaged

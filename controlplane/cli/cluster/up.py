@@ -55,7 +55,7 @@ class Address(click.ParamType[str]):
 @click.option("--uninstall", is_flag=True, help="Remove the services; VMs keep running.")
 @pass_invocation
 def up(
-    invocation: Invocation, address: str, api_port: int | None, vault: bool, **modes: bool
+    invocation: Invocation, /, address: str, api_port: int | None, vault: bool, **modes: bool
 ) -> None:
     """Run a single-node cluster on this machine.
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.cluster.backup import write_backup
+from controlplane.cli.core.backup_file import write_backup
 from controlplane.cli.core.errors import CliError
 from tests.worlds.cli.fake_api import Cli, FakeApi, Reply, make_cell, problem, served
 from tests.worlds.core.backup_format import a_file
