@@ -38,6 +38,7 @@ ARCHIVE_DIR = "/opt/novacron/archives"
 DOC_DIR = "usr/share/doc/novacron"
 FILES = {
     **{name: f"DEBIAN/{name}" for name in ("control", "preinst", "postinst", "prerm", "postrm")},
+    "triggers": "DEBIAN/triggers",
     "novacron": "usr/bin/novacron",
     "novacron.preset": "usr/lib/systemd/system-preset/50-novacron.preset",
     "completion.bash": "usr/share/bash-completion/completions/novacron",

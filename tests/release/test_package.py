@@ -144,7 +144,9 @@ def test_only_an_existing_etcd_is_enabled(
     system.run("printf '#!/bin/sh\\nexit 101' | install /dev/stdin /usr/sbin/policy-rc.d")
     if existed:
         system.run(f"{INSTALL} etcd-server")
-    system.run(f"{INSTALL} etcd-server {packages.get('1.0')}; dpkg-reconfigure etcd-server")
+    output = system.run(f"{INSTALL} etcd-server {packages.get('1.0')}")
+    assert output.rindex("Setting up") < output.index("sudo novacron up --install")
+    system.run("dpkg-reconfigure etcd-server")
     state = system.run("systemctl is-enabled etcd || true")
     assert state == ("enabled" if existed else "disabled")
 
@@ -201,6 +203,7 @@ def test_wheel_with_a_wrong_hash_installs_nothing(system: Chroot, packages: Pack
     output = system.run(f"{INSTALL} {packages.get('1.0', 'damaged')}", fails=True)
     assert "DO NOT MATCH THE HASHES" in output
     assert system.run("ls -A /opt/novacron") == "archives"
+    system.run("python3 -m compileall /usr/share/ansible/*/*/novacron/cluster/plugins")
     system.run("apt-get purge --yes novacron")
     assert system.run("find /opt /etc /usr -name '*novacron*'") == ""
 
