@@ -11,9 +11,8 @@ from controlplane.cli.answers.certificate import CertificateView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Response
 from controlplane.cli.core.context import read_ca
-from controlplane.cli.core.errors import CliError
+from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import Invocation, confirm, output_option, pass_invocation
-from controlplane.cli.identity.field_errors import naming_options
 from shared.errors import TextUnreadable
 from shared.text.text_files import read_given
 
@@ -91,8 +90,13 @@ def set_certificate(
             "in again with the system's CAs. Nodes and vaults are not affected."
         )
         confirm(invocation, f"Replace the certificate for {before.host}?", yes=yes)
-    with naming_options(_OPTION_OF_POINTER):
+    try:
         answer = invocation.client.put(PATH, body)
+    except ApiProblem as error:
+        pointers = {field.pointer for field in error.problem.errors}
+        if wrong := [name for pointer, name in _OPTION_OF_POINTER.items() if pointer in pointers]:
+            error.hint = f"correct {', '.join(wrong)}"
+        raise
     _print(output, answer if no_wait else _await_order(invocation, answer))
 
 

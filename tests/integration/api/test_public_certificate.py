@@ -169,6 +169,8 @@ def test_clients_of_the_clusters_ca_work_under_the_public_name(site):
     site.system_cas.write_text(root.pem)
     upload = f"set --cert {file} --key {file}"
     assert "log in again" in site.cli(f"cluster certificate {upload}", 2)
+    no_key = f"cluster certificate set --yes --cert {file} --key {site.system_cas}"
+    assert "correct --key" in site.cli(no_key, None)
     view = site.certificate(f"{upload} --yes")
     assert served("127.0.0.1", root.pem) == view["issued"]["fingerprint"]
     assert not listens("127.0.0.1", 80)
