@@ -20,18 +20,18 @@ mkdir upper work root
 mount -t overlay overlay -o "lowerdir=$2,upperdir=upper,workdir=work" root
 mount --bind -o ro "$3" root/media
 mount --bind "$4" root/mnt
-mkdir -p "$5" root/root/.cache
-mount --bind "$5" root/root/.cache
+mkdir -p "$5" root/cache
+mount --bind "$5" root/cache
 for file in /etc/hosts /etc/resolv.conf /etc/pip.conf /etc/ssl/certs/ca-certificates.crt; do
     [ ! -e $file ] || cp --remove-destination $file root$file
 done
-exec chroot root env -i PATH=/usr/sbin:/usr/bin HOME=/root LC_ALL=C.UTF-8 sh -ec "$6"
+exec chroot root env -i PATH=/usr/sbin:/usr/bin XDG_CACHE_HOME=/cache LC_ALL=C.UTF-8 sh -ec "$6"
 """
 _BUILD = """\
-export PYTHONPATH=/media:/root/.cache/tools
-[ -e /root/.cache/tools/msgspec ] || python3 -m pip install --target /root/.cache/tools msgspec
-mkdir -p /root/.cache/built
-ln -s /root/.cache/built {cache}
+export PYTHONPATH=/media:/cache/tools
+[ -e /cache/tools/msgspec ] || python3 -m pip install --target /cache/tools msgspec
+mkdir -p /cache/built
+ln -s /cache/built {cache}
 python3 -B -c "from tests.release import kept; kept.{function}(kept.Path('/mnt'))"
 """
 
