@@ -26,7 +26,7 @@ FILES = {
     "signed": (SIGNED, SHA256),
     "openssl": (f"SHA2-512(disk.qcow2)= {SHA512}", SHA512),
     "bare": (f"{SHA256.upper()}\r\n", SHA256),
-    "build path": (f"{SHA256}  /home/builder/disk.qcow2", SHA256),
+    "build path": (f"{SHA256}  /srv/build/disk.qcow2", SHA256),
     "folders": (f"{OTHER}  ./arm64/disk.qcow2\n{SHA256}  ./amd64/disk.qcow2", SHA256),
     "both": (f"{SHA256}  disk.qcow2\n{SHA512}  disk.qcow2", SHA512),
 }
