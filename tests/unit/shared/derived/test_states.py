@@ -57,7 +57,7 @@ def a_vm(power: Power, attempt: AttemptState | None, **status: object) -> Vm:
     )
 
 
-@pytest.mark.parametrize(("state", "event"), list(product(NEVER, OperationEvent)))
+@pytest.mark.parametrize(("state", "event"), list(product(sorted(NEVER), OperationEvent)))
 def test_ended_operation_accepts_no_event(state: OperationState, event: OperationEvent) -> None:
     with pytest.raises(IllegalTransition):
         advance(OPERATION_TRANSITIONS, state, event)
