@@ -11,12 +11,12 @@ from shared.model import Record
 PUBLIC_CERTIFICATE = "public-certificate"
 
 
-class EncryptedKey(Struct, frozen=True):
+class EncryptedKey(Struct, frozen=True, gc=False):
     key_id: str
     private: bytes
 
 
-class IssuedCertificate(Struct, frozen=True, kw_only=True):
+class IssuedCertificate(Struct, frozen=True, kw_only=True, gc=False):
     """``chain`` is PEM, leaf first. ``host`` is the name that it was uploaded or ordered for."""
 
     host: str
@@ -29,14 +29,14 @@ class IssuedCertificate(Struct, frozen=True, kw_only=True):
     not_after: datetime
 
 
-class AcmeOrder(Struct, frozen=True):
+class AcmeOrder(Struct, frozen=True, gc=False):
     """An order in progress, which the next leader continues."""
 
     url: str
     key: EncryptedKey
 
 
-class AcmeState(Struct, frozen=True, kw_only=True):
+class AcmeState(Struct, frozen=True, kw_only=True, gc=False):
     """An ACME account, and the schedule of its orders for ``host``.
 
     ``due_at`` is the next renewal or retry; None while an attempt is requested or in progress.

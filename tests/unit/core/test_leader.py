@@ -51,6 +51,7 @@ async def test_a_term_begins_with_a_cluster_and_carries_its_epoch() -> None:
 
 async def test_a_lost_term_ends_everything_and_the_next_one_knows_everything() -> None:
     async with replica() as it:
+        replica_observers = list(it.state._observers)
         leading = await it.win()
         await it.create("web-1")
         first = it.leader.term
@@ -62,7 +63,7 @@ async def test_a_lost_term_ends_everything_and_the_next_one_knows_everything() -
             await leading
         assert it.leader.term is None
         assert it.leader.agent_sessions is None
-        assert it.state._observers == []
+        assert it.state._observers == replica_observers
 
         leading = await it.win()
         await it.create("web-3")
