@@ -15,6 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from controlplane.cli.answers.backup import BackupTargetView, VaultView
+from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import Client, decode, path_of
 from controlplane.cli.core.errors import CliError
 from shared.derived.findings import Finding, failed, lines
@@ -185,6 +186,21 @@ class LocalVault:
 
     def _save(self, progress: Progress) -> None:
         durable_files.replace(self._layout.vault_record, msgspec.json.encode(progress), 0o644)
+
+
+def vault_users(client: Client) -> list[str]:
+    """Name the operations whose guest would pause without the vault, or say that is unknown."""
+    query = tuple(("state", state) for state in ("pending", "running", "cancelling"))
+    try:
+        listed = client.collect(path_of("operations"), query).items
+    except CliError as error:
+        return [f"cannot check whether a guest runs from the vault: {error}"]
+    return [
+        f"{operation.kind} of {operation.target_name} needs the vault: "
+        f"novacron op wait {operation.id}"
+        for operation in (decode(raw, OperationView) for raw in listed)
+        if operation.kind in ("vm.restore", "volume.restore", "vm.import")
+    ]
 
 
 def _borg() -> Iterator[Finding]:

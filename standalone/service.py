@@ -26,7 +26,7 @@ from standalone import versions
 from standalone.cell import Record, read_record, write_record
 from standalone.joining import admit
 from standalone.layout import SERVICES, SYSTEM, VAULT_SERVICE, is_installed, unit_file
-from standalone.local_vault import LocalVault
+from standalone.local_vault import LocalVault, vault_users
 from standalone.parts import member_settings
 from standalone.preparation import CellOptions, prepare, refuse_newer, refuse_proxmox
 from standalone.programs import POLL_S
@@ -48,6 +48,7 @@ def install(terminal: Terminal, environ: Mapping[str, str], options: CellOptions
     refuse_proxmox(SYSTEM)
     with _managing("--install"):
         refuse_newer(read_record(SYSTEM))
+        _check_vault_unused(terminal)
         old = _begin_upgrade(terminal) if is_installed() else None
         with _returning_to(old, terminal):
             record = _install(terminal, options)
@@ -76,9 +77,9 @@ def rollback(terminal: Terminal) -> None:
                 "there is no previous version: a rollback undoes only the last upgrade by "
                 "`novacron up --install`"
             )
-        with connected(SYSTEM, _record(), terminal, EVERY_TENANT) as client:
+        with connected(SYSTEM, _record(), terminal) as client:
             cluster = versions.read_cluster(client)
-            versions.check_rollback(previous, client, cluster)
+        versions.check_rollback(previous, cluster, _why_vault_is_needed(terminal))
         if cluster is None:
             terminal.tell("the control plane is down: cannot check if the upgrade was finalized")
         had_vault = _has_own_vault()
@@ -102,6 +103,7 @@ def uninstall(terminal: Terminal) -> None:
     with _managing("--uninstall"):
         if not is_installed():
             raise CliError("nothing to uninstall: `novacron up --install` has not been run here")
+        _check_vault_unused(terminal)
         _remove_vault()
         for service in reversed(SERVICES):
             units.remove(service)
@@ -132,6 +134,22 @@ def _managing(option: str) -> Iterator[None]:
         if not is_locked:
             raise CliError("another `novacron up` is running", "stop it, or wait until it ends")
         yield
+
+
+def _check_vault_unused(terminal: Terminal) -> None:
+    if reasons := _why_vault_is_needed(terminal):
+        raise CliError("\n  ".join(("this would stop the vault; nothing was changed", *reasons)))
+
+
+def _why_vault_is_needed(terminal: Terminal) -> list[str]:
+    """Return why stopping the vault could pause a guest, and how to do it regardless."""
+    if not (_has_own_vault() and units.is_active(VAULT_SERVICE)):
+        return []
+    with connected(SYSTEM, _record(), terminal, EVERY_TENANT) as client:
+        versions.read_cluster(client)  # starts a control plane that a killed run has stopped
+        reasons = vault_users(client)
+    override = f"to accept that guests pause, first run: sudo systemctl stop {VAULT_SERVICE}"
+    return [*reasons, override] if reasons else []
 
 
 def _begin_upgrade(terminal: Terminal) -> Path | None:

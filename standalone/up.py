@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from controlplane.cli.core.client import Client
+from controlplane.cli.core.context import EVERY_TENANT
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.terminal import Terminal
 from shared.errors import NovacronError
@@ -22,7 +23,7 @@ from standalone import parts
 from standalone.cell import Record, read_record
 from standalone.joining import admit
 from standalone.layout import Layout, is_installed, layout_for
-from standalone.local_vault import LocalVault
+from standalone.local_vault import LocalVault, vault_users
 from standalone.ports import in_use
 from standalone.preparation import CellOptions, prepare, refuse_proxmox
 from standalone.programs import Programs
@@ -65,6 +66,9 @@ def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) ->
                 while True:
                     time.sleep(POLL_S)
                     programs.supervise()
+            if layout.vault_record.exists():
+                with connected(layout, record, terminal, EVERY_TENANT) as client:
+                    await_vault_unused(client, programs, terminal)
         finally:
             # Ignore further signals, so that all programs are stopped in order.
             for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -104,6 +108,18 @@ def _start_vault(
     except (NovacronError, OSError) as error:
         programs.stop(parts.VAULT)
         vault.report_absence(error)
+
+
+def await_vault_unused(client: Client, programs: Programs, terminal: Terminal) -> None:
+    """Keep the cluster running while a guest may need its vault, or until another Ctrl-C."""
+    with contextlib.suppress(KeyboardInterrupt):
+        if not (reasons := vault_users(client)):
+            return
+        with contextlib.suppress(OSError):  # the terminal may be closed
+            terminal.tell("\n".join((*reasons, "Waiting. Another Ctrl-C may pause these guests.")))
+        while vault_users(client):
+            time.sleep(POLL_S)
+            programs.supervise()
 
 
 def interrupt_on_signals() -> None:

@@ -8,9 +8,8 @@ import subprocess
 from pathlib import Path
 
 from controlplane.cli.answers.cluster import ClusterView
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.backup_file import write_backup
-from controlplane.cli.core.client import BASE, Client, decode, path_of
+from controlplane.cli.core.client import BASE, Client, path_of
 from controlplane.cli.core.errors import CliError
 from shared.version import VERSION, release_of
 from standalone import systemd_units as units
@@ -68,8 +67,8 @@ def can_lead(environment: Path, cluster: ClusterView) -> bool:
     return cluster.schema_level <= int(_run(environment, "python", "-c", program))
 
 
-def check_rollback(previous: Path, client: Client, cluster: ClusterView | None) -> None:
-    """Raise CliError with all reasons why a version cannot run the cluster."""
+def check_rollback(previous: Path, cluster: ClusterView | None, others: list[str]) -> None:
+    """Raise CliError with all reasons why a version cannot run the cluster, and ``others``."""
     version = version_of(previous)
     units.package_of(previous)
     if cluster is not None and not can_lead(previous, cluster):
@@ -78,12 +77,9 @@ def check_rollback(previous: Path, client: Client, cluster: ClusterView | None) 
             "cluster's records any more; nothing was changed"
         )
     configs = {"controlplane": SYSTEM.replica_config, "agent": SYSTEM.agent_config}
-    reasons = []
-    if SYSTEM.vault_record.exists() and SYSTEM.vault_config.exists():
-        if has_vault(previous):
-            configs["vault"] = SYSTEM.vault_config
-        elif cluster is not None:
-            reasons += _vault_users(client)
+    reasons = list(others)
+    if SYSTEM.vault_record.exists() and SYSTEM.vault_config.exists() and has_vault(previous):
+        configs["vault"] = SYSTEM.vault_config
     for part, file in configs.items():
         try:
             _run(previous, f"novacron-{part}", "config", "check", str(file))
@@ -92,18 +88,6 @@ def check_rollback(previous: Path, client: Client, cluster: ClusterView | None) 
     if reasons:
         heading = f"cannot roll back to {version}; nothing was changed"
         raise CliError("\n  ".join((heading, *reasons)))
-
-
-def _vault_users(client: Client) -> list[str]:
-    """Return a reason for each operation whose guest may be running from the vault."""
-    query = tuple(("state", state) for state in ("pending", "running", "cancelling"))
-    listed = client.collect(path_of("operations"), query).items
-    return [
-        f"{operation.kind} of {operation.target_name} needs the vault, which that version does "
-        f"not run: novacron op wait {operation.id}"
-        for operation in (decode(raw, OperationView) for raw in listed)
-        if operation.kind in ("vm.restore", "volume.restore", "vm.import")
-    ]
 
 
 def _run(environment: Path, program: str, *words: str) -> str:

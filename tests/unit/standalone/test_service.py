@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from controlplane.cli.answers.cluster import ClusterView
 from controlplane.cli.core.errors import CliError
 from shared.version import VERSION
-from standalone import layout, service, versions
+from standalone import layout, service, up, versions
 from standalone import systemd_units as units
 from standalone.cell import PortNumbers, Record, read_record, write_record
 from standalone.layout import SERVICES, VAULT_SERVICE, unit_file
@@ -185,7 +185,7 @@ def test_failed_or_refused_rollback_leaves_the_new_version_running(machine: Mach
         rollback()
     machine.client.collect.return_value.items = [b'{"id": "op-1", "kind": "vm.restore"}']
     (machine.root / OLD / "up/bin" / AGENT).write_text("#!/bin/sh\necho bad key >&2; exit 1\n")
-    with pytest.raises(CliError, match=r"op wait op-1\n.*bad key"):
+    with pytest.raises(CliError, match=r"op wait op-1\n.*systemctl stop.*\n.*bad key"):
         rollback()
     machine.client.get_as.return_value = ClusterView(version=VERSION, schema_level=6)
     with pytest.raises(CliError, match="was finalized"):
@@ -205,3 +205,30 @@ def test_uninstall_leaves_no_link(machine: Machine) -> None:
     install()
     service.uninstall(FakeTerminal())
     assert (machine.running, list(units.CURRENT.iterdir())) == ({}, [])
+
+
+def uninstall() -> None:
+    service.uninstall(FakeTerminal())
+
+
+RESTORING = Mock(items=[b'{"id": "op-1", "kind": "vm.restore", "target_name": "web-1"}'])
+
+
+@pytest.mark.parametrize("command", [install, rollback, uninstall])
+@pytest.mark.parametrize("answer", [RESTORING, CliError("no replica answers")])
+def test_vault_is_not_stopped_while_a_guest_may_run_from_it(machine, command, answer) -> None:
+    install()
+    machine.client.collect.side_effect = [answer]
+    with pytest.raises(CliError, match="accept that guests pause"):
+        command()
+    assert machine.running == AFTER
+    machine.systemctl("stop", VAULT_SERVICE)
+    command()
+
+
+def test_ctrl_c_waits_for_the_end_of_a_restore(monkeypatch) -> None:
+    monkeypatch.setattr(up, "POLL_S", 0)
+    client, programs = Mock(), Mock()
+    client.collect.side_effect = [RESTORING, RESTORING, CliError("busy"), Mock(items=[])]
+    up.await_vault_unused(client, programs, FakeTerminal())
+    assert programs.supervise.call_count == 2
