@@ -73,10 +73,10 @@ def _shared(records: Records, kind: type[R], name: str, tenant: str) -> Iterator
     common = _if_usable(records, records.named(kind, name, DEFAULT_TENANT), tenant)
     if common is not None:
         yield common
-    for record_id in sorted(share.id for share in records.shares() if tenant in share.tenants):
-        record = records.find(kind, record_id)
-        if record is not None and name_of(record)[2] == name:
-            yield record
+    shared = (records.find(kind, share.id) for share in records.shares() if tenant in share.tenants)
+    named = [record for record in shared if record is not None and name_of(record)[2] == name]
+    # Oldest first. An updated image keeps its rank, or the name would pass to another tenant's.
+    yield from sorted(named, key=lambda record: getattr(record, "first_build", "") or record.id)
 
 
 def _if_usable(records: Records, record: R | None, tenant: str) -> R | None:

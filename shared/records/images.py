@@ -57,7 +57,8 @@ class Image(Record, frozen=True, kw_only=True):
 
     ``catalog`` is the catalog's entry at the time of the import, and ``checksum`` the publisher's
     checksum that the content matched. ``replaces`` is the id of the image whose name this one takes
-    over once it is ready; that one is then ``superseded``.
+    over once it is ready; that one is then ``superseded``. ``first_build`` is the id of the first
+    image in such a sequence.
     """
 
     name: str
@@ -79,6 +80,7 @@ class Image(Record, frozen=True, kw_only=True):
     checksum: str = ""
     replaces: str = ""
     superseded: bool = False
+    first_build: str = ""
 
 
 class ImageOrder(Struct, frozen=True, kw_only=True, gc=False):

@@ -83,7 +83,7 @@ def set_certificate(
     else:
         raise click.UsageError("specify either --cert and --key, or --acme and its options")
     before = invocation.client.get_as(CertificateView, PATH)
-    if before.host and before.issued is None:
+    if before.host and (before.issued is None or before.host not in before.issued.names):
         invocation.terminal.tell(
             f"warning: clients that trust only the cluster's CA under the name {before.host} "
             "(curl, Prometheus, a proxy, novacron before 0.7) must use a replica's address, or log "

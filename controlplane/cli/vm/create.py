@@ -25,7 +25,7 @@ from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.vm.explain import refusal_summary, show_plan
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.key_files import key_name
-from controlplane.cli.vm.options import Document, TextFile, body_of, option_hint, vm_options
+from controlplane.cli.vm.options import Document, TextFile, body_of, merge, option_hint, vm_options
 from controlplane.cli.vm.state import node_of
 
 
@@ -57,9 +57,8 @@ def create(
 
     --ssh-key also accepts a public key file, such as ~/.ssh/id_ed25519.pub, and adds that key.
     """
-    keys = (key_name(invocation, given, may_add=not dry_run) for given in options["ssh_keys"])
-    options["ssh_keys"] = [key for key in keys if key is not None]
-    body = body_of(file, options)
+    keys = [key_name(invocation, given, may_add=False) for given in options["ssh_keys"]]
+    body = body_of(file, options | {"ssh_keys": [key for key in keys if key is not None]})
     name = body.get("name")
     if not isinstance(name, str) or not name:
         raise click.UsageError("the VM needs a name: add NAME, or set name in the file")
@@ -68,6 +67,11 @@ def create(
         if dry_run:
             _plan(invocation, output, name, body)
         else:
+            if None in keys:
+                # A request that is refused must not leave a new key behind.
+                invocation.client.post(f"{BASE}/vms", body, DRY_RUN)
+                keys = [key_name(invocation, given, may_add=True) for given in options["ssh_keys"]]
+                merge(body, {"spec": {"guest": {"ssh_keys": keys}}})
             waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
             _create(invocation, output, name, body, waiting)
     except ApiProblem as error:

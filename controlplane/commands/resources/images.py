@@ -187,10 +187,12 @@ def _take_over_name(transaction: Transaction, build: Image, by: Author) -> Image
     while transaction.by_name(Image, name, old.tenant) is not None:
         number += 1
         name = f"{dated}-{number}"
-    transaction.put(replace(old, name=name, superseded=True, updated_at=transaction.now))
+    renamed = replace(old, name=name, superseded=True, protected=False, updated_at=transaction.now)
+    transaction.put(renamed)
     _copy_share(transaction, old, build)
     transaction.event("image.updated", old.id, by, tenant=old.tenant, name=old.name, old_build=name)
-    return replace(build, name=old.name, protected=old.protected, replaces="")
+    first = old.first_build or old.id
+    return replace(build, name=old.name, protected=old.protected, replaces="", first_build=first)
 
 
 def _copy_share(transaction: Transaction, old: Image, build: Image) -> None:

@@ -84,6 +84,7 @@ def find_entry(context: Context, name: str) -> CatalogEntry:
     if name in entries:
         return entries[name]
     nearest = [known for known in entries if name in known] or get_close_matches(name, entries)
+    nearest = nearest or [known for known in entries if get_close_matches(name, known.split("-"))]
     advice = f"did you mean {' or '.join(nearest)}?" if nearest else "see novacron image catalog"
     message = f"the catalog has no entry {name!r}: {advice}"
     raise ValidationFailed((FieldError("/catalog", "not_found", message),))

@@ -27,6 +27,7 @@ IMAGES = (
         checksum="22" * 64,
         replaces="image-0",
         superseded=True,
+        first_build="image-0",
     ),
     images.ImageRequest(image="image-1", first=3),
     images.ImageHead(digests=b"digest"),

@@ -78,6 +78,8 @@ def test_build_takes_over_name_share_and_protection_when_ready(library: Library)
         assert parts_of(library.state, "default", "", SPEC).origins[0].image == build
         assert usable(library.state, Image, "debian", "other") is None
         assert library.record().protected
+        assert not library.state.images[old].record.protected
+        assert library.record().first_build == "image-1"
     with pytest.raises(StateConflict, match="old build"):
         download_update(library, f"debian.{library.clock.now():%Y%m%d}-2")
 
