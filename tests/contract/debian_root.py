@@ -18,7 +18,7 @@ _PACKAGES = (
     *("libvirt-daemon-system", "libvirt-clients", "qemu-system-x86", "qemu-utils", "ovmf"),
     # Debian 13 has these apart: disk leases need them.
     *("libvirt-daemon-lock", "libvirt-daemon-plugin-lockd"),
-    *("ebtables", "nftables", "dnsmasq-base", "iproute2"),
+    *("ebtables", "nftables", "dnsmasq-base", "iproute2", "swtpm", "swtpm-tools"),
     # libvirt runs its ovs-vsctl.
     "openvswitch-switch",
 )

@@ -30,6 +30,10 @@ _CABLE = "cable"
 _START_TIMEOUT_S = 30
 _END_TIMEOUT_S = 20
 _POLL_S = 0.02
+_PRIVATE = (
+    *("run", "etc/libvirt", "var/lib/libvirt", "var/log/libvirt", "var/cache/libvirt"),
+    *("var/lib/swtpm-localca", "var/log/swtpm"),
+)
 
 # Private copies of everything that a libvirtd writes; /run needs a lock directory for consoles.
 # /dev/kvm becomes what udev makes of it: otherwise libvirt, which asks as root, and QEMU, which is
@@ -40,7 +44,7 @@ _POLL_S = 0.02
 _ENTER = f"""
 set -e
 mount --make-rprivate /
-for directory in run etc/libvirt var/lib/libvirt var/log/libvirt var/cache/libvirt; do
+for directory in {" ".join(_PRIVATE)}; do
     mkdir -p "/$directory"
     mount --bind "$1/$directory" "/$directory"
 done
@@ -56,7 +60,7 @@ if [ -n "$3" ]; then
     # mounted in a root that lies there itself.
     mount --bind /tmp /tmp
     mount --make-shared /tmp
-    for directory in run etc/libvirt var/lib/libvirt var/log/libvirt var/cache/libvirt; do
+    for directory in {" ".join(_PRIVATE)}; do
         mkdir -p "$3/$directory"
         mount --bind "/$directory" "$3/$directory"
     done
@@ -69,6 +73,7 @@ if [ -n "$3" ]; then
     mount -t sysfs sysfs "$3/sys"
     [ ! -e /dev/kvm ] || chroot "$3" chgrp kvm /dev/kvm
 fi
+chroot "$3/" chown tss /var/lib/swtpm-localca
 mount -t sysfs sysfs /sys
 ip link set lo up
 ip link add {BRIDGE} type bridge
@@ -265,9 +270,8 @@ def libvirt_pair(
 
 
 def _hold_namespaces(root: Path, name: str, debian_root: Path | None) -> subprocess.Popen[bytes]:
-    for directory in ("run/lock", "var/lib/libvirt", "var/log/libvirt", "var/cache/libvirt"):
+    for directory in (*_PRIVATE, "run/lock", "etc/libvirt/qemu"):
         (root / directory).mkdir(parents=True)
-    (root / "etc/libvirt/qemu").mkdir(parents=True)
     (root / "etc/libvirt/libvirtd.conf").write_text(LIBVIRTD_CONF.format(uuid=uuid.uuid4()))
     (root / "hosts").write_text(f"127.0.0.1 localhost {name}\n")
     command = ["unshare", "--mount", "--uts", "--net", "--pid", "--fork", "--mount-proc"]

@@ -41,7 +41,10 @@ from tests.lab.runtime import Release
 from tests.lab.supervisor import Program
 from tests.lab.vault import LabVault
 
-COMMANDS = ("etcd", "ip", "libvirtd", "nft", "nsenter", "qemu-system-x86_64", "setpriv", "unshare")
+COMMANDS = (
+    *("etcd", "ip", "libvirtd", "nft", "nsenter", "qemu-system-x86_64", "setpriv", "unshare"),
+    "swtpm_setup",
+)
 # The first inventory includes a trial boot under KVM, on a busy machine one after the other.
 NODES_READY_LIMIT_S = 180.0
 REPLICA_READY_LIMIT_S = 60.0

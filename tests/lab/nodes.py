@@ -94,6 +94,7 @@ mount --bind {dir}/boot_id /proc/sys/kernel/random/boot_id
 {etc}
 mount --bind {dir}/etc-libvirt /etc/libvirt
 mount --bind {dir}/var-log-libvirt /var/log/libvirt
+mount --mkdir --bind {dir}/var-log-swtpm /var/log/swtpm
 mount --bind {dir}/var-cache-libvirt /var/cache/libvirt
 mount --bind {runtime} {dir}/var-lib{runtime_in_var_lib}
 {runtime_mounts}
@@ -101,6 +102,7 @@ mount --bind {runtime} {dir}/var-lib{runtime_in_var_lib}
 mount --bind {shared_pool} {shared_pool_in_node}
 mount --bind {run} /run
 mount --rbind {dir}/var-lib /var/lib
+install -d -o tss /var/lib/swtpm-localca
 mount -t sysfs sysfs /sys
 ip link set lo up
 touch /run/{ready}
@@ -139,6 +141,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
         for part in ("run", "etc-libvirt", "var-log-libvirt", "var-cache-libvirt", "var-lib"):
             (self.directory / part).mkdir(parents=True)
         (self.directory / "var-log-libvirt" / "qemu").mkdir()
+        (self.directory / "var-log-swtpm").mkdir()
         self._write_libvirt_files()
         self._write_accounts()
         for place in (NODE_ARTEFACT_DIR, NODE_CONFIG_DIR, NODE_STATE_DIR, runtime.RUNTIME_DIR):
