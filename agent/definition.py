@@ -23,6 +23,7 @@ def definition_of(desired: Desired, generation: int) -> DomainDefinition:
         spec=desired.spec,
         ports=ports_of(desired.vm_id, desired.spec, desired.ports),
         nic_places=desired.nic_places,
+        generation_id=desired.generation_id,
         disks=desired.disks,
         seeded=desired.seeded,
         adopted=desired.adopted,

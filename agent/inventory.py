@@ -46,6 +46,8 @@ async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
         artefacts=facts.artefacts,
         machine_types=facts.machine_types,
         firmwares=facts.firmwares,
+        tpm=facts.tpm,
+        secure_boot=facts.secure_boot,
         virtualization=facts.virtualization,
         kvm=facts.kvm,
         versions=VersionFacts(

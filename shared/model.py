@@ -55,6 +55,7 @@ from shared.parts.spec_parts import (
     CDROMS_MAX,
     DEVICES_MAX,
     HOT_PLUG_PORTS,
+    BootOrder,
     Cdrom,
     Cmdline,
     DeviceSpec,
@@ -183,13 +184,16 @@ class Record(Struct, frozen=True, kw_only=True, gc=False):
 class BootSpec(Struct, frozen=True, kw_only=True, gc=False):
     """The guest's boot: by ``firmware`` from its first disk, or with a given kernel.
 
-    ``kernel`` and ``initrd`` are names of artefacts on the nodes.
+    ``kernel`` and ``initrd`` are names of artefacts on the nodes. ``secure_boot`` needs UEFI.
+    ``order``: the kinds of device to boot from; by default the first disk, then the first CD.
     """
 
     firmware: Firmware = Firmware.BIOS
     kernel: Name | None = None
     initrd: Name | None = None
     cmdline: Cmdline = ""
+    secure_boot: bool = False
+    order: BootOrder = ()
 
 
 class DiskSpec(NewDisk, frozen=True, kw_only=True, gc=False):
@@ -284,6 +288,7 @@ class Attempt(Struct, frozen=True, kw_only=True, gc=False):
 
     ``alone``: no earlier start on the node can still be carried out late. ``ran``: its guest was
     seen to run before it ended, at ``ended_at``. Records from before 0.5 prove none of these.
+    ``uefi_saved``: the record has the UEFI variables that its guest left behind.
     """
 
     generation: int
@@ -294,6 +299,7 @@ class Attempt(Struct, frozen=True, kw_only=True, gc=False):
     alone: bool = False
     ran: bool = False
     ended_at: datetime | None = None
+    uefi_saved: bool = False
 
 
 class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
@@ -365,6 +371,7 @@ class Vm(Record, frozen=True, kw_only=True):
     deleted. ``adoption``: others have made its domain. ``flavor`` is the name of the one that it
     was made with. ``uefi_variables`` are the guest's, compressed by its agent. ``uefi_restored``:
     they came with restored disks, and replace those on its node at its next start.
+    ``generation_id`` is the VM generation ID that the guest sees; empty without that device.
     """
 
     name: Name
@@ -388,6 +395,7 @@ class Vm(Record, frozen=True, kw_only=True):
     adoption: Adoption | None = None
     uefi_variables: bytes = b""
     uefi_restored: bool = False
+    generation_id: str = ""
     old_self: OldSelf | None = None
     request: GuestRequest | None = None
     request_number: int = 0

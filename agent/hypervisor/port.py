@@ -93,6 +93,7 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
     spec: VmSpec
     ports: tuple[Port, ...] = ()
     nic_places: NicPlaces = NicPlaces()
+    generation_id: str = ""
     disks: DiskState = DiskState()
     seeded: bool = False
     adopted: bool = False
@@ -127,6 +128,8 @@ class HypervisorFacts(Struct, frozen=True, kw_only=True):
     qemu_version: str
     migration_tls: bool = False
     firmwares: tuple[Firmware, ...] = ()
+    tpm: bool = False
+    secure_boot: bool = False
     kvm: KvmFinding | None = None
     spare_cpus: int = 0
     spare_memory_mib: int = 0

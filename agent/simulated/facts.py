@@ -42,6 +42,8 @@ def simulated_facts(
         artefacts=tuple(sorted(artefacts)),
         machine_types=("pc-q35-7.2",),
         firmwares=(Firmware.BIOS, Firmware.UEFI),
+        tpm=True,
+        secure_boot=True,
         virtualization="qemu",
         libvirt_version="9.0.0",
         qemu_version="7.2.0",

@@ -212,6 +212,12 @@ def check_spec(records: KnowsCluster, spec: VmSpec) -> None:
         require_level(records, TOPOLOGY_LEVEL, "spec.sockets")
     if spec.hardware.boot_all_disks:
         require_level(records, TOPOLOGY_LEVEL, "spec.hardware.boot_all_disks")
+    if spec.hardware.tpm:
+        require_level(records, TOPOLOGY_LEVEL, "a TPM")
+    if boot.secure_boot:
+        require_level(records, TOPOLOGY_LEVEL, "Secure Boot")
+    if boot.order:
+        require_level(records, TOPOLOGY_LEVEL, "a boot order")
 
 
 def _behind(pointer: str, code: str, who: str, version: str) -> FieldError:

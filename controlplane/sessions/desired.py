@@ -21,6 +21,7 @@ from shared.derived.vm_properties import (
     ports_of,
     reverts_disks,
 )
+from shared.firmware.variable_store import PACKED_BYTES_MAX
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.messages.protocol import Desired, Intent, MigrationOrder, MigrationRole
 from shared.model import AttemptState, Node, Operation, Power, Term, Vm
@@ -177,6 +178,7 @@ def _message(
         has_run=vm.status.has_run is True,
         ports=ports_of(vm.id, vm.spec, vm.ports),
         nic_places=vm.nic_places,
+        generation_id=vm.generation_id,
         origins=vm.origins,
         disks=vm.disks,
         disks_change=disks_change(vm),
@@ -187,6 +189,7 @@ def _message(
         cpu=vm.status.cpu,
         uefi_sum=zlib.crc32(vm.uefi_variables),
         uefi_restored=vm.uefi_restored,
+        uefi_bytes_max=PACKED_BYTES_MAX,
     )
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from shared.errors import FieldError
+from shared.firmware.variable_store import PACKED_BYTES_MAX_IN_0_6
 from shared.journals.migration import EndState, MigrationFigures, MigrationStage
 from shared.messages.queries import Answer, Query
 from shared.model import ObservedPower, Problem, Term, VmSpec
@@ -207,6 +208,9 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     disk_files: tuple[tuple[str, ...], ...] = ()
     kept_files: tuple[str, ...] = ()
     uefi_variables: bytes | None = None
+    # Their packed size, 0 until they are read; their CRC-32, if read after the guest has ended.
+    uefi_bytes: int = 0
+    uefi_final_sum: int | None = None
     keeps_managed: bool = False
     missed_moves: tuple[DiskMove, ...] = ()
     rebooted: bool = False
@@ -376,6 +380,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     has_run: bool = False
     ports: tuple[Port, ...] = ()
     nic_places: NicPlaces = NicPlaces()
+    generation_id: str = ""
     origins: tuple[DiskOrigin, ...] = ()
     disks: DiskState = DiskState()
     disks_change: bool = False
@@ -391,6 +396,8 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     uefi_sum: int = 0
     uefi_variables: bytes = b""
     uefi_restored: bool = False
+    # The largest packed variables that this leader accepts.
+    uefi_bytes_max: int = PACKED_BYTES_MAX_IN_0_6
     ends_at_reboot: bool = False
     may_merge: bool = False
 

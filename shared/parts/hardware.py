@@ -38,6 +38,7 @@ class HardwareSpec(Struct, frozen=True, kw_only=True, gc=False):
     ``windows``: the guest gets a clock in local time, a USB tablet and Hyper-V's interfaces.
     ``virtio``: it has virtio's faster devices instead; the others stay recorded for a rollback.
     ``boot_all_disks``: every disk has a boot order, so that the boot loader can read all of them.
+    ``tpm``: the guest has a TPM 2.0, whose state follows the VM.
     """
 
     disk_bus: DiskBus = DiskBus.VIRTIO_BLK
@@ -45,6 +46,7 @@ class HardwareSpec(Struct, frozen=True, kw_only=True, gc=False):
     windows: bool = False
     virtio: bool = False
     boot_all_disks: bool = False
+    tpm: bool = False
 
     @property
     def used_disk_bus(self) -> DiskBus:

@@ -105,7 +105,8 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     agent's metrics, as ``address:port``; empty if only the node itself does. ``pool_faults``
     explain why pools cannot be used now: ``pools`` then lacks them, or has them without free space.
     ``releases``: its agent can release VMs that NovaCron has created, and ``merges``: it can merge
-    other tools' overlay files. ``ovn`` is set if it can carry overlay networks.
+    other tools' overlay files. ``ovn`` is set if it can carry overlay networks. ``tpm``: it has
+    swtpm. ``secure_boot``: it has UEFI firmware with Secure Boot.
     """
 
     cpus: int
@@ -133,3 +134,5 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     releases: bool = False
     merges: bool = False
     ovn: OvnFacts | None = None
+    tpm: bool = False
+    secure_boot: bool = False

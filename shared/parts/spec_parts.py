@@ -44,6 +44,16 @@ class Firmware(OpenEnum):
     UNKNOWN = "unknown"
 
 
+class BootDevice(OpenEnum):
+    DISK = "disk"
+    CDROM = "cdrom"
+    NET = "net"
+    UNKNOWN = "unknown"
+
+
+BootOrder = Annotated[tuple[BootDevice, ...], Meta(max_length=3)]
+
+
 class Watchdog(OpenEnum):
     """The action when a guest has started its watchdog and stops feeding it.
 

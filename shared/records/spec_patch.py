@@ -19,6 +19,7 @@ from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.spec_parts import (
     CDROMS_MAX,
     DEVICES_MAX,
+    BootOrder,
     Cdrom,
     Cmdline,
     DeviceSpec,
@@ -70,6 +71,8 @@ class BootPatch(Struct, frozen=True, kw_only=True, gc=False):
     kernel: Name | UnsetType | None = UNSET
     initrd: Name | UnsetType | None = UNSET
     cmdline: Cmdline | UnsetType | None = UNSET
+    secure_boot: bool | UnsetType | None = UNSET
+    order: BootOrder | UnsetType | None = UNSET
 
 
 class GuestPatch(Struct, frozen=True, kw_only=True, gc=False):
@@ -84,6 +87,7 @@ class HardwarePatch(Struct, frozen=True, kw_only=True, gc=False):
     windows: bool | UnsetType | None = UNSET
     virtio: bool | UnsetType | None = UNSET
     boot_all_disks: bool | UnsetType | None = UNSET
+    tpm: bool | UnsetType | None = UNSET
 
 
 class SpecParts(Struct, frozen=True, kw_only=True, gc=False):

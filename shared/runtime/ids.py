@@ -51,6 +51,11 @@ def domain_uuid(vm_id: str) -> str:
     return str(uuid.uuid5(_DOMAIN_NAMESPACE, vm_id))
 
 
+def generation_uuid(previous: str, now: datetime) -> str:
+    """Return the next VM generation ID. With the time in it, a restored cluster repeats none."""
+    return str(uuid.uuid5(_DOMAIN_NAMESPACE, f"{previous}/{now.isoformat()}"))
+
+
 def mac_address(vm_id: str, nic_index: int) -> str:
     """Return a stable, locally administered MAC for one NIC of a VM: 40 bits of a hash.
 

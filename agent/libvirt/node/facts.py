@@ -40,6 +40,9 @@ ARCHITECTURE = "x86_64"
 # The pattern of shared.model.Name, which names artefacts in a VM's spec.
 _ARTEFACT = re.compile(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?")
 _KIB = {"b": 1 / 1024, "bytes": 1 / 1024, "KiB": 1, "MiB": 1024, "GiB": 1024 * 1024}
+# libvirt lists this backend only if it finds swtpm and its tools.
+_EMULATED_TPM = "./devices/tpm/enum[@name='backendModel']/value[.='emulator']"
+_SECURE_LOADER = "./os/loader/enum[@name='secure']/value[.='yes']"
 
 
 class _Machine(Struct, frozen=True, kw_only=True):
@@ -49,6 +52,8 @@ class _Machine(Struct, frozen=True, kw_only=True):
     numa: tuple[NumaCell, ...]
     machine_types: tuple[str, ...]
     firmwares: tuple[Firmware, ...]
+    tpm: bool
+    secure_boot: bool
 
 
 class FactsReader:
@@ -93,6 +98,8 @@ class FactsReader:
             qemu_version=_version(qemu_version),
             migration_tls=has_qemu_tls(settings),
             firmwares=machine.firmwares,
+            tpm=machine.tpm,
+            secure_boot=machine.secure_boot,
             devices=devices.facts(connection),
             hugepages=hugepages,
         )
@@ -117,6 +124,8 @@ class FactsReader:
             numa=_numa(root),
             machine_types=_machine_types(root),
             firmwares=_firmwares(guests),
+            tpm=_supports(guests, _EMULATED_TPM),
+            secure_boot=_supports(guests, _SECURE_LOADER),
         )
         self._known = source, machine
         return machine
@@ -250,6 +259,10 @@ def _guest_features(
         return set()
     found = etree.fromstring(expanded).findall("./feature")
     return {str(each.get("name")) for each in found if each.get("policy") != "disable"}
+
+
+def _supports(guests_xml: str, path: str) -> bool:
+    return bool(guests_xml) and etree.fromstring(guests_xml).find(path) is not None
 
 
 def _firmwares(guests_xml: str) -> tuple[Firmware, ...]:

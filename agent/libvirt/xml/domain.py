@@ -17,7 +17,9 @@ from agent.libvirt.xml.hardware import (
     add_boot_order,
     add_clock,
     add_topology,
+    add_tpm,
     connect_disks,
+    has_boot_order,
     keep_places,
     nic_model,
     put_in_slots,
@@ -258,6 +260,8 @@ def _domain(definition: DomainDefinition, layout: DomainLayout) -> etree._Elemen
     root = etree.Element("domain", type=layout.domain_type)
     _text(root, "name", definition.name)
     _text(root, "uuid", definition.uuid)
+    if definition.generation_id:
+        _text(root, "genid", definition.generation_id)
     _text(root, "title", definition.title)
     metadata = etree.SubElement(root, "metadata")
     etree.SubElement(
@@ -280,6 +284,8 @@ def _domain(definition: DomainDefinition, layout: DomainLayout) -> etree._Elemen
     features = etree.SubElement(root, "features")
     etree.SubElement(features, "acpi")
     etree.SubElement(features, "apic")
+    if spec.boot.secure_boot:
+        etree.SubElement(features, "smm", state="on")
     add_topology(_cpu(root, layout.cpu_model), spec)
     add_clock(root, features, spec, kvm=layout.domain_type == KVM)
     _text(root, "on_poweroff", "destroy")
@@ -317,7 +323,11 @@ def _boot(root: etree._Element, definition: DomainDefinition, layout: DomainLayo
         # By default libvirt chooses Secure Boot, which starts no unsigned loader, and under a
         # nested KVM nothing at all.
         features = etree.SubElement(boot, "firmware")
-        etree.SubElement(features, "feature", enabled="no", name="secure-boot")
+        if definition.spec.boot.secure_boot:
+            etree.SubElement(features, "feature", enabled="yes", name="secure-boot")
+            etree.SubElement(features, "feature", enabled="yes", name="enrolled-keys")
+        else:
+            etree.SubElement(features, "feature", enabled="no", name="secure-boot")
     _text(boot, "type", "hvm", arch="x86_64", machine=layout.machine)
     if layout.kernel_path is not None:
         _text(boot, "kernel", layout.kernel_path)
@@ -325,7 +335,7 @@ def _boot(root: etree._Element, definition: DomainDefinition, layout: DomainLayo
         _text(boot, "initrd", layout.initrd_path)
     if definition.spec.boot.cmdline:
         _text(boot, "cmdline", definition.spec.boot.cmdline)
-    if layout.cdrom_paths and not definition.spec.hardware.boot_all_disks:
+    if layout.cdrom_paths and not has_boot_order(definition.spec):
         # An empty disk does not boot: then the firmware tries the CD.
         for device in ("hd", "cdrom"):
             etree.SubElement(boot, "boot", dev=device)
@@ -347,14 +357,16 @@ def _devices(root: etree._Element, definition: DomainDefinition, layout: DomainL
         set_cache_mode(element, direct=is_direct)
     drives = [cdrom_element(drive, path) for drive, path in enumerate(layout.cdrom_paths)]
     devices.extend(drives)
-    if spec.hardware.boot_all_disks:
-        add_boot_order(disks, drives)
     if layout.seed_path is not None:
         _seed(devices, layout.seed_path)
     nics = [
         _nic(devices, port, bridge, spec)
         for port, bridge in zip(definition.ports, layout.bridges, strict=True)
     ]
+    if has_boot_order(spec):
+        add_boot_order(spec, disks, drives, nics)
+    if spec.hardware.tpm:
+        add_tpm(devices)
     for address in layout.devices:
         _pci_device(devices, address)
     serial = etree.SubElement(devices, "serial", type="pty")

@@ -9,6 +9,7 @@ from lxml import etree
 from shared.model import VmSpec
 from shared.parts.hardware import DiskBus, NicModel
 from shared.parts.nic_places import NicPlaces
+from shared.parts.spec_parts import BootDevice
 
 _QEMU = "http://libvirt.org/schemas/domain/qemu/1.0"
 _SCSI_MODELS = {
@@ -44,13 +45,32 @@ def add_topology(cpu: etree._Element, spec: VmSpec) -> None:
         etree.SubElement(cpu, "topology", sockets=str(sockets), cores=str(cores), threads="1")
 
 
-def add_boot_order(disks: Sequence[etree._Element], drives: Sequence[etree._Element]) -> None:
-    """Give every disk a boot order: the BIOS shows a boot loader only disks that have one.
+def has_boot_order(spec: VmSpec) -> bool:
+    """Return whether the VM's devices have their own boot order, which excludes one in <os>."""
+    return bool(spec.boot.order) or spec.hardware.boot_all_disks
 
-    The first CD drive follows the first disk, so that it boots while that disk is empty.
+
+def add_boot_order(
+    spec: VmSpec,
+    disks: Sequence[etree._Element],
+    drives: Sequence[etree._Element],
+    nics: Sequence[etree._Element],
+) -> None:
+    """Number the devices to boot from. The BIOS shows a boot loader only numbered disks.
+
+    By default the first CD drive follows the first disk, so that it boots while that is empty.
     """
-    for order, device in enumerate((*disks[:1], *drives[:1], *disks[1:]), start=1):
+    disks = disks if spec.hardware.boot_all_disks else disks[:1]
+    of_kind = {BootDevice.DISK: disks, BootDevice.CDROM: drives, BootDevice.NET: nics}
+    chosen = [device for kind in spec.boot.order for device in of_kind.pop(kind, ())]
+    for order, device in enumerate(chosen or (*disks[:1], *drives[:1], *disks[1:]), start=1):
         etree.SubElement(device, "boot", order=str(order))
+
+
+def add_tpm(devices: etree._Element) -> None:
+    """Add a TPM 2.0. Without ``persistent_state``, undefining the domain deletes its state."""
+    tpm = etree.SubElement(devices, "tpm", model="tpm-crb")
+    etree.SubElement(tpm, "backend", type="emulator", version="2.0", persistent_state="yes")
 
 
 def connect_disks(devices: etree._Element, disks: Sequence[etree._Element], spec: VmSpec) -> None:

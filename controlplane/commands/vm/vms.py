@@ -11,6 +11,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.generation_ids import first_generation_id
 from controlplane.commands.operations import (
     CREATE,
     DELETE,
@@ -122,6 +123,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             domain_uuid=domain_uuid(vm_id),
             ports=parts.ports if has_level(transaction, IMAGES_LEVEL) else (),
             nic_places=self.nic_places,
+            generation_id=first_generation_id(transaction, vm_id),
             origins=parts.origins,
             seed=None if self.seed is None else self.seed.id,
             flavor=None if flavor is None else flavor.name,

@@ -41,6 +41,8 @@ INVENTORY = Inventory(
     versions=VersionFacts(agent=VERSION, libvirt="9.0.0", qemu="7.2.0", kernel="6.1"),
     releases=True,
     merges=True,
+    tpm=True,
+    secure_boot=True,
 )
 
 

@@ -13,6 +13,8 @@ SPEC = model.VmSpec(
         kernel="tiny-kernel",
         initrd="tiny-initrd",
         cmdline="console=ttyS0",
+        secure_boot=True,
+        order=(spec_parts.BootDevice.CDROM, spec_parts.BootDevice.DISK),
     ),
     power=model.Power.PAUSED,
     disks=(
@@ -59,6 +61,7 @@ SPEC = model.VmSpec(
         windows=True,
         virtio=True,
         boot_all_disks=True,
+        tpm=True,
     ),
     sockets=2,
 )
