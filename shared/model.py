@@ -214,6 +214,7 @@ class DisksBefore(Struct, frozen=True, kw_only=True, gc=False):
     refused: DiskState | None = None
     cdroms: tuple[Cdrom, ...] = ()
     uefi_variables: bytes | None = None
+    tpm_replaced: bool = False
 
 
 class NicSpec(Struct, frozen=True, kw_only=True, gc=False):
@@ -288,7 +289,8 @@ class Attempt(Struct, frozen=True, kw_only=True, gc=False):
 
     ``alone``: no earlier start on the node can still be carried out late. ``ran``: its guest was
     seen to run before it ended, at ``ended_at``. Records from before 0.5 prove none of these.
-    ``uefi_saved``: the record has the UEFI variables that its guest left behind.
+    ``uefi_saved``: the record has the UEFI variables that its guest left behind; ``tpm_saved``:
+    the node has no newer TPM state than the control plane.
     """
 
     generation: int
@@ -300,6 +302,7 @@ class Attempt(Struct, frozen=True, kw_only=True, gc=False):
     ran: bool = False
     ended_at: datetime | None = None
     uefi_saved: bool = False
+    tpm_saved: bool = False
 
 
 class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

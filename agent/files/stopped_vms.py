@@ -8,12 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-import zlib
 from collections.abc import Callable, Iterator, Mapping
 
 from agent.drift.guard import DriftGuard, check_stopped
 from agent.fence import Fence
-from agent.guest.uefi_variables import PACKED_BYTES_MAX
 from agent.hypervisor.disk_plan import PoolVolumes, wanted_disks
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import image_of_file
@@ -29,6 +27,7 @@ from shared.errors import (
     HypervisorUnavailable,
     StateConflict,
 )
+from shared.firmware.variable_store import pack_store
 from shared.journals.migration import MovedFile
 from shared.messages.file_orders import InspectFiles, StoppedFiles
 from shared.messages.protocol import Desired
@@ -106,8 +105,8 @@ class StoppedVmFiles:
         if name not in found:  # they may have been written a moment ago
             await asyncio.sleep(UEFI_QUIET_S)
             found = await self._hypervisor.uefi_variables({name: 0.0})
-        packed = zlib.compress(found[name].content) if name in found else b""
-        if len(packed) > PACKED_BYTES_MAX:
+        packed = pack_store(found[name].content) if name in found else b""
+        if len(packed) > desired.uefi_bytes_max:
             raise HypervisorError(
                 "it has too many UEFI variables to transfer: start it, and migrate it live"
             )

@@ -10,23 +10,21 @@ import asyncio
 import logging
 import zlib
 from collections.abc import Callable
+from contextlib import suppress
 
 from msgspec.structs import replace
 
-from agent.hypervisor.port import Hypervisor
+from agent.hypervisor.port import UEFI_QUIET_S, Hypervisor
 from shared.errors import NovacronError
+from shared.firmware.variable_store import BYTES_MAX, PACKED_BYTES_MAX, pack_store
 from shared.messages.protocol import Desired, VmReport
+from shared.model import ObservedPower
 from shared.parts.spec_parts import Firmware
-from shared.text.units import KIB, MIB
 
 log = logging.getLogger(__name__)
 
 PERIOD_S = 60.0
-# Those of a guest take 2 kB, with Secure Boot's lists of keys 7 kB. Fifty of this size fit into one
-# message, and into one write.
-PACKED_BYTES_MAX = 16 * KIB
-# The firmware's file has half a MiB.
-BYTES_MAX = 4 * MIB
+_ENDED = frozenset({ObservedPower.STOPPED, ObservedPower.SHUT_OFF, ObservedPower.CRASHED})
 
 
 class UefiVariableWatcher:
@@ -46,6 +44,10 @@ class UefiVariableWatcher:
         self._report_again = report_again
         self._seen: dict[str, float] = {}
         self._packed: dict[str, bytes] = {}
+        # By VM: the generation whose guest has ended, and the one that had before the last read.
+        self._ended: dict[str, int] = {}
+        self._read_after: dict[str, int | None] = {}
+        self._guest_ended = asyncio.Event()
 
     async def run(self) -> None:
         """Poll for changes until cancelled."""
@@ -54,7 +56,11 @@ class UefiVariableWatcher:
                 await self._check()
             except NovacronError as error:
                 log.warning("cannot read the guests' UEFI variables: %s", error)
-            await asyncio.sleep(PERIOD_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(PERIOD_S):
+                    await self._guest_ended.wait()
+                self._guest_ended.clear()
+                await asyncio.sleep(UEFI_QUIET_S)
 
     def record_report(self, report: VmReport) -> VmReport:
         """Return an outgoing report with the VM's variables, if the control plane lacks them."""
@@ -64,9 +70,29 @@ class UefiVariableWatcher:
             del self._packed[report.vm_id]
             self._seen.pop(desired.domain_name, None)
             return report
-        if packed is None or desired is None or zlib.crc32(packed) == desired.uefi_sum:
+        if desired is None or desired.spec.boot.firmware is not Firmware.UEFI:
             return report
-        return replace(report, uefi_variables=packed)
+        self._note_power(report)
+        if packed is None:
+            return report
+        checksum = zlib.crc32(packed)
+        is_due = checksum != desired.uefi_sum and len(packed) <= desired.uefi_bytes_max
+        is_final = self._read_after.get(report.vm_id) == report.generation
+        return replace(
+            report,
+            uefi_variables=packed if is_due else None,
+            uefi_bytes=len(packed),
+            uefi_final_sum=checksum if is_final else None,
+        )
+
+    def _note_power(self, report: VmReport) -> None:
+        """Have a guest's variables read soon after it ends: Secure Boot changes wait for it."""
+        if not (report.permit_used and report.power in _ENDED):
+            self._ended.pop(report.vm_id, None)
+            self._read_after.pop(report.vm_id, None)
+        elif self._ended.get(report.vm_id) != report.generation:
+            self._ended[report.vm_id] = report.generation
+            self._guest_ended.set()
 
     async def _check(self) -> None:
         guests = {
@@ -83,14 +109,21 @@ class UefiVariableWatcher:
         self._packed = {
             vm_id: self._packed[vm_id] for vm_id in guests.values() if vm_id in self._packed
         }
+        known = self._desired()
+        ended = {vm_id: number for vm_id, number in self._ended.items() if vm_id in known}
+        self._ended = dict(ended)
+        self._read_after = {vm_id: self._read_after.get(vm_id) for vm_id in self._packed}
+        for name, vm_id in guests.items():
+            if self._read_after.get(vm_id) != ended.get(vm_id):
+                self._seen[name] = 0.0
         if not guests:
             return
         for name, found in (await self._hypervisor.uefi_variables(self._seen)).items():
             self._seen[name] = found.written_at
-            packed = zlib.compress(found.content)
+            packed = pack_store(found.content)
             if len(packed) > PACKED_BYTES_MAX:
                 log.warning("%s has too many UEFI variables: they are kept here only", name)
-                continue
+            self._read_after[guests[name]] = ended.get(guests[name])
             self._packed[guests[name]] = packed
             self._report_again(guests[name])
 

@@ -31,6 +31,7 @@ from shared.errors import (
     NovacronError,
     StaleTerm,
 )
+from shared.messages.batches import split_by_size
 from shared.messages.foreign_domains import ForeignDomains
 from shared.messages.protocol import (
     TOGETHER_MAX,
@@ -355,7 +356,8 @@ class Session:
                 await channel.send(batch)
                 continue
             try:
-                await channel.send(batch[0] if len(batch) == 1 else ReportsTogether(reports=batch))
+                for part in split_by_size(batch):
+                    await channel.send(part[0] if len(part) == 1 else ReportsTogether(reports=part))
             except Disconnected:
                 for report in reversed(batch):
                     self._outgoing.put_back(report)

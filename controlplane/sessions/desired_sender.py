@@ -17,6 +17,7 @@ from controlplane.sessions.session import AgentSession
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.derived.vm_properties import images_of
+from shared.messages.batches import split_by_size
 from shared.messages.protocol import (
     TOGETHER_MAX,
     Desired,
@@ -65,10 +66,8 @@ class DesiredSender:
 
     async def _send(self, session: AgentSession, vm_ids: Iterable[str]) -> None:
         due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)
-        if len(due) == 1:
-            await session.channel.send(due[0])
-        elif due:
-            await session.channel.send(DesiredTogether(desired=due))
+        for part in split_by_size(due):
+            await session.channel.send(part[0] if len(part) == 1 else DesiredTogether(desired=part))
 
     def _due(self, session: AgentSession, vm_id: str) -> Desired | None:
         """Return the message about a VM, and record it as sent; None if nothing has changed."""

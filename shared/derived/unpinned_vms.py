@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 
 from shared.derived.vm_properties import (
     AS_RECORDED,
+    UEFI_SAVED,
     backup_tie,
     condition,
     disks_change,
@@ -149,6 +150,8 @@ def _never_wrote(vm: Vm) -> bool:
 
 def tie_by_uefi(vm: Vm, node: Node, now: datetime) -> str:
     """Return why a guest's boot entries may be only on its node."""
+    if condition(vm, UEFI_SAVED) is not None and not vm.uefi_restored and not node.is_off:
+        return "its UEFI variables are too large to be saved, and are only on that node"
     if not vm.uefi_variables:
         return "its UEFI variables are only on that node"
     attempt = vm.status.attempt

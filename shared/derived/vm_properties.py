@@ -23,6 +23,8 @@ HELD_UP = "held_up"
 HELD_BACK = "held_back"
 # This condition exists, and is False, while a VM's domain differs from its record.
 AS_RECORDED = "AsRecorded"
+# This condition exists, and is False, while a guest's UEFI variables are too large for its record.
+UEFI_SAVED = "UefiVariablesSaved"
 # This one exists, and is False, while a guest may be on another node than the recorded one, since
 # another tool has migrated it. It is True from `vm locate` until the named node has reported.
 ON_ITS_NODE = "OnItsNode"

@@ -23,6 +23,7 @@ PACKED_BYTES_MAX_IN_0_6 = 16 * KIB
 # The firmware's file has half a MiB.
 BYTES_MAX = 4 * MIB
 
+_USUAL_LOG_BYTES = 64 * KIB
 _STORE_START, _FIRST_VARIABLE = 72, 100
 _STORE_FORMAT = UUID("aaf32c78-947b-439a-a180-2e144ec37792").bytes_le
 # Marker, state, attributes, authentication, sizes of name and data, vendor.
@@ -58,7 +59,7 @@ SECURE_BOOT_ENABLE = variable_key("SecureBootEnable", "f0a30bc7-af08-4556-99c4-0
 def secure_boot_is_on(packed: bytes) -> bool | None:
     """Return whether variables enforce Secure Boot; None if they cannot be read."""
     try:
-        variables = read_variables(unpack_store(packed))
+        variables = _read_packed(packed)
     except InvalidStore:
         return None
     switch = variables.get(SECURE_BOOT_ENABLE)
@@ -76,10 +77,10 @@ def pack_store(content: bytes) -> bytes:
         return packed
 
 
-def unpack_store(packed: bytes) -> bytes:
-    """Return the file. Raises InvalidStore."""
+def unpack_store(packed: bytes, limit: int = BYTES_MAX) -> bytes:
+    """Return the file, up to ``limit`` bytes. Raises InvalidStore."""
     try:
-        return zlib.decompressobj().decompress(packed, BYTES_MAX)
+        return zlib.decompressobj().decompress(packed, limit)
     except zlib.error as error:
         raise InvalidStore("they cannot be decompressed") from error
 
@@ -93,7 +94,11 @@ def read_variables(content: bytes) -> dict[VariableKey, UefiVariable]:
     """Return the variables that the firmware would find in a file. Raises InvalidStore."""
     variables: dict[VariableKey, UefiVariable] = {}
     offset, end = _FIRST_VARIABLE, _end_of_log(content)
-    while offset + _HEADER.size <= end and content.startswith(_MARKER, offset):
+    while offset + _HEADER.size <= end:
+        if offset + _HEADER.size > len(content):
+            raise InvalidStore("their file is truncated")
+        if not content.startswith(_MARKER, offset):
+            break
         header = _HEADER.unpack_from(content, offset)
         _, state, attributes, authentication, name_size, data_size, vendor = header
         name_at = offset + _HEADER.size
@@ -102,7 +107,7 @@ def read_variables(content: bytes) -> dict[VariableKey, UefiVariable]:
             continue
         data_at = name_at + name_size
         offset = data_at + data_size
-        if offset > end:
+        if offset > min(end, len(content)):
             raise InvalidStore("a variable is longer than their file")
         key = (content[name_at:data_at], vendor)
         if state == _VALID or (state == _BEING_REPLACED and key not in variables):
@@ -118,15 +123,22 @@ def write_variables(content: bytes, variables: Iterable[UefiVariable]) -> bytes:
         sizes = len(name), len(data)
         written += _HEADER.pack(_MARKER, _VALID, attributes, authentication, *sizes, vendor)
         written += name + data + b"\xff" * (-sum(sizes) % 4)
+    if len(content) < end:
+        raise InvalidStore("their file is truncated")
     if len(written) > end:
         raise InvalidStore("their file is full")
     return bytes(written).ljust(end, b"\xff") + content[end:]
 
 
+def _read_packed(packed: bytes) -> dict[VariableKey, UefiVariable]:
+    """Most logs end early, and unpacking the empty rest would take most of the time."""
+    try:
+        return read_variables(unpack_store(packed, _USUAL_LOG_BYTES))
+    except InvalidStore:
+        return read_variables(unpack_store(packed))
+
+
 def _end_of_log(content: bytes) -> int:
     if not is_formatted(content) or not content.startswith(_STORE_FORMAT, _STORE_START):
         raise InvalidStore("they are not in OVMF's format")
-    end = _STORE_START + int.from_bytes(content[88:92], "little")
-    if not _FIRST_VARIABLE <= end <= len(content):
-        raise InvalidStore("their file is truncated")
-    return end
+    return _STORE_START + int.from_bytes(content[88:92], "little")

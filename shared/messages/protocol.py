@@ -20,6 +20,7 @@ from shared.parts.guest_requests import GuestRequest
 from shared.parts.inventory import Inventory
 from shared.parts.nic_places import NicPlaces
 from shared.parts.node_faults import ReportedFault
+from shared.parts.tpm import DesiredTpm, FirmwareState, TpmReport
 from shared.records.cloud_init import Seed
 from shared.records.images import ImageOrder
 from shared.text.open_enum import OpenEnum
@@ -215,6 +216,9 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     missed_moves: tuple[DiskMove, ...] = ()
     rebooted: bool = False
     departed: bool = False
+    tpm: TpmReport | None = None
+    # Read when the snapshot of ``disk_change`` was taken.
+    snapshot_firmware: FirmwareState | None = None
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
@@ -400,6 +404,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     uefi_bytes_max: int = PACKED_BYTES_MAX_IN_0_6
     ends_at_reboot: bool = False
     may_merge: bool = False
+    tpm: DesiredTpm | None = None
 
 
 class InSync(Struct, frozen=True, kw_only=True, tag="in_sync"):

@@ -120,6 +120,8 @@ class Inventory(Struct, frozen=True):
     releases: bool = False
     merges: bool = False
     ovn: OvnFacts | None = None
+    tpm: bool = False
+    secure_boot: bool = False
 
 
 class NodeOff(Struct, frozen=True):

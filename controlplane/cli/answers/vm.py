@@ -33,6 +33,8 @@ class BootSpec(Struct, frozen=True):
     kernel: str | None = None
     initrd: str | None = None
     cmdline: str = ""
+    secure_boot: bool = False
+    order: tuple[str, ...] = ()
 
 
 class DiskSource(Struct, frozen=True):
@@ -124,6 +126,7 @@ class HardwareSpec(Struct, frozen=True):
     windows: bool = False
     virtio: bool = False
     boot_all_disks: bool = False
+    tpm: bool = False
 
 
 class VmSpec(Struct, frozen=True):
@@ -200,6 +203,7 @@ class VmStatusView(Struct, frozen=True):
     failed_on: tuple[FailedStarts, ...] = ()
     standby_start: StandbyStart | None = None
     salvaged: tuple[SalvagedOn, ...] = ()
+    secure_boot: str = ""
 
 
 class VmView(Struct, frozen=True):

@@ -38,6 +38,7 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         *next_size_fields(seen.next_size if isinstance(seen, VmView) else None),
         ("Flavor", seen.flavor or out.NOTHING),
         ("Boot", _boot(spec.boot)),
+        *_secure_boot_fields(seen),
         ("Command line", spec.boot.cmdline or out.NOTHING),
         ("Disks", "\n".join(map(_disk, spec.disks)) or out.NOTHING),
         ("CDs", ", ".join(cdrom.image or "(empty)" for cdrom in spec.cdroms) or out.NOTHING),
@@ -59,6 +60,15 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         ("Policy", spec.placement.policy or "tenant or cluster default"),
         ("Rebalancing", "allowed" if spec.migration.rebalance else "excluded"),
     ]
+
+
+def _secure_boot_fields(seen: VmView | PlannedSpec) -> list[tuple[str, str]]:
+    if not isinstance(seen, VmView) or not seen.status.secure_boot:
+        return []
+    state = seen.status.secure_boot
+    if state == "off":
+        state += f" in its UEFI variables (novacron vm set {seen.name} --secure-boot)"
+    return [("Secure Boot", state)]
 
 
 def _sockets(vcpus: int, sockets: int | None) -> str:

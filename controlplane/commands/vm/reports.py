@@ -21,6 +21,7 @@ from controlplane.commands.restored import is_of_before_restore
 from controlplane.commands.standby_series import with_copy_hint
 from controlplane.commands.stop_proof import at_end, with_failed_start
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.uefi import with_uefi_status
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.commands.vm.adoption import observe_adopted
 from controlplane.commands.vm.attempts import advance_attempt, end_lost_attempt, is_lost
@@ -63,9 +64,12 @@ from shared.model import (
 from shared.parts.attachments import bare_address
 from shared.parts.guest_requests import RequestKind
 from shared.parts.guests import outer_addresses
+from shared.text.units import KIB
 
 # A batch of reports uses at most about half of the writes of a group commit.
 TOGETHER_WRITES_MAX = 60
+# Its VMs' UEFI variables use at most about a third of etcd's largest request.
+TOGETHER_UEFI_BYTES_MAX = 512 * KIB
 
 # A domain in one of these states was started under its permit, or may have been.
 _AFTER_A_START = frozenset({ObservedPower.STOPPED, ObservedPower.SHUT_OFF, ObservedPower.CRASHED})
@@ -146,7 +150,12 @@ class ObserveVms(Struct, frozen=True, kw_only=True):
 
     def decide(self, transaction: Transaction) -> AppliedReports:
         began_with, refused = transaction.size(), list[tuple[str, str]]()
+        uefi_bytes = 0
         for count, report in enumerate(self.reports):
+            if uefi_bytes >= TOGETHER_UEFI_BYTES_MAX:
+                return AppliedReports(count, tuple(refused))
+            if (vm := transaction.find(Vm, report.vm_id)) is not None:
+                uefi_bytes += len(report.uefi_variables or vm.uefi_variables)
             if transaction.size() - began_with >= TOGETHER_WRITES_MAX:
                 return AppliedReports(count, tuple(refused))
             savepoint = transaction.savepoint()
@@ -173,6 +182,7 @@ def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> 
         vm = replace(vm, uefi_restored=not runs)
     elif report.uefi_variables is not None and has_level(transaction, HARDWARE_LEVEL):
         vm = replace(vm, uefi_variables=report.uefi_variables)
+    vm = with_uefi_status(transaction, vm, report)
     status = replace(
         vm.status,
         observed_revision=max(vm.status.observed_revision, report.revision),

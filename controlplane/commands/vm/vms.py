@@ -38,6 +38,7 @@ from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction, check_action
 from shared.derived.vm_properties import PLACED, attempt_generation, backup_tie, undeletable_data
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
+from shared.firmware.secure_boot_keys import with_secure_boot
 from shared.model import Operation, Power, Record, Vm, VmSpec
 from shared.parts.guest_requests import GuestRequest, RequestKind
 from shared.parts.nic_places import NicPlaces
@@ -123,6 +124,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             domain_uuid=domain_uuid(vm_id),
             ports=parts.ports if has_level(transaction, IMAGES_LEVEL) else (),
             nic_places=self.nic_places,
+            uefi_variables=with_secure_boot(b"", True) if self.spec.boot.secure_boot else b"",
             generation_id=first_generation_id(transaction, vm_id),
             origins=parts.origins,
             seed=None if self.seed is None else self.seed.id,

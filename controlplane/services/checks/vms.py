@@ -19,6 +19,7 @@ from shared.derived.vm_properties import (
     LOCATED,
     ON_ITS_NODE,
     PLACED,
+    UEFI_SAVED,
     condition,
     is_deleted,
     is_displaced,
@@ -39,6 +40,7 @@ _CODES = {
     RECOVERED: FindingCode.VM_UNPROVEN,
     ON_ITS_NODE: FindingCode.VM_DISPLACED,
     AS_RECORDED: FindingCode.VM_CHANGED_OUTSIDE,
+    UEFI_SAVED: FindingCode.VM_UEFI_TOO_LARGE,
 }
 _DETAILS = {RECOVERED: "its node is not known yet after the cluster restore"}
 _REMEDIES = {
@@ -48,6 +50,7 @@ _REMEDIES = {
     RECOVERED: f"novacron vm show {NAME}; see docs/disaster-recovery.md",
     ON_ITS_NODE: f"migrate it back, or novacron vm locate {NAME} NODE; see docs/adoption.md",
     AS_RECORDED: "see docs/adoption.md",
+    UEFI_SAVED: "delete unused UEFI variables in the guest; see docs/windows.md",
 }
 
 
@@ -64,6 +67,8 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
     changed = condition(vm, AS_RECORDED)
     if changed is not None and not changed.status:
         yield _of_condition(vm, AS_RECORDED, FindingVerdict.WARNING)
+    if condition(vm, UEFI_SAVED) is not None:
+        yield _of_condition(vm, UEFI_SAVED, FindingVerdict.WARNING)
     if is_displaced(vm):
         yield _of_condition(vm, ON_ITS_NODE, FindingVerdict.FAILED)
     if vm.deleting or is_watched(vm) or is_displaced(vm):

@@ -92,6 +92,7 @@ class FindingCode(enum.StrEnum):
     VM_UNPROVEN = "vm_unproven"
     VM_CHANGED_BY_RESTORE = "vm_changed_by_restore"
     VM_CHANGED_OUTSIDE = "vm_changed_outside"
+    VM_UEFI_TOO_LARGE = "vm_uefi_too_large"
     VM_NOT_CONNECTED = "vm_not_connected"
     VM_FAULT = "vm_fault"
     VM_WINDOWS_SOCKETS = "vm_windows_sockets"

@@ -15,6 +15,7 @@ from msgspec import Struct
 from controlplane.commands.object_names import object_kind
 from controlplane.services.revisions import event_id, object_revision
 from controlplane.services.schemas.node_loss import node_loss
+from controlplane.services.schemas.secure_boot import secure_boot_state
 from controlplane.state import Versioned
 from controlplane.telemetry.progress import Progress as Progress
 from controlplane.telemetry.progress import ProgressFrame
@@ -61,6 +62,8 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     ``cpu`` are those with which the guest was started; empty if unknown. ``failed_on`` are the
     nodes that have failed to start it since it last ran. ``standby_start`` is its last start from a
     copy, and ``salvaged`` are the volumes with the disks that it has left behind by such starts.
+    ``secure_boot`` is ``on``, ``off`` or ``unknown``, judged by its UEFI variables; empty unless
+    its spec has Secure Boot.
     """
 
     phase: VmPhase
@@ -82,6 +85,7 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     failed_on: tuple[FailedStarts, ...]
     standby_start: StandbyStart | None
     salvaged: tuple[SalvagedOn, ...]
+    secure_boot: str
 
 
 class VmView(Struct, frozen=True, kw_only=True):
@@ -225,6 +229,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
             failed_on=status.failed_on,
             standby_start=status.standby_start,
             salvaged=status.salvaged,
+            secure_boot=secure_boot_state(vm),
         ),
     )
 

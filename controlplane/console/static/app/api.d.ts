@@ -850,11 +850,17 @@ export interface BatchView {
   items: BatchItem[];
 }
 
+export type BootDevice = "cdrom" | "disk" | "net" | "unknown";
+
+export type BootDeviceInput = "cdrom" | "disk" | "net";
+
 export interface BootPatch {
   firmware: Firmware | null;
   kernel: string | null;
   initrd: string | null;
   cmdline: string | null;
+  secure_boot: boolean | null;
+  order: BootDevice[] | null;
 }
 
 export interface BootPatchInput {
@@ -862,17 +868,22 @@ export interface BootPatchInput {
   kernel?: string | null;
   initrd?: string | null;
   cmdline?: string | null;
+  secure_boot?: boolean | null;
+  order?: BootDeviceInput[] | null;
 }
 
 /**
  * The guest's boot: by `firmware` from its first disk, or with a given kernel. `kernel` and
- * `initrd` are names of artefacts on the nodes.
+ * `initrd` are names of artefacts on the nodes. `secure_boot` needs UEFI. `order`: the kinds of
+ * device to boot from; by default the first disk, then the first CD.
  */
 export interface BootSpec {
   firmware: Firmware;
   kernel: string | null;
   initrd: string | null;
   cmdline: string;
+  secure_boot: boolean;
+  order: BootDevice[];
 }
 
 /** A node's bridge; `vlans`: its libvirt can connect a guest's NIC to a VLAN of it. */
@@ -1975,6 +1986,7 @@ export interface HardwarePatch {
   windows: boolean | null;
   virtio: boolean | null;
   boot_all_disks: boolean | null;
+  tpm: boolean | null;
 }
 
 export interface HardwarePatchInput {
@@ -1983,6 +1995,7 @@ export interface HardwarePatchInput {
   windows?: boolean | null;
   virtio?: boolean | null;
   boot_all_disks?: boolean | null;
+  tpm?: boolean | null;
 }
 
 /**
@@ -1990,7 +2003,7 @@ export interface HardwarePatchInput {
  * case, except as the first disk. `windows`: the guest gets a clock in local time, a USB tablet
  * and Hyper-V's interfaces. `virtio`: it has virtio's faster devices instead; the others stay
  * recorded for a rollback. `boot_all_disks`: every disk has a boot order, so that the boot
- * loader can read all of them.
+ * loader can read all of them. `tpm`: the guest has a TPM 2.0, whose state follows the VM.
  */
 export interface HardwareSpec {
   disk_bus: DiskBus;
@@ -1998,6 +2011,7 @@ export interface HardwareSpec {
   windows: boolean;
   virtio: boolean;
   boot_all_disks: boolean;
+  tpm: boolean;
 }
 
 /** An unreachable node that is not being fenced, and the reason. */
@@ -2273,7 +2287,7 @@ export interface InsertCdOrderInput {
  * does. `pool_faults` explain why pools cannot be used now: `pools` then lacks them, or has them
  * without free space. `releases`: its agent can release VMs that NovaCron has created, and
  * `merges`: it can merge other tools' overlay files. `ovn` is set if it can carry overlay
- * networks.
+ * networks. `tpm`: it has swtpm. `secure_boot`: it has UEFI firmware with Secure Boot.
  */
 export interface Inventory {
   cpus: number;
@@ -2301,6 +2315,8 @@ export interface Inventory {
   releases: boolean;
   merges: boolean;
   ovn: OvnFacts | null;
+  tpm: boolean;
+  secure_boot: boolean;
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */
@@ -5622,7 +5638,8 @@ export interface VmSpec {
  * `virtualization` and `cpu` are those with which the guest was started; empty if unknown.
  * `failed_on` are the nodes that have failed to start it since it last ran. `standby_start` is
  * its last start from a copy, and `salvaged` are the volumes with the disks that it has left
- * behind by such starts.
+ * behind by such starts. `secure_boot` is `on`, `off` or `unknown`, judged by its UEFI
+ * variables; empty unless its spec has Secure Boot.
  */
 export interface VmStatusView {
   phase: VmPhase;
@@ -5644,6 +5661,7 @@ export interface VmStatusView {
   failed_on: FailedStarts[];
   standby_start: StandbyStart | null;
   salvaged: SalvagedOn[];
+  secure_boot: string;
 }
 
 /**

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import random
 import zlib
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from agent.guest.uefi_variables import PERIOD_S, UefiVariableWatcher
 from controlplane.sessions.desired import desired_of
 from shared.errors import HypervisorError
+from shared.firmware.variable_store import PACKED_BYTES_MAX
 from shared.journals.migration import MigrationStage
 from shared.messages.protocol import Desired, Intent, MigrationOrder, MigrationRole
 from shared.model import BootSpec, ObservedPower, Term
@@ -46,6 +49,32 @@ async def test_uefi_variables_are_reported_until_the_record_has_them() -> None:
 
         there.agent.take(desired(spec=UEFI, revision=11, uefi_sum=zlib.crc32(packed)))
         assert keeper.record_report(report).uefi_variables is None
+
+
+async def test_variables_beyond_the_leaders_limit_are_reported_by_size_only() -> None:
+    async with node() as there:
+        report = await there.wants(spec=UEFI)
+        there.state.uefi_variables[VM] = random.Random(1).randbytes(25_000)
+        keeper, _ = await looked(there)
+        to_old_leader = keeper.record_report(report)
+        assert to_old_leader.uefi_variables is None
+        assert to_old_leader.uefi_bytes > 25_000
+
+        there.agent.take(desired(spec=UEFI, revision=11, uefi_bytes_max=PACKED_BYTES_MAX))
+        assert keeper.record_report(report).uefi_variables is not None
+
+
+async def test_variables_are_final_only_if_read_after_the_guest_has_ended() -> None:
+    async with node() as there:
+        stopped = replace(await there.wants(spec=UEFI), power=ObservedPower.STOPPED)
+        keeper, _ = await looked(there)
+        polling = asyncio.ensure_future(keeper.run())
+        await asyncio.sleep(1)
+        there.state.uefi_variables[VM] = b"entry"
+        assert keeper.record_report(stopped).uefi_final_sum is None
+        await asyncio.sleep(5)
+        polling.cancel()
+        assert keeper.record_report(stopped).uefi_final_sum == zlib.crc32(zlib.compress(b"entry"))
 
 
 async def test_a_guest_without_uefi_is_not_asked_for() -> None:
