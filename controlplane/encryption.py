@@ -23,6 +23,7 @@ from msgspec import Struct
 
 from controlplane.tokens import random_bytes
 from shared.errors import RecordUnreadable, Unavailable
+from shared.parts.tpm import EncryptedFirmware, EncryptedTpm, FirmwareState, tpm_digest
 from shared.text.text_files import read_text
 
 KEY_BYTES = 32
@@ -62,6 +63,28 @@ def available(encryptor: Encryptor | None, what: str) -> Encryptor:
             "that novacron init creates (sealing.keys), and restart it"
         )
     return encryptor
+
+
+def encrypt_tpm(encryptor: Encryptor | None, state: bytes) -> EncryptedTpm:
+    """Encrypt a TPM's state. It is bound to no record, so that commands can copy it."""
+    digest = tpm_digest(state)
+    encrypted = available(encryptor, "TPM states").encrypt(state, f"tpm/{digest}")
+    return EncryptedTpm(digest=digest, key_id=encrypted.key_id, data=encrypted.data)
+
+
+def decrypt_tpm(encryptor: Encryptor | None, state: EncryptedTpm) -> bytes:
+    encrypted = Ciphertext(state.key_id, state.data)
+    return available(encryptor, "TPM states").decrypt(encrypted, f"tpm/{state.digest}")
+
+
+def encrypt_firmware(encryptor: Encryptor | None, firmware: FirmwareState) -> EncryptedFirmware:
+    tpm = encrypt_tpm(encryptor, firmware.tpm) if firmware.tpm else None
+    return EncryptedFirmware(tpm=tpm, uefi_variables=firmware.uefi_variables)
+
+
+def decrypt_firmware(encryptor: Encryptor | None, firmware: EncryptedFirmware) -> FirmwareState:
+    tpm = b"" if firmware.tpm is None else decrypt_tpm(encryptor, firmware.tpm)
+    return FirmwareState(tpm=tpm, uefi_variables=firmware.uefi_variables)
 
 
 class KeyRing:

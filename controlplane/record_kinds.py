@@ -34,6 +34,7 @@ from shared.records.recommendations import Dismissals
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from shared.records.standbys import Standby, StandbySeries
 from shared.records.templates import Template
+from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.volumes import Volume
 from shared.records.webhooks import Backlog, DeadLetters, Positions, Subscription, Webhook
 
@@ -108,6 +109,8 @@ OTHERS: tuple[type[Record], ...] = (
     JoinToken,
     Admission,
     SealedSeed,
+    TpmState,
+    SavedFirmware,
     Session,
     LoginLink,
     Guesses,

@@ -241,6 +241,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     "controlplane/sagas": (
+        # TPM states that nodes and vaults send.
+        "controlplane.encryption",
         # The logic and ports of features, for the features' own sagas.
         "controlplane.features",
         "controlplane.ports",

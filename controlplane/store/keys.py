@@ -16,6 +16,7 @@ from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
 from shared.records.sign_on import Guesses, LogOut
 from shared.records.standbys import StandbySeries
+from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.webhooks import Backlog, DeadLetters, Positions
 
 ROOT = "/novacron/"
@@ -44,6 +45,8 @@ _FOLDERS: dict[type[Record], str] = {
     JoinToken: f"{ADMISSION}tokens/",
     Admission: f"{ADMISSION}nodes/",
     SealedSeed: f"{LIBRARY}seeds/",
+    TpmState: f"{LIBRARY}tpm-states/",
+    SavedFirmware: f"{LIBRARY}saved-firmware/",
     Session: f"{IDENTITY}sessions/",
     LoginLink: f"{IDENTITY}login-links/",
     Guesses: f"{IDENTITY}guesses/",

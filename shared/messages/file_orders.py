@@ -18,6 +18,7 @@ from shared.messages.protocol import FilesOffer
 from shared.messages.vault import Stage
 from shared.model import Problem
 from shared.parts.attachments import DiskState, PoolFile
+from shared.parts.tpm import TpmReport
 from shared.records.images import ImageOrder
 
 
@@ -125,6 +126,7 @@ class StoppedFiles(Struct, frozen=True, kw_only=True):
     stamp: str = ""
     size_bytes: int = 0
     uefi_variables: bytes = b""
+    tpm: TpmReport | None = None
 
 
 class FileJobState(Struct, frozen=True, kw_only=True):

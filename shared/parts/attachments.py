@@ -135,6 +135,8 @@ class VmSnapshot(Struct, frozen=True, kw_only=True, gc=False):
     replaced: bool = False
     uefi_variables: bytes | None = None
     temporary: bool = False
+    # The id of the ``SavedFirmware`` that belongs to these disks.
+    firmware: str = ""
 
 
 class DiskState(Struct, frozen=True, kw_only=True, gc=False):

@@ -1,0 +1,104 @@
+"""Saves and replaces the encrypted state of a VM's TPM; see decision 62."""
+
+from __future__ import annotations
+
+import hashlib
+
+from msgspec.structs import replace
+
+from controlplane.commands.transaction import Transaction
+from controlplane.state import ClusterState
+from shared.errors import StateConflict
+from shared.model import Vm
+from shared.parts.tpm import EncryptedFirmware
+from shared.records.tpm import RetainedTpm, SavedFirmware, TpmState, TpmVersion
+
+SAVED_PREFIX = "tpm-"
+SAVED_DIGITS = 20
+# Bounds what one VM takes of the store. Beyond it the oldest entry goes.
+RETAINED_MAX = 32
+
+
+def has_firmware_state(vm: Vm) -> bool:
+    """Return whether copies of a VM's disks need the TPM state and UEFI variables of their time."""
+    return vm.spec.hardware.tpm or vm.spec.boot.secure_boot
+
+
+def tpm_of(records: Transaction | ClusterState, vm_id: str) -> TpmState:
+    """Return the record of a VM's TPM; an empty one if no guest has had a TPM yet."""
+    return records.find(TpmState, vm_id) or TpmState(id=vm_id)
+
+
+def current_firmware(records: Transaction | ClusterState, vm: Vm) -> EncryptedFirmware:
+    state = tpm_of(records, vm.id).current.state
+    return EncryptedFirmware(tpm=state, uefi_variables=vm.uefi_variables)
+
+
+def saved_firmware(records: Transaction | ClusterState, saved_id: str) -> EncryptedFirmware:
+    """Return a saved state. Raises StateConflict."""
+    saved = records.find(SavedFirmware, saved_id)
+    if saved is None:
+        raise StateConflict(f"the saved TPM state {saved_id} no longer exists")
+    return saved.firmware
+
+
+def save_firmware(transaction: Transaction, vm_id: str, firmware: EncryptedFirmware) -> str:
+    """Store a state unless it is stored, and return its id; empty if there is nothing to save.
+
+    It is kept while the VM, an open operation on it or one of its standby series has that id.
+    """
+    if firmware == EncryptedFirmware():
+        return ""
+    digest = "" if firmware.tpm is None else firmware.tpm.digest
+    content = hashlib.sha256(f"{vm_id}/{digest}/".encode() + firmware.uefi_variables)
+    saved_id = SAVED_PREFIX + content.hexdigest()[:SAVED_DIGITS]
+    if transaction.find(SavedFirmware, saved_id) is None:
+        transaction.put(SavedFirmware(id=saved_id, vm=vm_id, firmware=firmware))
+    return saved_id
+
+
+def retain_firmware(
+    transaction: Transaction, vm: Vm, reason: str, firmware: EncryptedFirmware | None = None
+) -> str:
+    """Save a state, by default the current one, for ``vm reset-tpm --to``, and return its id."""
+    firmware = firmware or current_firmware(transaction, vm)
+    if firmware.tpm is None and not has_firmware_state(vm):
+        return ""
+    saved_id = save_firmware(transaction, vm.id, firmware)
+    if firmware.tpm is not None:
+        record = tpm_of(transaction, vm.id)
+        entry = RetainedTpm(
+            id=saved_id, digest=firmware.tpm.digest, reason=reason, replaced_at=transaction.now
+        )
+        others = [other for other in record.retained if other.id != saved_id]
+        transaction.put(replace(record, retained=(*others, entry)[-RETAINED_MAX:]))
+    return saved_id
+
+
+def replace_firmware(transaction: Transaction, vm: Vm, firmware: EncryptedFirmware) -> Vm:
+    """Give a VM this state from its next permit on, and return the VM for the caller to write.
+
+    A part that ``firmware`` lacks stays as it is, so that this never empties a TPM.
+    """
+    if firmware.tpm is not None:
+        replace_tpm(transaction, vm, TpmVersion(state=firmware.tpm, saved_at=transaction.now))
+    if not firmware.uefi_variables:
+        return vm
+    return replace(vm, uefi_variables=firmware.uefi_variables, uefi_restored=True)
+
+
+def replace_tpm(transaction: Transaction, vm: Vm, version: TpmVersion) -> None:
+    """Replace the current state; no file or report of an earlier guest counts any more."""
+    record = tpm_of(transaction, vm.id)
+    current = replace(version, generation=vm.status.generation + 1)
+    transaction.put(
+        replace(record, number=record.number + 1, current=current, previous=record.current)
+    )
+
+
+def undo_replacement(transaction: Transaction, vm_id: str) -> None:
+    """Return to the state from before the last replacement; a second call repeats that one."""
+    record = tpm_of(transaction, vm_id)
+    if record.previous is not None:
+        swapped = replace(record, current=record.previous, previous=record.current)
+        transaction.put(replace(swapped, number=record.number + 1))
