@@ -13,6 +13,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from agent.hypervisor.tpms import GuestTpms
 from shared.derived.vm_properties import written_files
 from shared.errors import FieldError, HypervisorError
 from shared.journals.migration import EndState, MigrationFigures
@@ -202,6 +203,9 @@ DomainListener = Callable[[str], None]
 
 class Hypervisor(Protocol):
     """``name`` is a domain name (``DomainInfo.name``). All methods raise HypervisorUnavailable."""
+
+    @property
+    def tpm(self) -> GuestTpms: ...
 
     def answers(self) -> bool:
         """Return whether the connection to libvirt is up; it is given up after 20 s of silence."""

@@ -31,6 +31,7 @@ from agent.libvirt.adoption.discovery import discover_domains
 from agent.libvirt.adoption.releases import LibvirtReleases
 from agent.libvirt.connection import REBOOTED, LibvirtLink
 from agent.libvirt.definitions.layouts import DomainLayouts, LayOut
+from agent.libvirt.definitions.tpms import LibvirtTpms
 from agent.libvirt.definitions.uefi_variables import LibvirtUefiVariables
 from agent.libvirt.disks import checkpoints
 from agent.libvirt.disks.backups import LibvirtBackups, end_helper
@@ -114,6 +115,7 @@ class LibvirtDriver:
         self._layouts = DomainLayouts(settings, self._pools, self._networks)
         self._devices = NodeDevices(settings)
         self._uefi_variables = LibvirtUefiVariables(self._link, settings.qemu_dir / "nvram", clock)
+        self.tpm = LibvirtTpms(self._link, settings, clock)
         self._file_users = FileUsers(self._link, self._pools, settings)
         self.images = LibvirtImages(self._link, self._pools, settings, self._file_users)
         self.guest_agents = LibvirtGuestAgents(self._link, clock)

@@ -47,6 +47,8 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     memory_mib: int | None = None
     qemu_tls_dir: Path = Path("/etc/pki/qemu")
     qemu_dir: Path = _LIBVIRT_DIR / "qemu"
+    swtpm_dir: Path = _LIBVIRT_DIR / "swtpm"
+    sockets_file: Path = Path("/proc/net/unix")
     machine: str = "pc-q35-7.2"
     kvm: KvmFinding | None = None
     devices: Mapping[str, tuple[str, ...]] = {}

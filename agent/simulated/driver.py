@@ -34,6 +34,7 @@ from agent.simulated.migration import SimulatedMigration
 from agent.simulated.node import SimulatedNodeState
 from agent.simulated.restores import SimulatedRestores
 from agent.simulated.standbys import SimulatedStandbys
+from agent.simulated.tpms import SimulatedTpms
 from shared.errors import (
     DomainNotFound,
     FieldError,
@@ -91,6 +92,7 @@ class SimulatedDriver:
         self.disks = SimulatedDisks(
             state.domains, state.storage, state.fabric, state.address, self._call
         )
+        self.tpm = SimulatedTpms(state.tpms, self._call)
         self.backups = SimulatedBackups(state, self._call)
         self.standbys = SimulatedStandbys(state, self._call)
         self.restores = SimulatedRestores(state, self._call)

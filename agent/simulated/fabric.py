@@ -16,6 +16,7 @@ from agent.hypervisor.port import DomainDefinition
 from agent.relay.port import RelayTarget
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage, VolumeContent
+from agent.simulated.tpms import NodeTpms
 from shared.errors import HypervisorError, NovacronError, StateConflict, Unavailable
 from shared.journals.migration import MigrationFigures
 from shared.messages.vault import VaultPlace
@@ -49,6 +50,7 @@ class MigrationEnd(Protocol):
     domains: dict[str, SimulatedDomain]
     figures: dict[str, MigrationFigures]
     uefi_variables: dict[str, bytes]
+    tpms: NodeTpms
     libvirtd_runs: bool
     storage: SimulatedStorage
 

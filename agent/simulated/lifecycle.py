@@ -73,6 +73,12 @@ def start(state: SimulatedNodeState, domain: SimulatedDomain) -> None:
         except HypervisorError:
             domain.end(ObservedPower.CRASHED)
             raise
+    if domain.spec.hardware.tpm:
+        try:
+            state.tpms.boot(domain.uuid)
+        except HypervisorError:
+            domain.end(ObservedPower.CRASHED)
+            raise
     domain.start()
     if domain.spec.boot.firmware is Firmware.UEFI:
         variables = state.uefi_variables

@@ -146,6 +146,8 @@ class SimulatedMigration:
         times = self._fabric.times
         if self._is_outrun():
             self._after(times.transfer_s, self._switch)
+        elif self._source.tpms.is_dead(self._domain.uuid):
+            self._fail("tpm-emulator: could not get the TPM's state")
         else:
             self._domain.pause_for_switchover()
             self._after(times.switch_s - times.stays_s, self._persist)
@@ -154,6 +156,7 @@ class SimulatedMigration:
         if not self._reachable(self._persist):
             return
         assert self._arrival is not None, "_prepared() came first"
+        self._source.tpms.send(self._domain.uuid, self._destination.tpms)
         self._arrival.stays = True
         self._after(self._fabric.times.stays_s, self._resume)
 
@@ -182,6 +185,7 @@ class SimulatedMigration:
             transferred_bytes=self._outgoing.definition.spec.memory_mib * MIB,
         )
         self._finish(None)
+        self._source.tpms.files.pop(self._domain.uuid, None)
         if self._outgoing.definition.spec.boot.firmware is Firmware.UEFI:
             self._domain.end(ObservedPower.STOPPED)
         else:

@@ -18,6 +18,7 @@ from agent.hypervisor.port import DomainDefinition, HypervisorFacts
 from agent.simulated.fabric import OpenDisk, SimulatedFabric
 from agent.simulated.guest import ConsoleLog, SimulatedDomain
 from agent.simulated.storage import SimulatedStorage, VolumeMap
+from agent.simulated.tpms import NodeTpms
 from shared.errors import HypervisorError
 from shared.journals.migration import MigrationFigures
 from shared.model import ObservedPower
@@ -73,6 +74,7 @@ class SimulatedNodeState:
         self.pools = self.storage.pools
         self.seeds: dict[str, bytes] = {}
         self.uefi_variables: dict[str, bytes] = {}
+        self.tpms = NodeTpms(self.domains)
         # NAT networks that were created for VMs.
         self.nat_networks: set[str] = set()
         # Tests add and remove them. They count only if the facts have OVN.
@@ -235,6 +237,8 @@ class SimulatedNodeState:
                 name, domain.uuid, domain.vm_id, domain.generation, domain.spec, console, to.changed
             )
             arrival.disks, arrival.nics = dict(domain.disks), domain.nics
+            self.tpms.send(domain.uuid, to.tpms)
+        self.tpms.files.pop(domain.uuid, None)
         domain.end(ObservedPower.STOPPED)
         if to is not None:
             to.migrated_away.pop(name, None)

@@ -78,6 +78,8 @@ _FORGET_FLAGS = (
     libvirt.VIR_DOMAIN_UNDEFINE_MANAGED_SAVE
     | libvirt.VIR_DOMAIN_UNDEFINE_SNAPSHOTS_METADATA
     | libvirt.VIR_DOMAIN_UNDEFINE_CHECKPOINTS_METADATA
+    # Otherwise libvirt deletes the keys in a TPM that another tool has added.
+    | libvirt.VIR_DOMAIN_UNDEFINE_KEEP_TPM
 )
 
 
