@@ -14,10 +14,12 @@ from msgspec.structs import replace
 from controlplane.commands.operations import put_vm
 from controlplane.commands.shared_objects import Records, usable
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.uefi import switch_secure_boot
 from controlplane.commands.upgrade import (
     HARDWARE_LEVEL,
     IMAGES_LEVEL,
     STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
     check_spec,
     has_level,
     require_level,
@@ -28,9 +30,17 @@ from controlplane.commands.vm.vms import check_name_free
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import may_run_elsewhere, unknown_node
 from shared.errors import FieldError, StateConflict, ValidationFailed
+from shared.firmware.variable_store import secure_boot_is_on
 from shared.model import Vm, VmPhase, VmSpec
 from shared.parts.cpu_models import CpuModel
-from shared.parts.spec_parts import HotPlugPorts, MemoryMib, PlacementSpec, Sockets, Vcpus
+from shared.parts.spec_parts import (
+    BootOrder,
+    HotPlugPorts,
+    MemoryMib,
+    PlacementSpec,
+    Sockets,
+    Vcpus,
+)
 from shared.records.flavors import Flavor
 from shared.records.spec_patch import (
     HaPatch,
@@ -46,8 +56,15 @@ from shared.text.names import LABELS_MAX, Labels, Name, OneLine
 _OWN_FIELDS = ("name", "description", "labels", "protected", "next_size")
 
 
+class BootChange(Struct, frozen=True, kw_only=True):
+    """The boot settings that an existing VM can change."""
+
+    secure_boot: bool | UnsetType | None = UNSET
+    order: BootOrder | UnsetType | None = UNSET
+
+
 class SpecPatch(Struct, frozen=True, kw_only=True):
-    """``vcpus``, ``sockets``, ``memory_mib`` and ``hardware`` need a stopped VM."""
+    """``vcpus``, ``sockets``, ``memory_mib``, ``hardware`` and ``boot`` need a stopped VM."""
 
     vcpus: Vcpus | UnsetType = UNSET
     memory_mib: MemoryMib | UnsetType = UNSET
@@ -58,6 +75,7 @@ class SpecPatch(Struct, frozen=True, kw_only=True):
     cpu: CpuModel | UnsetType | None = UNSET
     hardware: HardwarePatch | UnsetType | None = UNSET
     sockets: Sockets | UnsetType | None = UNSET
+    boot: BootChange | UnsetType = UNSET
 
 
 class VmPatch(Struct, frozen=True, kw_only=True):
@@ -97,6 +115,10 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         changed, faults = patched(transaction, vm, self.patch)
         if faults:
             raise ValidationFailed(faults)
+        if _switches_secure_boot(vm, changed, self.patch):
+            require_level(transaction, TOPOLOGY_LEVEL, "Secure Boot")
+            check_redefinable(transaction, vm, "boot settings")
+            changed = switch_secure_boot(transaction, changed)
         if changed == vm:
             return vm.id
         if changed.name != vm.name:
@@ -107,6 +129,8 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
             _check_resizable(transaction, vm)
         if changed.spec.hardware != vm.spec.hardware:
             check_redefinable(transaction, vm, "hardware")
+        if changed.spec.boot != vm.spec.boot:
+            check_redefinable(transaction, vm, "boot settings")
         if changed.spec.sockets != vm.spec.sockets:
             check_redefinable(transaction, vm, "CPU topology")
         claim = vm.status.migration
@@ -138,6 +162,9 @@ def patched(records: Records, vm: Vm, patch: VmPatch) -> tuple[Vm, tuple[FieldEr
     if wanted is None or (spec and (spec.vcpus or spec.memory_mib)):
         changed = replace(changed, next_size=None)
     faults = list(_merge_faults(changed))
+    if spec and spec.hardware is None and vm.spec.hardware.tpm:
+        message = "null would also remove the TPM and its keys: reset the fields one by one"
+        faults.append(FieldError("/spec/hardware", "not_allowed", message))
     if spec and (spec.vcpus or spec.sockets):
         faults += uneven_sockets(changed.spec, "/spec/sockets" if spec.sockets else "/spec/vcpus")
     if not wanted:
@@ -152,6 +179,15 @@ def patched(records: Records, vm: Vm, patch: VmPatch) -> tuple[Vm, tuple[FieldEr
     faults += partial_hugepages(at_next_start(changed).spec, "/next_size")
     faults += uneven_sockets(at_next_start(changed).spec, "/next_size/vcpus")
     return changed, tuple(faults)
+
+
+def _switches_secure_boot(vm: Vm, changed: Vm, patch: VmPatch) -> bool:
+    """Return whether a patch names a setting that the VM's spec or its UEFI variables lack."""
+    if not (patch.spec and patch.spec.boot) or patch.spec.boot.secure_boot is UNSET:
+        return False
+    wanted = changed.spec.boot.secure_boot
+    is_on = bool(secure_boot_is_on(vm.uefi_variables))
+    return wanted != vm.spec.boot.secure_boot or wanted != is_on
 
 
 def at_next_start(vm: Vm) -> Vm:
@@ -247,6 +283,8 @@ def _parts(before: Vm, after: Vm) -> list[str]:
     for name in SpecPatch.__struct_fields__:
         if getattr(before.spec, name) != getattr(after.spec, name):
             parts.append(f"spec.{name}")
+    if before.uefi_variables != after.uefi_variables and "spec.boot" not in parts:
+        parts.append("spec.boot")
     if before.flavor != after.flavor and not is_resized(before, after):
         parts.append("flavor")
     return parts
