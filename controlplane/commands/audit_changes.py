@@ -45,6 +45,7 @@ HIDDEN = "(not recorded)"
 # Bookkeeping, which follows from every change, and what the cluster observes by itself.
 _FOLLOWS = frozenset({"id", "created_at", "updated_at", "status", "state_since"})
 _FOLLOWS |= {"uefi_variables", "uefi_restored", "balancer", "start", "turn", "is_confirmed"}
+_FOLLOWS |= {"tpm_state"}
 # Lists of which a change shows only the items that have gone or come.
 _BY_ITEM = frozenset({"rules", "trusts", "logins"})
 # These kinds are about the request, deliveries or the ledger, or hold nothing but secrets.

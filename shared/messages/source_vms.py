@@ -96,7 +96,9 @@ class FoundVm(Struct, frozen=True, kw_only=True, gc=False):
     ``memory_mib``; ``sockets`` is 0 if it is not known. ``disks`` are in their boot order.
     ``guessed`` has "firmware" and "system" if only a partition table tells them. ``uuid`` is the
     one that its guest sees. ``uefi_variables`` are compressed as a VM's record has them; empty if
-    they cannot come over. With ``obstacles``, all the rest may be missing.
+    they cannot come over. ``tpm_state`` is swtpm's file, with the guest's keys: never show it.
+
+    With ``obstacles``, all the rest may be missing.
     """
 
     key: str
@@ -113,6 +115,7 @@ class FoundVm(Struct, frozen=True, kw_only=True, gc=False):
     template: bool = False
     uuid: str = ""
     uefi_variables: bytes = b""
+    tpm_state: bytes = b""
     disks: tuple[FoundDisk, ...] = ()
     nics: tuple[FoundNic, ...] = ()
     losses: tuple[Loss, ...] = ()

@@ -15,6 +15,7 @@ from shared.model import NICS_MAX, Record, VmSpec
 from shared.parts.hardware import DiskBus, NicModel
 from shared.parts.import_sources import DiskToCopy, SourcePlace
 from shared.parts.spec_parts import Firmware
+from shared.parts.tpm import EncryptedTpm
 from shared.text.mac_addresses import MacText
 from shared.text.names import Name, Reference
 from shared.text.open_enum import OpenEnum
@@ -88,6 +89,7 @@ class Blueprint(Struct, frozen=True, kw_only=True, gc=False):
     disks: tuple[DiskToCopy, ...]
     uuid: str = ""
     uefi_variables: bytes = b""
+    tpm_state: EncryptedTpm | None = None
 
 
 class Runs(OpenEnum):

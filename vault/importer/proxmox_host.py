@@ -30,7 +30,9 @@ TASKS_MAX = 10000
 _STARTS = ("qmstart", "qmrollback", "qmrestore")
 _REFUSED = re.compile(r"VM is locked|already running")
 _VOLUME = re.compile(
-    r"^(?:ide|sata|scsi|virtio|efidisk)[0-9]+: *(?:\S*?(?:file|volume)=)?([\w.-]+:[^,\s]+)", re.M
+    r"^(?:ide|sata|scsi|virtio|efidisk|tpmstate)[0-9]+: *"
+    r"(?:\S*?(?:file|volume)=)?([\w.-]+:[^,\s]+)",
+    re.M,
 )
 # Prints each volume with its path. The device of a thick LVM or a mapped RBD volume goes away with
 # its guest, and is brought back; that writes nothing to it. The plugin for Ceph needs the

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.guest import uefi_variables
+from shared.firmware import variable_store
 from shared.firmware.boot_entries import KNOWN_LOADERS
 from shared.messages.source_vms import FoundNic
 from shared.parts.hardware import DiskBus, NicModel
@@ -48,7 +48,7 @@ def storage(tmp_path_factory: pytest.TempPathFactory) -> Path:
     make_disk(folder / "vars", folder / "100" / "vars", "qcow2")
     (folder / "vars-on-lvm").write_bytes(VARIABLES.ljust(4 * MIB, b"\0"))
     (folder / "vars-small").write_bytes(VARIABLES[:131072])
-    noise = random.Random(0).randbytes(20000)
+    noise = random.Random(0).randbytes(60000)
     (folder / "vars-full").write_bytes(VARIABLES[: -len(noise)] + noise)
     return folder
 
@@ -71,7 +71,7 @@ def of_libvirt(storage: Path, devices: str = "", **parts: object) -> Described:
 
 def test_known_loaders_are_a_store_of_ovmf_that_fits_into_a_record() -> None:
     assert len(VARIABLES) == ovmf_variables.STORE_BYTES
-    assert len(KNOWN_LOADERS) < ovmf_variables.PACKED_BYTES_MAX == uefi_variables.PACKED_BYTES_MAX
+    assert len(KNOWN_LOADERS) < ovmf_variables.PACKED_BYTES_MAX == variable_store.PACKED_BYTES_MAX
     for loader in (r"debian\shimx64", r"redhat\shimx64", r"sles\shim", r"Microsoft\Boot\bootmgfw"):
         assert rf"\EFI\{loader}.efi".encode("utf-16-le") in VARIABLES
 
@@ -137,7 +137,6 @@ def test_proxmox_sections_change_no_setting(storage: Path) -> None:
         ({"bios": "ovmf", "efidisk0": "s:vars-small,size=128K"}, "2 MiB"),
         ({"bios": "ovmf", "efidisk0": "s:vars-full,efitype=4m"}, "too many"),
         ({"bios": "ovmf", "efidisk0": "lvm:v,efitype=4m,size=4M"}, "could not be activated"),
-        ({"bios": "ovmf", "efidisk0": "s:vars,efitype=4m,pre-enrolled-keys=1"}, "Secure Boot"),
     ],
 )
 def test_proxmox_setting_is_one_loss(changes: dict[str, str], words: str, storage: Path) -> None:
@@ -322,3 +321,9 @@ def test_bad_xml_is_an_obstacle(start: str) -> None:
     described = libvirt_xml.describe(start + libvirt_text(""), str)
 
     assert obstacle_codes(described) == ["bad_definition"]
+
+
+def test_secure_boot_is_lost_only_with_the_variables(storage: Path) -> None:
+    for kind, is_lost in (("4m", False), ("2m", True)):
+        drive = f"s:vars,efitype={kind},pre-enrolled-keys=1"
+        assert ("Secure Boot" in lost(of_proxmox(storage, bios="ovmf", efidisk0=drive))) is is_lost

@@ -50,6 +50,7 @@ class Draft:
         self.template = False
         self.in_use = False
         self.uefi_variables = b""
+        self.tpm_state = b""
         self._fields: Dict[str, Any] = {"vcpus": 0, "sockets": 0, "memory_mib": 0, "uuid": ""}
         self._guessed: List[str] = []
         self._starts: List[bytes] = []
@@ -233,4 +234,5 @@ class Draft:
             }
         )
         vm["uefi_variables"] = base64.b64encode(self.uefi_variables).decode()
+        vm["tpm_state"] = base64.b64encode(self.tpm_state).decode()
         return Described(vm, self._images, self.in_use)

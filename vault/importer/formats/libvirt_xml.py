@@ -18,6 +18,7 @@ from vault.importer.formats.disk_files import Disk
 from vault.importer.formats.draft import SATA, Draft
 from vault.importer.formats.ovmf_variables import STORE_BYTES, take_variables
 from vault.importer.formats.source_file import MIB, Place
+from vault.importer.formats.swtpm_state import VOLUME_BYTES, take_state
 
 KIND = "libvirt"
 _SCSI = {
@@ -29,7 +30,6 @@ _SCSI = {
 }
 _CHAIN_MAX = 32
 _LOST_PARTS = {
-    "devices/tpm": losses.TPM,
     "devices/sound": losses.SOUND,
     "devices/hostdev[@type='usb']": losses.USB,
     "devices/smartcard": losses.USB,
@@ -56,9 +56,12 @@ def describe(text: str, path_of: Callable[[str], str], root: Optional[str] = Non
         _add_machine(draft, domain)
         _add_disks(draft, domain, functools.partial(_read_disk, path_of, root))
         _add_nics(draft, domain)
+        for tpm in domain.iterfind("devices/tpm"):
+            _add_tpm(draft, tpm, path_of, root)
         _add_losses(draft, domain)
         if draft.uefi:
             _add_variables(draft, domain, path_of, root)
+            draft.lose(losses.SECURE_BOOT, _has_keys(domain) and not draft.uefi_variables)
     return draft.finish()
 
 
@@ -181,9 +184,25 @@ def _path(link: Element, path_of: Callable[[str], str]) -> str:
     return path_of(place)
 
 
-def _add_variables(
-    draft: Draft, domain: Element, path_of: Callable[[str], str], root: Optional[str]
+def _add_tpm(
+    draft: Draft, tpm: Element, path_of: Callable[[str], str], root: Optional[str]
 ) -> None:
+    if attribute(tpm, "backend", "type") != "emulator":
+        draft.lose(losses.TPM)
+        return
+    path = attribute(tpm, "backend/source", "path") or f"/var/lib/libvirt/swtpm/{draft.key}/tpm2"
+    if attribute(tpm, "backend/source", "type") != "file":
+        path += "/tpm2-00.permall"
+    # Every VM's file has that name, so in a directory of files it could be another VM's.
+    if root is not None:
+        path = f"/{draft.key}.permall"
+    take_state(
+        draft,
+        lambda: disk_files.open_disk(Place(path_of(path)), "raw", root, start_bytes=VOLUME_BYTES),
+    )
+
+
+def _has_keys(domain: Element) -> bool:
     features = {each.get("name"): each.get("enabled") for each in domain.iterfind("os/firmware/*")}
     template = attribute(domain, "os/nvram", "template")
     may_be_secure = attribute(domain, "os/loader", "secure") == "yes" or re.search(
@@ -191,7 +210,12 @@ def _add_variables(
     )
     # Firmware without keys checks nothing.
     keys = features.get("enrolled-keys", features.get("secure-boot"))
-    draft.lose(losses.SECURE_BOOT, keys == "yes" or (keys is None and may_be_secure))
+    return keys == "yes" or (keys is None and bool(may_be_secure))
+
+
+def _add_variables(
+    draft: Draft, domain: Element, path_of: Callable[[str], str], root: Optional[str]
+) -> None:
     path = child_text(domain, "os/nvram") or attribute(domain, "os/nvram/source", "file")
     if not path:
         draft.lose(losses.UEFI_VARIABLES.of("its definition names no file for them"))

@@ -17,6 +17,7 @@ TPM = Loss(
     "a disk that it unlocks (BitLocker, LUKS) asks for the recovery key at each start: have the "
     "key ready, and turn that protection off first",
 )
+TPM_STATE = Loss("its TPM ({})", TPM.means)
 SECURE_BOOT = Loss(
     "Secure Boot", "the guest boots without it; features that depend on it are disabled"
 )

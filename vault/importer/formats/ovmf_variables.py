@@ -10,8 +10,8 @@ from vault.importer.formats.draft import Draft
 
 # The size for firmware of 4 MiB, which nodes have. A volume that holds them may be larger.
 STORE_BYTES = 540672
-# As in agent/guest/uefi_variables.py.
-PACKED_BYTES_MAX = 16 * 1024
+# As in shared/firmware/variable_store.py.
+PACKED_BYTES_MAX = 48 * 1024
 
 
 def take_variables(draft: Draft, read: Callable[[], Disk]) -> None:

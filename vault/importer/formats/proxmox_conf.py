@@ -12,6 +12,7 @@ from vault.importer.formats.disk_files import Disk
 from vault.importer.formats.draft import SATA, Draft
 from vault.importer.formats.ovmf_variables import STORE_BYTES, take_variables
 from vault.importer.formats.source_file import Place, exists
+from vault.importer.formats.swtpm_state import VOLUME_BYTES, take_state
 
 KIND = "Proxmox"
 _DRIVE = re.compile(r"(ide|scsi|virtio|sata)([0-9]{1,2})")
@@ -24,7 +25,6 @@ _FIRST_SLOT, _SLOTS = 18, 6
 _LINKED_CLONE = re.compile(r"([^:]+:[0-9]+/base-[^/]+)/[0-9]+/[^/]+")
 _BACKED_UP = re.compile(r"(?m)^[ \t]*#qmdump#map:([^:\s]+):([\w.-]+):")
 _LOST_SETTINGS = {
-    "tpmstate": losses.TPM,
     "hostpci": losses.PASSED_DEVICE,
     "ivshmem": losses.PASSED_DEVICE,
     "usb": losses.USB,
@@ -58,6 +58,9 @@ def describe(
         _add_losses(draft, settings)
         if draft.uefi:
             _add_variables(draft, _properties(settings.get("efidisk0", ""), "file"), read)
+        if "tpmstate0" in settings:
+            drive = _properties(settings["tpmstate0"], "file")
+            take_state(draft, functools.partial(read, drive, VOLUME_BYTES))
         if root is not None:
             _look_up_state_volumes(settings, path_of)
     return draft.finish()
@@ -213,7 +216,7 @@ def _read_volume(
         backing = [(path_of(clone.group(1)), disk_files.format_by_suffix(clone.group(1)))]
     disk = disk_files.open_disk(Place(path), disk_format, root, backing, start_bytes=start_bytes)
     # On a host the volume is what the guest has. A copy has only this number to be checked by.
-    if root is not None and start_bytes != STORE_BYTES and disk.image.size_bytes < size:
+    if root is not None and start_bytes < STORE_BYTES and disk.image.size_bytes < size:
         raise Unfit(
             "cut_off",
             f"{path} holds {disk.image.size_bytes} bytes, and its definition says {size}: copy it "
@@ -229,11 +232,12 @@ def _size(text: str) -> int:
 
 
 def _add_variables(draft: Draft, drive: Settings, read: Callable[[Settings, int], Disk]) -> None:
-    draft.lose(losses.SECURE_BOOT, _is_on(drive.get("pre-enrolled-keys")))
     if drive.get("efitype") == "4m":
         take_variables(draft, functools.partial(read, drive, STORE_BYTES))
     elif drive:
         draft.lose(losses.UEFI_VARIABLES.of("they are from 2 MiB OVMF firmware"))
+    has_keys = _is_on(drive.get("pre-enrolled-keys"))
+    draft.lose(losses.SECURE_BOOT, has_keys and not draft.uefi_variables)
 
 
 def _add_nics(draft: Draft, settings: Settings) -> None:

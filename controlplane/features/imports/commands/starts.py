@@ -12,8 +12,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
+from controlplane.commands.tpm import replace_tpm
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.backups.commands.restores import (
     RESTORE_DEADLINE,
@@ -35,12 +36,15 @@ from controlplane.features.imports.commands.status import (
 from shared.derived.source_commands import to_start
 from shared.derived.vm_properties import first_file
 from shared.errors import StateConflict
+from shared.firmware.variable_store import PACKED_BYTES_MAX, PACKED_BYTES_MAX_IN_0_6
 from shared.journals.backups import BackupClaim, RestoredDisk, RestoreJournal
 from shared.journals.imports import Handover, Hold, OldSelf
 from shared.messages.source_vms import OldGuest, OldPower
 from shared.model import Operation, Vm
+from shared.parts.tpm import EncryptedFirmware
 from shared.records.identity import Tenant
 from shared.records.imports import Blueprint, Import, Runs
+from shared.records.tpm import TpmVersion
 
 
 class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
@@ -179,15 +183,19 @@ def note_shutdown_request(guest: OldGuest) -> Effect:
     return effect
 
 
-def note_old_stopped(guest: OldGuest, uefi_variables: bytes) -> Effect:
-    """Record that the old guest is off and locked, with the variables that it has left."""
+def note_old_stopped(guest: OldGuest, firmware: EncryptedFirmware) -> Effect:
+    """Record that the old guest is off and locked, with the firmware state that it has left."""
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record, vm = _import(transaction, operation), restored_vm(transaction, operation)
-        if uefi_variables and vm.uefi_variables:
-            blueprint = replace(record.blueprint, uefi_variables=uefi_variables)
+        blueprint = replace(record.blueprint, tpm_state=firmware.tpm)
+        is_finalized = has_level(transaction, TOPOLOGY_LEVEL)
+        limit = PACKED_BYTES_MAX if is_finalized else PACKED_BYTES_MAX_IN_0_6
+        if vm.uefi_variables and 0 < len(firmware.uefi_variables) <= limit:
+            blueprint = replace(blueprint, uefi_variables=firmware.uefi_variables)
+            put_vm(transaction, replace(vm, uefi_variables=firmware.uefi_variables))
+        if blueprint != record.blueprint:
             transaction.put(replace(record, blueprint=blueprint))
-            put_vm(transaction, replace(vm, uefi_variables=uefi_variables))
         transaction.event("import.old_stopped", record.id, Author(operation.by))
         return replace(_changed(operation, is_off=True, stamp=guest.stamp), notes=())
 
@@ -197,6 +205,9 @@ def note_old_stopped(guest: OldGuest, uefi_variables: bytes) -> Effect:
 def hand_over(transaction: Transaction, operation: Operation) -> Operation:
     """Give the new guest the right to start. From here on only ``import back`` starts the old."""
     record = _import(transaction, operation)
+    if record.blueprint.tpm_state is not None:
+        version = TpmVersion(state=record.blueprint.tpm_state, saved_at=transaction.now)
+        replace_tpm(transaction, restored_vm(transaction, operation), version)
     release_vm(transaction, operation)
     put_vm(transaction, with_hold(transaction.vm(operation.target), Hold.NONE))
     transaction.put(replace(record, runs=Runs.NEW, operation="", confirmed_at=None))

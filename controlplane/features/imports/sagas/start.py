@@ -15,6 +15,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from controlplane.commands.sagas import note_delay, unchanged
+from controlplane.encryption import encrypt_tpm
 from controlplane.features.backups.commands.restores import FETCH, FOLLOW, PLACE, journal_of
 from controlplane.features.backups.sagas.restore import RESTORING, check_destination
 from controlplane.features.imports.commands.starts import (
@@ -45,10 +46,12 @@ from shared.derived.problems import problem, problem_of
 from shared.derived.source_commands import to_start
 from shared.derived.vm_properties import PLACED, condition
 from shared.errors import SourceUnreachable, Unavailable
+from shared.firmware.tpm_state import is_valid_state
 from shared.journals.imports import Handover
 from shared.messages.source_calls import GuestsSeen, LockGuest, ShutDownGuest
 from shared.messages.source_vms import FoundVm, OldGuest, OldPower
 from shared.model import Vm
+from shared.parts.tpm import EncryptedFirmware
 from shared.records.imports import Import, SourceKind
 
 # Parameters.
@@ -237,7 +240,7 @@ async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Han
     found = await calls.vm(request)
     if _is_off(calls, handover, found.guest):
         _check_unchanged(calls.record, found)
-        return Done(note_old_stopped(found.guest, found.uefi_variables))
+        return Done(note_old_stopped(found.guest, _final_firmware(context, calls.record, found)))
     if found.guest.power is OldPower.OFF and found.obstacles:
         # The guest is off, but the source refuses the lock: fail with the reported obstacles.
         _check_unchanged(calls.record, found)
@@ -254,6 +257,16 @@ async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Han
     if context.parts.clock.now() - handover.asked_at > SHUTDOWN_RETRY:
         return await _ask_to_shut_down(calls)
     return await poll_again("the source VM is shutting down")
+
+
+def _final_firmware(context: StepContext, record: Import, found: FoundVm) -> EncryptedFirmware:
+    """Return what the stopped guest has left. Raises StepFailed rather than use an older TPM."""
+    has_tpm = record.blueprint.spec.hardware.tpm
+    if has_tpm and not is_valid_state(found.tpm_state):
+        why = "the TPM state of the stopped source VM cannot be read: see novacron import plan"
+        raise StepFailed(problem("source_failed", why))
+    tpm = encrypt_tpm(context.parts.encryptor, found.tpm_state) if has_tpm else None
+    return EncryptedFirmware(tpm=tpm, uefi_variables=found.uefi_variables)
 
 
 def _check_unchanged(record: Import, found: FoundVm) -> None:

@@ -14,6 +14,7 @@ from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
 from controlplane.features.imports.commands.status import holder_of_uuid
 from controlplane.features.imports.schemas import PartView
+from controlplane.features.imports.services.firmware import TPM_NOTE, FirmwarePlan, plan_firmware
 from controlplane.features.imports.services.limits import limit_faults
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.spec.hardware import UNSEEN_BY_UEFI
@@ -33,8 +34,6 @@ from shared.records.networks import Network
 from shared.text.units import GIB, KIB
 
 NAME_MAX = 63
-# As for those that agents report.
-UEFI_BYTES_MAX = 16 * KIB
 # Stands in for a network until a person names one.
 _NO_NETWORK = "none"
 _UUID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
@@ -103,7 +102,12 @@ def translate(state: ClusterState, found: FoundVm, options: ImportOptions) -> Tr
         none = FieldError("/vm", "no_disks", "it has no disk that could be copied")
         return Translation(losses=found.losses, faults=tuple(faults or (none,)))
     draft = _Draft(state, found, options, faults)
-    spec = draft.spec()
+    firmware = plan_firmware(
+        found,
+        options.choices.firmware or found.firmware,
+        is_finalized=has_level(state, TOPOLOGY_LEVEL),
+    )
+    spec = draft.spec(firmware)
     if exceeded := tuple(limit_faults(found, spec)):
         return Translation(losses=found.losses, faults=(*faults, *exceeded))
     try:
@@ -120,7 +124,7 @@ def translate(state: ClusterState, found: FoundVm, options: ImportOptions) -> Tr
             for here, there in zip(spec.disks, found.disks, strict=True)
         ),
         uuid=_uuid(found.uuid),
-        uefi_variables=_uefi_variables(found, spec),
+        uefi_variables=firmware.uefi_variables,
     )
     faults += conflicts(
         state, options.name, options.tenant, blueprint, draft.unmapped, len(found.nics)
@@ -128,9 +132,9 @@ def translate(state: ClusterState, found: FoundVm, options: ImportOptions) -> Tr
     return Translation(
         blueprint=blueprint,
         networks=draft.networks,
-        notes=tuple(_notes(found, options.choices)),
+        notes=(*_notes(found, options.choices), *(TPM_NOTE,) * firmware.tpm),
         parts=tuple(_parts(found, blueprint, draft.unmapped)),
-        losses=(*found.losses, *draft.losses),
+        losses=(*found.losses, *draft.losses, *firmware.losses),
         faults=tuple(dict.fromkeys(faults)),
     )
 
@@ -178,7 +182,7 @@ class _Draft:
         self.networks: dict[str, str] = {}
         self.unmapped: tuple[int, ...] = ()
 
-    def spec(self) -> VmSpec:
+    def spec(self, plan: FirmwarePlan) -> VmSpec:
         found, choices = self._found, self._options.choices
         firmware = choices.firmware or found.firmware
         vcpus, memory_mib = self._size()
@@ -187,6 +191,7 @@ class _Draft:
             disk_bus=choices.disk_bus or self._disk_bus(firmware, windows=windows),
             nic_model=choices.nic_model or self._nic_model(),
             windows=windows,
+            tpm=plan.tpm,
             boot_all_disks=self._boots_all_disks(),
         )
         disks = tuple(
@@ -207,7 +212,7 @@ class _Draft:
             vcpus=vcpus,
             sockets=self._sockets(vcpus),
             memory_mib=memory_mib,
-            boot=BootSpec(firmware=firmware),
+            boot=BootSpec(firmware=firmware, secure_boot=plan.secure_boot),
             disks=disks,
             nics=nics,
             hardware=hardware,
@@ -358,14 +363,6 @@ def _uuid(text: str) -> str:
     return uuid if is_varied else ""
 
 
-def _uefi_variables(found: FoundVm, spec: VmSpec) -> bytes:
-    if spec.boot.firmware is not Firmware.UEFI:
-        return b""
-    return (
-        found.uefi_variables if 0 < len(found.uefi_variables) <= UEFI_BYTES_MAX else KNOWN_LOADERS
-    )
-
-
 def _guest_names(nics: tuple[NicSpec, ...], model: NicModel) -> Iterator[str]:
     """Yield what Linux calls each NIC here; empty where that is hard to tell."""
     port = 0
@@ -398,7 +395,8 @@ def _parts(found: FoundVm, blueprint: Blueprint, unmapped: tuple[int, ...]) -> I
     variables = {b"": "", KNOWN_LOADERS: "entries for the usual boot loaders"}.get(
         blueprint.uefi_variables, "its own variables"
     )
-    firmware = _listed(spec.boot.firmware, variables, "for Windows" * hardware.windows)
+    security = ("Secure Boot" * spec.boot.secure_boot, "its own TPM" * hardware.tpm)
+    firmware = _listed(spec.boot.firmware, variables, *security, "for Windows" * hardware.windows)
     yield PartView(part="firmware", was=found.firmware.value, becomes=firmware)
     yield PartView(part="UUID", was=_listed(found.uuid), becomes=blueprint.uuid or "a new one")
     for old, disk in zip(found.disks, spec.disks, strict=True):

@@ -121,7 +121,8 @@ async def _copy(
         tenant = known.for_tenant  # That is also the tenant of a request that names none.
     options = options_for(source, found, known, new, tenant)
     plan = plan_vm(context.state, source, found, known, options)
-    if plan.blueprint is None:
+    blueprint = plan.blueprint_to_store(context.encryptor)
+    if blueprint is None:
         return plan.view, None
     wanted = Import(
         id="",
@@ -134,7 +135,7 @@ async def _copy(
         pool=options.pool,
         networks=plan.view.networks if has_level(context.state, TOPOLOGY_LEVEL) else {},
         choices=options.choices,
-        blueprint=plan.blueprint,
+        blueprint=blueprint,
     )
     # The plan has checked those that the VM uses. A mistyped one is not remembered.
     used = {nic.network for nic in found.nics}
@@ -190,7 +191,7 @@ async def _start(
     else:
         try:
             planned = await _planned_start(context, record, order)
-            plan, blueprint = planned.view, planned.blueprint
+            plan, blueprint = planned.view, planned.blueprint_to_store(context.encryptor)
         except SourceUnreachable as away:
             plan = _without_source(context, record, away, confirmed=order.confirm_off)
             handover = replace(handover, without_source=True)

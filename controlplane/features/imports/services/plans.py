@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.encryption import Encryptor, encrypt_tpm
 from controlplane.features.imports.commands.copies import why_disk_in_use
 from controlplane.features.imports.commands.status import (
     COPY,
@@ -29,6 +30,7 @@ from controlplane.state import ClusterState
 from shared.derived.source_commands import to_stop
 from shared.errors import FieldError
 from shared.messages.source_vms import FoundVm
+from shared.parts.tpm import FirmwareState
 from shared.records.backups import Backup, BackupMode, BackupTarget
 from shared.records.imports import Blueprint, Choices, Import, ImportSource
 from shared.text.units import GIB, MIB
@@ -46,6 +48,13 @@ class Planned(Struct, frozen=True):
     view: ImportPlanView
     options: ImportOptions
     blueprint: Blueprint | None
+    firmware: FirmwareState
+
+    def blueprint_to_store(self, encryptor: Encryptor | None) -> Blueprint | None:
+        """Return the blueprint with the encrypted state of the VM's TPM."""
+        if self.blueprint is None or not self.blueprint.spec.hardware.tpm:
+            return self.blueprint
+        return replace(self.blueprint, tpm_state=encrypt_tpm(encryptor, self.firmware.tpm))
 
 
 def options_for(
@@ -131,7 +140,9 @@ def plan_vm(
         view = _with_target_space(
             view, state.find(BackupTarget, source.target), is_first=series is None
         )
-    return Planned(view, options, None if made.faults else made.blueprint)
+    return Planned(
+        view, options, None if made.faults else made.blueprint, FirmwareState(tpm=found.tpm_state)
+    )
 
 
 async def with_node(
