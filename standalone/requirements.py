@@ -38,6 +38,7 @@ USEFUL_PACKAGES = {
     "ebtables": ("ebtables", "networks"),
     "openssh-client": ("ssh", "imports"),
     "ovmf": ("/usr/share/OVMF/OVMF_CODE_4M.fd", "VMs that boot with UEFI"),
+    "swtpm-tools": ("swtpm_setup", "VMs with a TPM"),  # depends on swtpm
 }
 # Proxmox VE brings its own QEMU, and Debian's package replaces that.
 PROXMOX_PACKAGES = ("proxmox-ve", "pve-qemu-kvm")

@@ -59,6 +59,7 @@ def differences(
         listed += _missing(wanted, here, {foreign_file.disk for foreign_file in found})
         listed += _nics(ports, here)
         listed += _replugged(ports, here, seen.persistent or here)
+        listed += _security_devices(spec, here, seen.persistent or here)
     listed += _persistent_differences(spec, seen)
     return tuple(listed[:DIFFERENCES_MAX])
 
@@ -210,6 +211,23 @@ def _replugged(
                     f"to network {port.network!r} again"
                 )
                 yield FieldError(mac, "nic_moved", message)
+
+
+def _security_devices(spec: VmSpec, *definitions: Definition) -> Iterator[FieldError]:
+    """Yield changes of the TPM and of Secure Boot in a running domain that NovaCron has defined."""
+    own = [definition for definition in definitions if definition.given is not None]
+    restored = "the VM's next start restores it"
+    if spec.hardware.tpm and any(definition.tpm is False for definition in own):
+        yield FieldError("", "definition_edited", f"another tool has removed its TPM: {restored}")
+    if not spec.hardware.tpm and any(definition.tpm for definition in own):
+        message = (
+            f"another tool has added a TPM: {_NEXT_START} with its keys. Suspend BitLocker, stop "
+            "the VM, and add one with novacron vm set --tpm"
+        )
+        yield FieldError("", "definition_edited", message)
+    if spec.boot.secure_boot and any(definition.secure_boot is False for definition in own):
+        message = f"another tool has removed Secure Boot from its domain: {restored}"
+        yield FieldError("", "definition_edited", message)
 
 
 def _place(source: str, vlan: int | None) -> str:

@@ -13,6 +13,12 @@ from msgspec import Struct
 
 from shared.parts.attachments import PoolFile
 
+# libvirt shows the requested feature, the firmware that it has chosen for it, or both.
+_SECURE_BOOT = (
+    "./os/firmware/feature[@name='secure-boot'][@enabled='yes']",
+    "./os/loader[@secure='yes']",
+)
+
 
 class DiskLayer(Struct, frozen=True):
     """One file or device in a disk's backing chain; ``file`` is set if it is a volume of the node's
@@ -50,7 +56,8 @@ class DefinedNic(Struct, frozen=True, kw_only=True):
 
 class Definition(Struct, frozen=True, kw_only=True):
     """``given`` are the vCPUs and MiB of memory that NovaCron has defined the domain with; None if
-    unknown. The VM's record may have others since, for its next start.
+    unknown. The VM's record may have others since, for its next start. ``tpm`` and ``secure_boot``
+    are None if the driver does not tell.
     """
 
     disks: tuple[DefinedDisk, ...] = ()
@@ -58,6 +65,8 @@ class Definition(Struct, frozen=True, kw_only=True):
     vcpus: int = 0
     memory_mib: int = 0
     given: tuple[int, int] | None = None
+    tpm: bool | None = None
+    secure_boot: bool | None = None
 
 
 class Definitions(Struct, frozen=True, kw_only=True):
@@ -78,6 +87,8 @@ def read_definition(root: etree._Element) -> Definition:
         nics=tuple(_nic(nic) for nic in root.iterfind("./devices/interface")),
         vcpus=int(root.findtext("./vcpu") or 0),
         memory_mib=int(root.findtext("./memory") or 0) // 1024,
+        tpm=root.find("./devices/tpm") is not None,
+        secure_boot=any(root.find(path) is not None for path in _SECURE_BOOT),
     )
 
 

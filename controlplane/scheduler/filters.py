@@ -118,6 +118,8 @@ _FILTERS: tuple[Filter, ...] = (
     Filter(facilities.subnets, lambda request: bool(request.nat_subnets)),
     Filter(facilities.overlay_networks, lambda request: bool(request.ovn_mtu)),
     Filter(facilities.artefacts, lambda request: bool(request.artefacts)),
+    Filter(facilities.tpm, lambda request: request.tpm),
+    Filter(facilities.secure_boot, lambda request: request.secure_boot),
     Filter(facilities.pools, _has_disks),
     Filter(
         capacity.disk_space,

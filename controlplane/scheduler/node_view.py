@@ -85,6 +85,8 @@ class NodeView(Struct, frozen=True, kw_only=True):
     bridges: dict[str, bool] = {}
     subnets: tuple[UsedSubnet, ...] = ()
     artefacts: frozenset[str] = frozenset()
+    tpm: bool = False
+    secure_boot: bool = False
     pools: dict[str, PoolView] = {}
     groups: dict[GroupKey, GroupCount] = {}
     devices: dict[str, DeviceView] = {}
@@ -165,6 +167,8 @@ def empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         bridges={bridge.name: bridge.vlans for bridge in inventory.bridges},
         subnets=tuple(subnet for subnet in inventory.subnets if subnet.active),
         artefacts=frozenset(inventory.artefacts),
+        tpm=inventory.tpm,
+        secure_boot=inventory.secure_boot,
         pools={
             pool.name: _pool_view(pool, node, inventory.pool_faults) for pool in inventory.pools
         },

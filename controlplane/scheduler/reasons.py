@@ -35,6 +35,8 @@ class ReasonCode(enum.StrEnum):
     SUBNET_IN_USE = "subnet_in_use"
     MISSING_ARTEFACT = "missing_artefact"
     MISSING_POOL = "missing_pool"
+    MISSING_SWTPM = "missing_swtpm"
+    MISSING_FIRMWARE = "missing_firmware"
     INSUFFICIENT_DISK = "insufficient_disk"
     INSUFFICIENT_DEVICES = "insufficient_devices"
     INSUFFICIENT_HUGEPAGES = "insufficient_hugepages"

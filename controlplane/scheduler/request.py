@@ -155,6 +155,8 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     vcpus: int
     memory_mib: int
     uefi: bool = False
+    tpm: bool = False
+    secure_boot: bool = False
     cpu: str = ""
     artefacts: tuple[str, ...] = ()
     networks: tuple[str, ...] = ()
@@ -240,6 +242,8 @@ def request_of(vm: Vm) -> PlacementRequest:
         vcpus=spec.vcpus,
         memory_mib=spec.memory_mib,
         uefi=is_uefi(spec),
+        tpm=spec.hardware.tpm,
+        secure_boot=boot.secure_boot,
         cpu=spec.cpu or "",
         artefacts=tuple(filter(None, (boot.kernel, boot.initrd))),
         networks=networks,

@@ -43,6 +43,7 @@ _MODELS_BY_LEVEL = {
     "x86-64-v1": (
         *(QEMU64, "kvm64", "core2duo", "Conroe", "Penryn", "phenom"),
         *("Opteron_G1", "Opteron_G2", "Opteron_G3"),
+        *("qemu32", "kvm32", "486", "pentium", "coreduo", "n270", "athlon"),
     ),
     "x86-64-v2": (
         *("x86-64-v2", "Nehalem", "Westmere", "SandyBridge", "IvyBridge", "Denverton"),

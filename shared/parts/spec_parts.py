@@ -35,6 +35,8 @@ HugePages = Literal[0, 2, 1024]
 DEVICE = 1000
 DEVICES_MAX = 16
 DeviceAmount = Annotated[int, Meta(ge=1, le=DEVICES_MAX * DEVICE)]
+# Operating systems for which a request can ask for suitable defaults.
+OsPreset = Literal["windows"]
 Cmdline = Annotated[str, Meta(max_length=2048, pattern=r"^[\x20-\x7e]*$")]
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,12 +16,11 @@ from shared.journals.migration import EndState
 from shared.model import BootSpec, DiskSpec, NicSpec
 from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
 from shared.parts.spec_parts import HOT_PLUG_PORTS, Cdrom, Firmware, Watchdog
-from shared.text.units import MIB
 from tests.contract.disks.disk_files import qemu_img
 from tests.contract.hypervisor_worlds import LibvirtWorld
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration.migration_worlds import LibvirtMigrationWorld
-from tests.lab.guests.guest_image import KERNEL_NAME, ensure_guest_artefacts
+from tests.worlds.contract.boot_media import bootable_disk
 from tests.worlds.contract.hypervisor import (
     NAME,
     console,
@@ -65,25 +63,6 @@ def many_disks(count: int) -> tuple[DiskSpec, ...]:
 async def make_disks(world: LibvirtWorld, wanted: DomainDefinition) -> None:
     for file in wanted.volumes():
         await world.driver.ensure_volume(file.pool, file.name, 1)
-
-
-def bootable_disk(raw: Path, firmware: Firmware) -> str:
-    """Write a disk that boots; return what the serial port then says."""
-    if firmware is Firmware.BIOS:
-        # mov dx, 0x3f8; mov al, WORD[n]; out dx, al; …; hlt; jmp back
-        code = b"\xba\xf8\x03" + b"".join(b"\xb0" + bytes([c]) + b"\xee" for c in b"booted")
-        raw.write_bytes((code + b"\xf4\xeb\xfd").ljust(510, b"\0") + b"\x55\xaa")
-        return "booted"
-    with raw.open("wb") as file:
-        file.truncate(64 * MIB)
-    kernel = ensure_guest_artefacts() / KERNEL_NAME
-    for tool, *words in (
-        ("mformat", "::"),
-        ("mmd", "::EFI", "::EFI/BOOT"),
-        ("mcopy", kernel, "::EFI/BOOT/BOOTX64.EFI"),
-    ):
-        subprocess.run([tool, "-i", raw, *words], check=True)
-    return 'starting Boot0002 "UEFI QEMU '
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ DEPENDS = ("python3", "python3-venv", "libvirt0")
 RECOMMENDS = (
     *("libvirt-daemon-system", "qemu-system-x86", "qemu-utils", "ovmf", "etcd-server"),
     *("dnsmasq-base", "ebtables", "nftables", "iproute2"),
-    *("borgbackup", "openssh-client", "ldap-utils", "ca-certificates"),
+    *("borgbackup", "openssh-client", "ldap-utils", "ca-certificates", "swtpm", "swtpm-tools"),
 )
 PYTHON = {"12": "3.11", "13": "3.13"}
 # For each Debian release, a relation that only the other release satisfies.

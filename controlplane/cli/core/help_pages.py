@@ -12,10 +12,11 @@ from controlplane.cli.core.examples import examples_of
 
 _PLACEMENT = "--node-label --node-rule --tolerate --affinity --anti-affinity --policy"
 _VM_OPTIONS = {
-    "General": "--template --description --label --stopped --file",
+    "General": "--template --os --description --label --stopped --file",
     "CPU and memory": "--flavor --vcpus --sockets --memory --cpu --hugepages",
-    "Disks and boot": "--image --disk --cdrom --firmware --kernel --initrd --cmdline",
-    "Network and devices": "--nic --device --hardware --hot-plug-ports --no-display",
+    "Disks and boot": "--image --disk --cdrom --boot --firmware --secure-boot --kernel --initrd "
+    "--cmdline",
+    "Network and devices": "--nic --device --tpm --hardware --hot-plug-ports --no-display",
     "Guest setup (cloud-init)": "--ssh-key --hostname --user-data --vendor-data --network-config",
     "Placement": f"{_PLACEMENT} --rebalance",
     "High availability (HA)": "--on-node-loss --watchdog",
@@ -55,7 +56,7 @@ SECTIONS = {
     "novacron vm set": {
         "General": "--name --description",
         "CPU and memory": "--vcpus --sockets --memory --flavor --next-start --no-next-size --cpu",
-        "Devices": "--hardware --hot-plug-ports",
+        "Devices and boot": "--hardware --hot-plug-ports --tpm --secure-boot --boot",
         "Placement": f"{_PLACEMENT} --rebalance --no-node-labels --no-node-rules --no-tolerations "
         "--no-affinity --no-anti-affinity",
         "High availability (HA)": "--on-node-loss --ha-priority --restart-on-crash",

@@ -12,7 +12,13 @@ from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import Query, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import ApiProblem, CliError
-from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.invocation import (
+    Invocation,
+    confirm,
+    output_option,
+    pass_invocation,
+    yes_option,
+)
 from controlplane.cli.core.output import Format
 from controlplane.cli.vm.explain import at_odds
 from controlplane.cli.vm.hardware import HardwareOption
@@ -108,6 +114,7 @@ _OPTION_OF_POINTER = {
     help="Policy for choosing among suitable nodes; 'none' uses the tenant's or cluster's.",
 )
 @setting_options
+@yes_option
 @dry_run_option
 @output_option
 @pass_invocation
@@ -133,6 +140,7 @@ def set_fields(
     anti_affinity: tuple[Document, ...],
     no_anti_affinity: bool,
     policy: str | None,
+    yes: bool,
     dry_run: bool,
     form: str | None,
     **settings: object,
@@ -161,6 +169,8 @@ def set_fields(
     if dry_run:
         show_dry_runs(invocation, form, (vm,), lambda _: _patch(invocation, vm, body, DRY_RUN))
         return
+    if settings["tpm"] is False:
+        _confirm_tpm_removal(invocation, vm, body, yes=yes)
     answer = _patch(invocation, vm, body)
     seen = answer.decode(VmView)
     if output.form is Format.JSON:
@@ -175,6 +185,18 @@ def set_fields(
         output.line(f"{seen.name} changed")
     if "placement" in spec and seen.status.node is not None:
         _warn_of_violated_rules(invocation, seen)
+
+
+def _confirm_tpm_removal(invocation: Invocation, vm: str, body: Document, *, yes: bool) -> None:
+    seen = invocation.client.get_as(VmView, path_of("vms", vm))
+    if not seen.spec.hardware.tpm:
+        return
+    _patch(invocation, vm, body, DRY_RUN)  # A refusal comes before the question.
+    invocation.terminal.tell(
+        f"warning: {seen.name} loses the keys in its TPM, so BitLocker will ask for its recovery "
+        "key at every start"
+    )
+    confirm(invocation, f"Remove the TPM of {seen.name}?", yes=yes)
 
 
 def _patch(invocation: Invocation, vm: str, body: Document, query: Query = ()) -> Response:

@@ -88,6 +88,11 @@ def _create(
         seen = invocation.client.get_as(VmView, path_of("vms", operation.target))
         where = f" on {node_of(seen)}" if node_of(seen) else ""
         output.line(f"{seen.name} created: {seen.status.phase}{where}")
+        if body.get("os") and not seen.spec.nics:
+            output.line(
+                "It has no NIC, but Windows 11 Home and Pro need a network during setup: stop it, "
+                f"and run novacron vm nic add {seen.name} NETWORK"
+            )
         # User data may define other users and keys.
         if "user_data" not in (body.get("cloud_init") or {}) and (user := _user(invocation, seen)):
             output.line(_login_hint(seen, user))

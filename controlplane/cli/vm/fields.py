@@ -90,7 +90,7 @@ def _after_loss(seen: VmView | PlannedSpec) -> str:
 
 def _boot(boot: BootSpec) -> str:
     if boot.kernel is None:
-        return f"first disk, {boot.firmware.upper()}"
+        return f"{', then '.join(boot.order) or 'first disk'}, {boot.firmware.upper()}"
     return f"{boot.kernel}, {boot.initrd or 'no initrd'}"
 
 

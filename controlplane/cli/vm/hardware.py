@@ -1,4 +1,4 @@
-"""Reads the option `--hardware`, and describes a VM's devices."""
+"""Reads the options `--hardware` and `--boot`, and describes a VM's devices."""
 
 from __future__ import annotations
 
@@ -8,7 +8,9 @@ import click
 
 from controlplane.cli.answers.vm import HardwareSpec
 from shared.parts.hardware import DiskBus, NicModel
+from shared.parts.spec_parts import BootDevice
 
+_BOOT_DEVICES = [device.value for device in BootDevice if device is not BootDevice.UNKNOWN]
 _WORDS: dict[str, dict[str, str | bool]] = {
     **{x.value: {"disk_bus": x.value} for x in DiskBus if x is not DiskBus.UNKNOWN},
     **{x.value: {"nic_model": x.value} for x in NicModel if x is not NicModel.UNKNOWN},
@@ -43,6 +45,22 @@ class HardwareOption(click.ParamType[dict[str, Any]]):
         if patch.keys() & {"disk_bus", "nic_model"}:
             patch.setdefault("virtio", False)
         return patch
+
+
+class BootOrderOption(click.ParamType[list[str]]):
+    """Kinds of device with commas between them, or ``default``, which is the empty list."""
+
+    name = "device[,device]"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> list[str]:
+        words = [word.strip().lower() for word in str(value).split(",")]
+        if words == ["default"]:
+            return []
+        if unknown := [repr(word) for word in words if word not in _BOOT_DEVICES]:
+            self.fail(f"{', '.join(unknown)}: choose from {', '.join(_BOOT_DEVICES)}", param, ctx)
+        return words
 
 
 def _is_rival(one: str, other: str) -> bool:

@@ -16,7 +16,7 @@ import click
 
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Function, KeyValue, once_each
-from controlplane.cli.vm.hardware import HardwareOption
+from controlplane.cli.vm.hardware import BootOrderOption, HardwareOption
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from shared.errors import TextUnreadable
 from shared.parts.placement_policies import POLICY_NAMES
@@ -46,6 +46,8 @@ _OPTION_OF_POINTER = {
     "/spec/sockets": "--sockets",
     "/spec/memory_mib": "--memory",
     "/spec/boot": "--image, --cdrom, --firmware, --kernel, --initrd, --cmdline",
+    "/spec/boot/secure_boot": "--secure-boot",
+    "/spec/boot/order": "--boot",
     "/spec/disks": "--image, --disk",
     "/spec/cdroms": "--cdrom",
     "/spec/nics": "--nic",
@@ -187,6 +189,12 @@ rebalance_option = click.option(
 )
 
 _OPTIONS = (
+    click.option(
+        "--os",
+        type=click.Choice(["windows"]),
+        help="Use the defaults for this system: UEFI, Secure Boot, a TPM, devices that need no "
+        "drivers, a disk of at least 64 GiB, and a NIC if there is only one network.",
+    ),
     click.option("--flavor", help="Flavor (predefined size); --vcpus and --memory override it."),
     click.option("--vcpus", type=int, help="Number of virtual CPUs."),
     click.option(
@@ -207,6 +215,17 @@ _OPTIONS = (
         "--firmware",
         type=click.Choice(["bios", "uefi"]),
         help="Boot firmware.  [default: bios]",
+    ),
+    click.option(
+        "--secure-boot/--no-secure-boot",
+        default=None,
+        help="Boot only signed boot loaders; needs --firmware uefi.",
+    ),
+    click.option("--tpm/--no-tpm", default=None, help="Add a TPM 2.0, whose state follows the VM."),
+    click.option(
+        "--boot",
+        type=BootOrderOption(),
+        help="Boot order, such as cdrom,disk,net.  [default: first disk, then first CD]",
     ),
     click.option("--kernel", help="Kernel for direct boot, from the nodes' artefact directory."),
     click.option("--initrd", help="Initrd for --kernel."),
@@ -380,7 +399,10 @@ def body_from_options(options: Document) -> Document:
         kernel=options["kernel"],
         initrd=options["initrd"],
         cmdline=options["cmdline"],
+        secure_boot=options["secure_boot"],
     )
+    if options["boot"] is not None:
+        boot["order"] = options["boot"]
     placement = _given(
         node_labels=dict(options["node_labels"]),
         node_rules=[rule for rules in options["node_rules"] for rule in rules],
@@ -402,7 +424,7 @@ def body_from_options(options: Document) -> Document:
         display=False if options["no_display"] else None,
         hot_plug_ports=options["hot_plug_ports"],
         cpu=options["cpu"],
-        hardware=options["hardware"],
+        hardware=(options["hardware"] or {}) | _given(tpm=options["tpm"]),
         devices=list(options["devices"]),
         hugepages_mib=HUGEPAGES_MIB.get(options["hugepages"]),
         ha=_given(on_node_loss=options["on_node_loss"]),
@@ -421,6 +443,7 @@ def body_from_options(options: Document) -> Document:
         template=options.get("template"),
         description=options.get("description"),
         flavor=options["flavor"],
+        os=options["os"],
         cloud_init=cloud_init,
     )
     return around | {"spec": spec}
@@ -459,7 +482,7 @@ def option_hint(error: ApiProblem, options_of: Mapping[str, str] = _OPTION_OF_PO
     options = []
     for fault in error.problem.errors:
         matches = [p for p in options_of if (fault.pointer + "/").startswith(p + "/")]
-        options += [options_of[p] for p in matches]
+        options += [options_of[max(matches, key=len)]] if matches else []
     listed = ", ".join(dict.fromkeys(options))
     lacks_size = any(e.code == "missing" and e.pointer in _SIZES for e in error.problem.errors)
     flavor = "; or choose a size with --flavor" if lacks_size else ""

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from controlplane.cli.core.invocation import Function, KeyValue, once_each
+from controlplane.cli.vm.hardware import BootOrderOption
 from controlplane.cli.vm.options import Document, rebalance_option
 
 # The CPU model of the cluster counts again.
@@ -17,6 +18,9 @@ DEFAULT_CPU = "default"
 _PLACES = {
     "--cpu": "cpu",
     "--hot-plug-ports": "hot_plug_ports",
+    "--tpm": "hardware/tpm",
+    "--secure-boot": "boot/secure_boot",
+    "--boot": "boot/order",
     "--node-label": "placement/node_labels",
     "--on-node-loss": "ha/on_node_loss",
     "--ha-priority": "ha/priority",
@@ -37,6 +41,21 @@ _OPTIONS = (
         "--hot-plug-ports",
         type=int,
         help="Number of disks that can be attached while the VM runs; applied at the next start.",
+    ),
+    click.option(
+        "--tpm/--no-tpm",
+        default=None,
+        help="Add a TPM 2.0, or remove it with its keys. The VM must be stopped.",
+    ),
+    click.option(
+        "--secure-boot/--no-secure-boot",
+        default=None,
+        help="Turn Secure Boot on or off; suspend BitLocker first. The VM must be stopped.",
+    ),
+    click.option(
+        "--boot",
+        type=BootOrderOption(),
+        help="Boot order, such as cdrom,disk,net, or 'default'. The VM must be stopped.",
     ),
     click.option(
         "--node-label",

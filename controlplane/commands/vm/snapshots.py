@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.generation_ids import with_new_generation_id
 from controlplane.commands.operations import (
     DELETE_SNAPSHOT,
     REVERT,
@@ -122,7 +123,7 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
         state = discard_unused_files(vm, replace(state, files=(*state.files, *left)))
         return change_disks(
             transaction,
-            vm,
+            with_new_generation_id(transaction, vm),
             REVERT,
             self.by,
             vm.spec.disks,

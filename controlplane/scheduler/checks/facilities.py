@@ -1,4 +1,4 @@
-"""Checks what a VM needs on its node: networks, pools, images, a CPU model."""
+"""Checks what a VM needs on its node: networks, pools, images, firmware, swtpm, a CPU model."""
 
 from __future__ import annotations
 
@@ -74,6 +74,22 @@ def artefacts(
     if not missing or not node.known:
         return None
     return Reason(ReasonCode.MISSING_ARTEFACT, f"the node has no {listed('artefact', missing)}")
+
+
+def tpm(request: PlacementRequest, node: NodeView, context: PlacementContext) -> Reason | None:
+    if not request.tpm or node.tpm or not node.known:
+        return None
+    message = "the node cannot emulate a TPM: install swtpm and swtpm-tools on it"
+    return Reason(ReasonCode.MISSING_SWTPM, message)
+
+
+def secure_boot(
+    request: PlacementRequest, node: NodeView, context: PlacementContext
+) -> Reason | None:
+    if not request.secure_boot or node.secure_boot or not node.known:
+        return None
+    message = "the node has no UEFI firmware with Secure Boot: install ovmf on it"
+    return Reason(ReasonCode.MISSING_FIRMWARE, message)
 
 
 def pools(request: PlacementRequest, node: NodeView, context: PlacementContext) -> Reason | None:

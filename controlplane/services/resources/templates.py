@@ -7,12 +7,16 @@ from datetime import datetime
 from msgspec import Struct
 
 from controlplane.commands.resources.templates import CreateTemplate, DeleteTemplate
+from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.resources.named_resources import ResourceKind, item_after
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
+from controlplane.services.spec.os_presets import for_windows
 from controlplane.services.spec.vm_defaults import check_template
+from shared.parts.spec_parts import OsPreset
+from shared.records.flavors import Flavor
 from shared.records.spec_patch import SpecParts
 from shared.records.templates import Template
 from shared.text.names import Labels, Name, OneLine, Reference
@@ -26,6 +30,7 @@ class NewTemplate(Struct, frozen=True, kw_only=True):
     labels: Labels = {}
     flavor: Reference | None = None
     spec: SpecParts = SpecParts()
+    os: OsPreset | None = None
 
 
 class TemplateView(Struct, frozen=True, kw_only=True):
@@ -54,15 +59,17 @@ async def create_template(context: Context, principal: Principal, new: NewTempla
     Raises Forbidden, ValidationFailed, NameTaken, UpgradeUnfinished, and what committing raises.
     """
     require_level(context.state, IMAGES_LEVEL, "templates")
+    tenant = principal.scope.tenant
+    flavor = usable(context.state, Flavor, new.flavor, tenant) if new.flavor else None
     template = Template(
         id="",
         name=new.name,
-        tenant=principal.scope.tenant,
+        tenant=tenant,
         created_at=context.clock.now(),
         description=new.description,
         labels=new.labels,
         flavor=new.flavor,
-        spec=new.spec,
+        spec=for_windows(new.spec, SpecParts(), flavor) if new.os else new.spec,
     )
     check_template(context.state, template)
     template_id = await context.execute(CreateTemplate(template=template, by=principal.author))

@@ -18,7 +18,7 @@ from controlplane.services.pages import LIMIT_DEFAULT, LIMIT_MAX, CursorText, Li
 from controlplane.services.schemas.image_views import ImageView
 from controlplane.services.schemas.views import VmView
 from shared.model import OperationState, VmPhase, VmSpec
-from shared.parts.spec_parts import DiskGib
+from shared.parts.spec_parts import DiskGib, OsPreset
 from shared.records.admission import GENERATIONS_SHOWN_MAX, REQUEST_BYTES_MAX, Renewal
 from shared.records.flavors import Flavor
 from shared.records.spec_patch import LabelChanges, SpecParts
@@ -88,7 +88,8 @@ class VmOrder(Struct, frozen=True, kw_only=True):
 
     ``spec`` is a merge patch over the spec of the ``template``: null removes a value. ``flavor``
     sets the size, unless the spec has one. The size of a disk with an image is optional, and so is
-    that of the first disk if the flavor has one.
+    that of the first disk if the flavor has one. ``os`` fills in the firmware, devices and first
+    disk that this system needs; it overrides the template, and ``spec`` overrides it.
     """
 
     name: Name
@@ -98,6 +99,7 @@ class VmOrder(Struct, frozen=True, kw_only=True):
     labels: LabelChanges | UnsetType | None = UNSET
     flavor: Reference | UnsetType | None = UNSET
     cloud_init: CloudInit | None = None
+    os: OsPreset | None = None
 
 
 class NewVm(Struct, frozen=True, kw_only=True):

@@ -1,4 +1,4 @@
-"""Checks that a new VM gets the CPU level that its image needs; below it, the guest cannot boot."""
+"""Checks that a new VM gets the CPU level that its guest needs to boot."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from shared.model import VmSpec
 from shared.parts.cpu_models import CpuSettings, baseline, is_below
 from shared.records.images import Image
 
+_WINDOWS_LEVEL = "x86-64-v2"
+
 
 def cpu_level_faults(state: ClusterState, tenant: str, spec: VmSpec) -> Iterator[FieldError]:
     """Yield a fault if the VM may start with a CPU model below the level of its boot image."""
@@ -19,6 +21,20 @@ def cpu_level_faults(state: ClusterState, tenant: str, spec: VmSpec) -> Iterator
     image = None if source is None else usable(state, Image, source.image, tenant)
     if image is None or image.catalog is None or not (level := image.catalog.cpu_level):
         return
+    otherwise = "choose another image (novacron image catalog)"
+    need = f"image {image.name!r} needs the CPU level {level}"
+    yield from _level_faults(state, spec, level, need, otherwise)
+
+
+def windows_cpu_faults(state: ClusterState, spec: VmSpec) -> Iterator[FieldError]:
+    """Yield a fault if the VM may start with a CPU model on which Windows 11 does not boot."""
+    need = f"Windows needs SSE4.2 and POPCNT (CPU level {_WINDOWS_LEVEL})"
+    return _level_faults(state, spec, _WINDOWS_LEVEL, need, "add a node with a newer CPU")
+
+
+def _level_faults(
+    state: ClusterState, spec: VmSpec, level: str, need: str, otherwise: str
+) -> Iterator[FieldError]:
     models = {spec.cpu} if spec.cpu else _default_models(state, level)
     lacking = sorted(model for model in models if is_below(model, level))
     if not lacking:
@@ -26,12 +42,11 @@ def cpu_level_faults(state: ClusterState, tenant: str, spec: VmSpec) -> Iterator
     if any(cpu.offers(level) for cpu in node_cpus(node.record for node in state.nodes.values())):
         remedy = f"set its CPU model to {level} (--cpu {level})"
     else:
-        remedy = "no node offers that level, so choose another image (novacron image catalog)"
+        remedy = f"no node offers that level, so {otherwise}"
     yield FieldError(
         "/spec/cpu",
         "not_allowed",
-        f"image {image.name!r} needs the CPU level {level}, but the VM would get "
-        f"{' or '.join(lacking)}: {remedy}",
+        f"{need}, but the VM would get {' or '.join(lacking)}: {remedy}",
     )
 
 

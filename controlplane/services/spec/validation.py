@@ -24,7 +24,7 @@ from controlplane.services.spec.user_data import cloud_init_faults
 from controlplane.state import ClusterState
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Power, VmSpec
-from shared.parts.spec_parts import DEVICE, MEMORY_MIB_MIN, Firmware
+from shared.parts.spec_parts import DEVICE, MEMORY_MIB_MIN, BootDevice, Firmware
 from shared.records.networks import Network
 from shared.runtime.ids import looks_like_id
 from shared.text.mac_addresses import mac_fault
@@ -109,7 +109,8 @@ def _boot(spec: VmSpec) -> Iterator[FieldError]:
         if getattr(boot, part):
             yield FieldError(f"/spec/boot/{part}", "not_allowed", "requires a kernel")
     has_cd = any(cdrom.image is not None for cdrom in spec.cdroms)
-    if not has_cd and (not spec.disks or spec.disks[0].source is None):
+    has_pxe = BootDevice.NET in boot.order and bool(spec.nics)
+    if not has_cd and not has_pxe and (not spec.disks or spec.disks[0].source is None):
         yield FieldError(
             "/spec/boot",
             "nothing_to_boot",

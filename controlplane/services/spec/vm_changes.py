@@ -35,7 +35,20 @@ def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch)
     if changed.name != vm.name:
         faults += name_faults(changed.name)
     if faults:
-        raise ValidationFailed(tuple(faults))
+        raise ValidationFailed((*faults, *_state_faults(vm, changed)))
+
+
+def _state_faults(vm: Vm, changed: Vm) -> Iterator[FieldError]:
+    """Yield what the leader would refuse next, so that one answer has all reasons."""
+    if vm.adoption is not None:
+        why = "cannot be changed, because the VM was adopted and keeps its domain's definition"
+    elif vm_phase(vm) is not VmPhase.STOPPED:
+        why = f"can be changed only while the VM is stopped (novacron vm shutdown {vm.name})"
+    else:
+        return
+    for part, name in (("boot", "secure_boot"), ("boot", "order"), ("hardware", "tpm")):
+        if getattr(getattr(vm.spec, part), name) != getattr(getattr(changed.spec, part), name):
+            yield FieldError(f"/spec/{part}/{name}", "not_allowed", why)
 
 
 def _size_faults(

@@ -17,6 +17,8 @@ from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, check_spec, has_level
 from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.requests import NewVm, VmOrder
+from controlplane.services.spec.image_cpu import windows_cpu_faults
+from controlplane.services.spec.os_presets import for_windows, has_windows_preset, setup_nics
 from controlplane.services.spec.user_data import as_guest_reads
 from controlplane.services.spec.validation import new_vm_faults, part_faults
 from controlplane.state import ClusterState
@@ -81,11 +83,14 @@ def whole_vm(state: ClusterState, tenant: str, order: VmOrder) -> ResolvedVm:
         beginning = _without_sizes(beginning, flavor)
     if beginning.sockets is UNSET and has_level(state, TOPOLOGY_LEVEL):
         beginning = replace(beginning, sockets=DEFAULT_SOCKETS)
+    own = for_windows(order.spec, beginning, flavor) if order.os else order.spec
+    if order.os and own.nics is UNSET and beginning.nics is UNSET:
+        own = replace(own, nics=setup_nics(state, tenant))
     missing: list[FieldError] = []
     new = NewVm(
         name=order.name,
         description=order.description,
-        spec=_spec(beginning, order.spec, flavor, missing),
+        spec=_spec(beginning, own, flavor, missing),
         labels=_labels({} if template is None else template.labels, order),
         cloud_init=None if order.cloud_init is None else as_guest_reads(order.cloud_init),
         flavor=flavor,
@@ -96,8 +101,10 @@ def whole_vm(state: ClusterState, tenant: str, order: VmOrder) -> ResolvedVm:
         unknown.append(_unknown("template", order.template))
     if named and flavor is None:
         unknown.append(_unknown("flavor", named))
+    is_windows = order.os or has_windows_preset(beginning)
+    cpu = windows_cpu_faults(state, new.spec) if is_windows else ()
     # The unknown template or flavor might have contained the missing sizes.
-    return ResolvedVm(new, tuple(unknown or missing))
+    return ResolvedVm(new, (*(unknown or missing), *cpu))
 
 
 def check_template(state: ClusterState, template: Template) -> None:

@@ -37,7 +37,7 @@ _DOWNLOAD = f"""\
 mkdir /mnt/partial
 apt-get update
 apt-get install --yes --download-only --install-recommends -o Dir::Cache::Archives=/mnt \\
-    {" ".join((*DEPENDS, *RECOMMENDS))} swtpm swtpm-tools \\
+    {" ".join((*DEPENDS, *RECOMMENDS))} \\
     qemu-system-gui- gstreamer1.0-libav- gstreamer1.0-plugins-good-
 cd /mnt
 {INDEX_SCRIPT}

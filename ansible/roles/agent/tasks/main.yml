@@ -15,6 +15,8 @@
       - ebtables
       - dnsmasq-base
       - ovmf
+      - swtpm
+      - swtpm-tools
 
 - name: Check for libvirt
   ansible.builtin.stat:

@@ -850,6 +850,12 @@ export interface BatchView {
   items: BatchItem[];
 }
 
+/** The boot settings that an existing VM can change. */
+export interface BootChangeInput {
+  secure_boot?: boolean | null;
+  order?: BootDeviceInput[] | null;
+}
+
 export type BootDevice = "cdrom" | "disk" | "net" | "unknown";
 
 export type BootDeviceInput = "cdrom" | "disk" | "net";
@@ -1699,6 +1705,7 @@ export interface FitOrderInput {
   labels?: Record<string, string | null> | null;
   flavor?: string | null;
   cloud_init?: CloudInitInput | null;
+  os?: "windows" | null;
   lose?: number | null;
   lose_label?: string | null;
 }
@@ -3257,6 +3264,7 @@ export interface NewTemplateInput {
   labels?: Record<string, string>;
   flavor?: string | null;
   spec?: SpecPartsInput;
+  os?: "windows" | null;
 }
 
 /**
@@ -4924,7 +4932,7 @@ export interface SpecPartsInput {
   sockets?: number | null;
 }
 
-/** `vcpus`, `sockets`, `memory_mib` and `hardware` need a stopped VM. */
+/** `vcpus`, `sockets`, `memory_mib`, `hardware` and `boot` need a stopped VM. */
 export interface SpecPatchInput {
   vcpus?: number;
   memory_mib?: number;
@@ -4935,6 +4943,7 @@ export interface SpecPatchInput {
   cpu?: string | null;
   hardware?: HardwarePatchInput | null;
   sockets?: number | null;
+  boot?: BootChangeInput;
 }
 
 export interface SshKeyList {
@@ -5526,7 +5535,9 @@ export interface VmNodeLossView {
 /**
  * A VM to create or to plan. `spec` is a merge patch over the spec of the `template`: null
  * removes a value. `flavor` sets the size, unless the spec has one. The size of a disk with an
- * image is optional, and so is that of the first disk if the flavor has one.
+ * image is optional, and so is that of the first disk if the flavor has one. `os` fills in the
+ * firmware, devices and first disk that this system needs; it overrides the template, and `spec`
+ * overrides it.
  */
 export interface VmOrderInput {
   name: string;
@@ -5536,6 +5547,7 @@ export interface VmOrderInput {
   labels?: Record<string, string | null> | null;
   flavor?: string | null;
   cloud_init?: CloudInitInput | null;
+  os?: "windows" | null;
 }
 
 /**

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.generation_ids import with_new_generation_id
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
@@ -206,6 +207,7 @@ def replace_disks(transaction: Transaction, operation: Operation) -> Operation:
     if variables:
         before = replace(before, uefi_variables=vm.uefi_variables)
         vm = replace(vm, uefi_variables=variables, uefi_restored=True)
+    vm = with_new_generation_id(transaction, vm)
     spec = replace(vm.spec, disks=disks)
     put_vm(transaction, replace(vm, spec=spec, disks=state, disks_before=before))
     return operation

@@ -16,6 +16,7 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.generation_ids import with_new_generation_id
 from controlplane.commands.node.node_off import bound_elsewhere, check_rebind
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
@@ -193,6 +194,7 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
         missing = missing_time(copy, vm, lost, transaction.now)
         salvaged = salvage_disks(transaction, vm, disks, by)
         started = _with_disks(transaction, vm, disks, confirmed)
+        started = with_new_generation_id(transaction, started)
         status = replace(
             without_condition(bound_elsewhere(transaction, vm, lost, new_node, ()), AS_RECORDED),
             kept_gib={},

@@ -126,6 +126,8 @@ export const REASONS = {
   },
   missing_artefact: { name: "a kernel or initrd is missing", helps: "Copy it to the node." },
   missing_pool: { name: "a storage pool is missing", helps: "Create the pool on the node." },
+  missing_swtpm: { name: "swtpm is missing", helps: "Install swtpm and swtpm-tools on the node." },
+  missing_firmware: { name: "Secure Boot firmware is missing", helps: "Install ovmf on the node." },
   pool_not_shared: {
     name: "no access to the VM's disk",
     helps: "Move the disk to a shared pool.",
