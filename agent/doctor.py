@@ -10,6 +10,7 @@ import argparse
 import grp
 import os
 import pwd
+import shutil
 import socket
 import stat
 import sys
@@ -100,6 +101,7 @@ def examine(config: AgentConfig, now: datetime) -> Iterator[Finding]:
     yield from devices({name: each.addresses for name, each in config.devices.items()})
     yield from hugepages(read_hugepages(), mounted_sizes_mib())
     yield libvirt(config.relay.libvirt_socket)
+    yield swtpm()
     if config.ovn is not None:
         yield from ovn(config.ovn, OvnHost(config.ovn))
     yield qemu_group(config.state_dir)
@@ -233,6 +235,15 @@ def libvirt(path: Path) -> Finding:
         )
         return failed("libvirt", f"{path}: {error.strerror or error}", remedy)
     return well("libvirt", f"{path} accepts connections")
+
+
+def swtpm(search_path: str | None = None) -> Finding:
+    """Check that the programs are installed with which libvirt emulates a TPM."""
+    programs = ("swtpm", "swtpm_setup", "swtpm_ioctl")
+    if missing := [name for name in programs if shutil.which(name, path=search_path) is None]:
+        detail = f"VMs with a TPM cannot run here without {', '.join(missing)}"
+        return warning("TPM", detail, "apt install swtpm swtpm-tools")
+    return well("TPM", "swtpm is installed")
 
 
 def ovn(config: OvnConfig, host: OvnHost) -> Iterator[Finding]:

@@ -56,6 +56,18 @@ class OutgoingMigration(Struct, frozen=True, kw_only=True):
     domain_name: str
 
 
+class TpmFacts(Struct, frozen=True, kw_only=True):
+    """What is known about a VM's TPM state file; states are named by their digests."""
+
+    # The last generation for whose guest the file was prepared.
+    generation: int = 0
+    # The last state that the agent took from the record, that the leader confirmed, and that swtpm
+    # could not load.
+    written: str = ""
+    confirmed: str = ""
+    rejected: str = ""
+
+
 class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     """The durable facts about one VM. The field names are part of the log's format."""
 
@@ -93,6 +105,7 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     departed: int = 0
     # The source generation of the last outgoing migration, until the guest is seen to run here.
     sent: int = 0
+    tpm: TpmFacts = TpmFacts()
 
 
 class VmForgotten(Struct, frozen=True, tag="forgotten"):
@@ -183,6 +196,10 @@ class Fence:
     async def record_running(self, vm_id: str) -> None:
         """Persist that a guest is here, and that no migration has taken it away."""
         await self._change(vm_id, lambda facts: replace(facts, departed=0, sent=0))
+
+    async def record_tpm(self, vm_id: str, **changes: int | str) -> None:
+        """Persist fields of a VM's ``TpmFacts``."""
+        await self._change(vm_id, lambda facts: replace(facts, tpm=replace(facts.tpm, **changes)))
 
     def departed_vms(self) -> list[VmFacts]:
         return [facts for facts in self._vms.values() if facts.departed]

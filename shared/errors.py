@@ -472,6 +472,13 @@ class DiskElsewhere(HypervisorError):
     http_status = 409
 
 
+class TpmStateMissing(HypervisorError):
+    """Lasts until an operator provides a state; the start permit stays unused meanwhile."""
+
+    code = "tpm_state_missing"
+    http_status = 409
+
+
 class Disconnected(NovacronError):
     code = "disconnected"
     http_status = 503

@@ -6,16 +6,19 @@ newest data would stay behind, or be deleted.
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 from collections.abc import Callable, Iterator, Mapping
 
+from msgspec.structs import replace
+
 from agent.drift.guard import DriftGuard, check_stopped
 from agent.fence import Fence
+from agent.guest.tpm_files import has_tpm, read_tpm
+from agent.guest.uefi_variables import read_uefi_variables
 from agent.hypervisor.disk_plan import PoolVolumes, wanted_disks
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import image_of_file
-from agent.hypervisor.port import UEFI_QUIET_S, Hypervisor
+from agent.hypervisor.port import Hypervisor
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_obstacles import merged_by_others
 from shared.derived.states import RUNNING_POWERS
@@ -27,13 +30,11 @@ from shared.errors import (
     HypervisorUnavailable,
     StateConflict,
 )
-from shared.firmware.variable_store import pack_store
 from shared.journals.migration import MovedFile
 from shared.messages.file_orders import InspectFiles, StoppedFiles
 from shared.messages.protocol import Desired
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
-from shared.parts.spec_parts import Firmware
 from shared.runtime.codec import pack
 
 
@@ -66,6 +67,10 @@ class StoppedVmFiles:
         pools = {name: await self._disks.content(name) for name in sorted(names)}
         files = tuple(dict.fromkeys(_files(desired, order.disks, pools)))
         variables = await self._uefi_variables(desired) if order.for_move else b""
+        tpm = None
+        if order.for_move and has_tpm(desired):
+            domain = await self._hypervisor.domain(desired.domain_name)
+            tpm = await read_tpm(self._hypervisor, self._fence, desired, domain)
         stamps = [
             await self._disks.stamp(PoolFile(pool=file.pool, name=file.name)) for file in files
         ]
@@ -75,6 +80,7 @@ class StoppedVmFiles:
             stamp=hashlib.sha256(pack((files, stamps))).hexdigest(),
             size_bytes=sum(pools[file.pool].allocated_bytes[file.name] for file in files),
             uefi_variables=variables,
+            tpm=None if tpm is None else replace(tpm, final=True),
         )
 
     async def _check_stopped(self, desired: Desired) -> None:
@@ -97,15 +103,7 @@ class StoppedVmFiles:
 
     async def _uefi_variables(self, desired: Desired) -> bytes:
         """Return the guest's variables, compressed; empty if the record has the right ones."""
-        name = desired.domain_name
-        is_uefi = desired.spec.boot.firmware is Firmware.UEFI
-        if not is_uefi or desired.uefi_restored or await self._hypervisor.domain(name) is None:
-            return b""
-        found = await self._hypervisor.uefi_variables({name: 0.0})
-        if name not in found:  # they may have been written a moment ago
-            await asyncio.sleep(UEFI_QUIET_S)
-            found = await self._hypervisor.uefi_variables({name: 0.0})
-        packed = pack_store(found[name].content) if name in found else b""
+        packed = await read_uefi_variables(self._hypervisor, desired)
         if len(packed) > desired.uefi_bytes_max:
             raise HypervisorError(
                 "it has too many UEFI variables to transfer: start it, and migrate it live"

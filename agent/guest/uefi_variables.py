@@ -24,6 +24,8 @@ from shared.parts.spec_parts import Firmware
 log = logging.getLogger(__name__)
 
 PERIOD_S = 60.0
+# A TPM's keys may be bound to the variables; both must reach the control plane within 10 s.
+TPM_PERIOD_S = 3.0
 _ENDED = frozenset({ObservedPower.STOPPED, ObservedPower.SHUT_OFF, ObservedPower.CRASHED})
 
 
@@ -47,7 +49,8 @@ class UefiVariableWatcher:
         # By VM: the generation whose guest has ended, and the one that had before the last read.
         self._ended: dict[str, int] = {}
         self._read_after: dict[str, int | None] = {}
-        self._guest_ended = asyncio.Event()
+        self._read_soon = asyncio.Event()
+        self._has_tpms = False
 
     async def run(self) -> None:
         """Poll for changes until cancelled."""
@@ -56,10 +59,11 @@ class UefiVariableWatcher:
                 await self._check()
             except NovacronError as error:
                 log.warning("cannot read the guests' UEFI variables: %s", error)
+            self._has_tpms = any(vm.spec.hardware.tpm for vm in self._desired().values())
             with suppress(TimeoutError):
-                async with asyncio.timeout(PERIOD_S):
-                    await self._guest_ended.wait()
-                self._guest_ended.clear()
+                async with asyncio.timeout(TPM_PERIOD_S if self._has_tpms else PERIOD_S):
+                    await self._read_soon.wait()
+                self._read_soon.clear()
                 await asyncio.sleep(UEFI_QUIET_S)
 
     def record_report(self, report: VmReport) -> VmReport:
@@ -73,6 +77,8 @@ class UefiVariableWatcher:
         if desired is None or desired.spec.boot.firmware is not Firmware.UEFI:
             return report
         self._note_power(report)
+        if desired.spec.hardware.tpm and not self._has_tpms:
+            self._read_soon.set()
         if packed is None:
             return report
         checksum = zlib.crc32(packed)
@@ -92,7 +98,7 @@ class UefiVariableWatcher:
             self._read_after.pop(report.vm_id, None)
         elif self._ended.get(report.vm_id) != report.generation:
             self._ended[report.vm_id] = report.generation
-            self._guest_ended.set()
+            self._read_soon.set()
 
     async def _check(self) -> None:
         guests = {
@@ -126,6 +132,19 @@ class UefiVariableWatcher:
             self._read_after[guests[name]] = ended.get(guests[name])
             self._packed[guests[name]] = packed
             self._report_again(guests[name])
+
+
+async def read_uefi_variables(hypervisor: Hypervisor, desired: Desired) -> bytes:
+    """Return a guest's packed variables; empty if the record has the right ones."""
+    name = desired.domain_name
+    is_uefi = desired.spec.boot.firmware is Firmware.UEFI
+    if not is_uefi or desired.uefi_restored or await hypervisor.domain(name) is None:
+        return b""
+    found = await hypervisor.uefi_variables({name: 0.0})
+    if name not in found:  # they may have been written a moment ago
+        await asyncio.sleep(UEFI_QUIET_S)
+        found = await hypervisor.uefi_variables({name: 0.0})
+    return pack_store(found[name].content) if name in found else b""
 
 
 async def put_uefi_variables(hypervisor: Hypervisor, desired: Desired) -> None:

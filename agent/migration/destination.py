@@ -16,6 +16,7 @@ import logging
 
 from agent.definition import check_ovn, definition_of, delete_seed, put_seed
 from agent.fence import Fence
+from agent.guest.tpm_files import has_tpm
 from agent.hypervisor.port import Hypervisor
 from agent.inventory import NodeFacts
 from agent.migration.file_fetch import FileFetches
@@ -120,6 +121,8 @@ class MigrationDestination:
         ):
             await delete_copies(self._hypervisor, desired, order)
             await delete_seed(self._hypervisor, desired, order.generation)
+            if has_tpm(desired):
+                await self._hypervisor.tpm.delete(desired.domain_uuid)
             self._cleaned[desired.vm_id] = order.generation
         await self._hypervisor.delete_console_log(desired.domain_name)
         return True

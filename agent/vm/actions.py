@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from agent.fence import Fence
+from agent.guest.tpm_states import TpmStates
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.storage.disks import Disks
 from agent.vm.next_action import Action
@@ -37,6 +38,7 @@ class VmActions:
         starts: Starts,
         power_requests: PowerRequests,
         reporter: VmReporter,
+        tpms: TpmStates,
     ) -> None:
         self._hypervisor = hypervisor
         self._fence = fence
@@ -44,6 +46,7 @@ class VmActions:
         self._starts = starts
         self._power_requests = power_requests
         self._reporter = reporter
+        self._tpms = tpms
         self._resumed_s: dict[str, float] = {}
 
     def forget(self, vm_id: str) -> None:
@@ -102,13 +105,15 @@ class VmActions:
         # Also without a domain: an agent that was killed during this call may have left the
         # cloud-init disk or the console log.
         await self._hypervisor.undefine(desired.domain_name, generation)
+        await self._tpms.discard(desired, purge=True)
         return await self._disks.remove(desired)
 
     async def _start(self, desired: Desired, *, is_new: bool) -> bool:
         is_done = await self._starts.start(desired, is_new=is_new)
         changes = self._disks.changes
-        # In both cases the start waits for an update of the record.
-        if not is_done and (changes.is_refused(desired) or changes.outcome(desired.vm_id).merged):
+        # In these cases the start waits for an update of the record.
+        disks_wait = changes.is_refused(desired) or changes.outcome(desired.vm_id).merged
+        if not is_done and (disks_wait or self._tpms.awaits_leader(desired)):
             await self._reporter.report_wait(desired, None)
         return is_done
 

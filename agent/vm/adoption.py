@@ -14,6 +14,8 @@ from msgspec.structs import replace
 
 from agent.definition import definition_of
 from agent.fence import Fence
+from agent.guest.tpm_states import TpmStates
+from agent.guest.uefi_variables import put_uefi_variables
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.storage.disk_changes import DiskChanges
 from shared.derived.states import RUNNING_POWERS
@@ -28,10 +30,13 @@ _KEEPING_INTENTS = frozenset({Intent.RUN, Intent.PAUSE, Intent.STOP})
 
 
 class Adoptions:
-    def __init__(self, hypervisor: Hypervisor, fence: Fence, changes: DiskChanges) -> None:
+    def __init__(
+        self, hypervisor: Hypervisor, fence: Fence, changes: DiskChanges, tpms: TpmStates
+    ) -> None:
         self._hypervisor = hypervisor
         self._fence = fence
         self._changes = changes
+        self._tpms = tpms
 
     async def reconcile(self, desired: Desired) -> DomainInfo | None:
         """Watch, mark or release the domain, and return it; None when it is not here (any more).
@@ -81,6 +86,10 @@ class Adoptions:
         if domain is None or domain.vm_id is not None:
             runs = domain is not None and domain.power in RUNNING_POWERS
             await self._changes.check_release(desired, runs=runs)
+            if not runs and not await self._tpms.prepare(desired):
+                raise HypervisorError("its earlier TPM state is still being saved: try again")
+            if not runs and (domain is None or desired.uefi_restored):
+                await put_uefi_variables(self._hypervisor, desired)
             self._fence.check(desired.term, desired.vm_id, desired.revision)
         log.info("%s: released", desired.name)
         definition = replace(

@@ -24,6 +24,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.fence import Fence
+from agent.guest.tpm_states import TpmStates
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.inventory import NodeFacts
 from agent.migration.migrations import Migrations
@@ -56,6 +57,7 @@ from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
     PoolSilent,
+    TpmStateMissing,
 )
 from shared.messages.protocol import Desired, Intent, MigrationReport, VmReport
 from shared.messages.queries import Survey
@@ -98,25 +100,32 @@ class VmReconciler:
         health: NodeHealth,
     ) -> None:
         self._hypervisor = hypervisor
-        self._starts = Starts(hypervisor, fence, disks, health)
+        self._desired: dict[str, Desired] = {}
+        self._tpms = tpms = TpmStates(hypervisor, fence, self._desired, queue.add)
+        self._starts = Starts(hypervisor, fence, disks, health, tpms)
         self._fence = fence
         self._node = node
         self.leader = LeaderProbe()
         self._restarts = Restarts(fence, self.leader)
         self._migrations = migrations
-        self._adoptions = Adoptions(hypervisor, fence, disks.changes)
+        self._adoptions = Adoptions(hypervisor, fence, disks.changes, tpms)
         self._power_requests = PowerRequests(hypervisor, fence, queue)
         self.own_reboots = OwnReboots(hypervisor)
         self._disks = disks
         self._reports = VmReports(fence, disks, self._power_requests)
         self._reporter = VmReporter(
-            hypervisor, fence, disks.changes, self._starts, self._restarts, self._reports, report
+            hypervisor,
+            fence,
+            disks.changes,
+            self._starts,
+            self._restarts,
+            self._reports,
+            lambda outgoing: report(tpms.add_to(outgoing)),
         )
         self._actions = VmActions(
-            hypervisor, fence, disks, self._starts, self._power_requests, self._reporter
+            hypervisor, fence, disks, self._starts, self._power_requests, self._reporter, tpms
         )
         self._queue = queue
-        self._desired: dict[str, Desired] = {}
         self._vm_of_domain: dict[str, str] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
         self._operations: dict[str, dict[str, str]] = {}
@@ -143,6 +152,7 @@ class VmReconciler:
                 tasks.create_task(self._networks.run())
                 tasks.create_task(self.own_reboots.run())
                 tasks.create_task(self._strays.run())
+                tasks.create_task(self._tpms.run())
         finally:
             self._queue.close()
 
@@ -192,9 +202,12 @@ class VmReconciler:
         return desired is not None and may_have_written(desired, file)
 
     async def check_move(self, vm_id: str) -> tuple[FieldError, ...]:
-        """Return the changes by other tools that prevent the migration of a VM's domain."""
+        """Return what prevents a VM's migration: changes by other tools, or a dead swtpm."""
         desired = self._desired.get(vm_id)
-        return () if desired is None else await self._disks.changes.drift.check_move(desired)
+        if desired is None:
+            return ()
+        changed = await self._disks.changes.drift.check_move(desired)
+        return changed + await self._tpms.check_move(desired)
 
     async def list_domains(self) -> tuple[tuple[VmReport, ...], tuple[DomainInfo, ...]]:
         """Return reports on the managed domains, and the foreign domains."""
@@ -280,7 +293,7 @@ class VmReconciler:
             return
         try:
             await self._settle(desired)
-        except (PoolSilent, DiskElsewhere) as error:
+        except (PoolSilent, DiskElsewhere, TpmStateMissing) as error:
             await self._reporter.report_wait(desired, error)
             raise
         except HypervisorUnavailable:
@@ -310,6 +323,7 @@ class VmReconciler:
                 return
             if await self._adoptions.repair(desired, domain):
                 continue
+            await self._tpms.observe(desired, domain)
             if await self._restart(desired, domain):
                 self._queue.add(desired.vm_id)
                 return
@@ -378,8 +392,11 @@ class VmReconciler:
     async def _change_disks(self, desired: Desired, domain: DomainInfo | None) -> None:
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         power = ObservedPower.ABSENT if domain is None else domain.power
+        was_pending = self._disks.changes.is_pending(desired)
         if not await self._disks.change(desired, power):
             self._queue.add_after(desired.vm_id, DISKS_PERIOD_S)
+        elif was_pending:
+            await self._tpms.read_for_snapshot(desired)
 
     async def _migrate(self, desired: Desired) -> None:
         """Do this node's part in a migration; nothing else happens to the domain meanwhile."""
@@ -399,10 +416,15 @@ class VmReconciler:
     async def _report_migration(self, desired: Desired, part: MigrationReport) -> None:
         domain = await self._hypervisor.domain(desired.domain_name)
         report = self._reports.answer(desired, desired.generation, domain)
+        if desired.intent is Intent.RUN and report.power is ObservedPower.RUNNING:
+            await self._tpms.observe(desired, domain)
         left = desired.intent is Intent.LEAVE and part.settled
         if left:
             try:
                 await self._disks.moves.leave(desired)
+                purge = desired.migration is not None and desired.migration.purge
+                left = await self._tpms.discard(desired, purge=purge)
+                part = replace(part, settled=left)
             except HypervisorError as error:
                 # Only files are left, so the VM may start elsewhere.
                 part = replace(part, settled=False, fault=problem_of(error))
@@ -430,6 +452,7 @@ class VmReconciler:
         self._power_requests.forget(vm_id)
         self._restarts.forget(vm_id)
         self._actions.forget(vm_id)
+        self._tpms.forget(vm_id)
         for known in (self._starts.faults, self._reporter.powers, self._operations):
             known.pop(vm_id, None)
         self._adoption_reports.forget(vm_id)

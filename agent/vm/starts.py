@@ -8,12 +8,15 @@ from msgspec.structs import replace
 
 from agent.definition import check_ovn, definition_of, put_seed
 from agent.fence import Fence
+from agent.guest.tpm_files import has_tpm
+from agent.guest.tpm_states import TpmStates
 from agent.guest.uefi_variables import put_uefi_variables
 from agent.hypervisor.port import DomainInfo, Hypervisor
+from agent.hypervisor.tpms import is_state_rejected
 from agent.node_health import NodeHealth
 from agent.storage.disks import Disks
 from shared.derived.problems import problem_of
-from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable
+from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable, TpmStateMissing
 from shared.messages.protocol import Desired, Intent
 from shared.model import Problem
 
@@ -27,24 +30,32 @@ class Starts:
     """``faults`` say why the last start of a VM has failed, by its id."""
 
     def __init__(
-        self, hypervisor: Hypervisor, fence: Fence, disks: Disks, health: NodeHealth
+        self,
+        hypervisor: Hypervisor,
+        fence: Fence,
+        disks: Disks,
+        health: NodeHealth,
+        tpms: TpmStates,
     ) -> None:
         self._hypervisor = hypervisor
         self._fence = fence
         self._disks = disks
         self._health = health
+        self._tpms = tpms
         self.faults: dict[str, Problem] = {}
 
     async def start(self, desired: Desired, *, is_new: bool, has_seed: bool = False) -> bool:
         """Start a VM; its permit is used up, durably, before libvirt is asked to start.
 
-        While its disks are still being made, return False and leave the permit unused.
+        While its disks or its TPM are not ready, return False and leave the permit unused.
         ``has_seed``: the cloud-init disk of its last start is used again.
         """
         self.faults.pop(desired.vm_id, None)
         try:
             await check_ovn(self._hypervisor, desired, runs=False)
             if not await self._disks.make(desired):
+                return False
+            if not await self._tpms.prepare(desired, may_be_new=not has_seed):
                 return False
             if not has_seed:
                 await put_seed(self._hypervisor, desired)
@@ -57,11 +68,14 @@ class Starts:
             self._fence.check(desired.term, desired.vm_id, desired.revision)
             await self._hypervisor.start(desired.domain_name, desired.generation)
             self._health.note_start()
-        except (HypervisorUnavailable, DiskElsewhere):
+        except (HypervisorUnavailable, DiskElsewhere, TpmStateMissing):
             raise  # try again: the outcome is unknown, or an operator has to act first
         except HypervisorError as error:
             await self._fence.use_generation(desired.vm_id, desired.generation)
-            self._note_failure(desired, error)
+            if has_tpm(desired) and is_state_rejected(error):
+                await self._note_rejected_tpm(desired, error)
+            else:
+                self._note_failure(desired, error)
         return True
 
     def follow(self, desired: Desired, domain: DomainInfo | None) -> bool:
@@ -78,6 +92,14 @@ class Starts:
         restarts = self._fence.facts(desired.vm_id).restarting == desired.generation
         is_awaited = desired.permitted or (restarts and desired.intent is Intent.RUN)
         return domain.starting and is_awaited
+
+    async def _note_rejected_tpm(self, desired: Desired, error: HypervisorError) -> None:
+        explained = HypervisorError(
+            "swtpm cannot load the TPM state, so the next start uses the control plane's copy. If "
+            f"that fails too, restore a backup or run novacron vm reset-tpm ({error})"
+        )
+        self._note_failure(desired, explained)
+        await self._tpms.reject(desired)
 
     def _note_failure(self, desired: Desired, error: HypervisorError) -> None:
         self.faults[desired.vm_id] = problem_of(error)

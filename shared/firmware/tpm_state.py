@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import struct
 
-# libtpms has 173 KiB of NVRAM; a usual state has 6 kB.
-BYTES_MAX = 256 * 1024
+from shared.parts.tpm import TPM_BYTES_MAX
+
 # swtpm's flags and total length, the length of its one block, and libtpms's magic number.
 HEADER = struct.Struct(">4xHI2xI2x4s")
 BLOCK_OFFSET = 16
@@ -20,7 +20,7 @@ MAGIC = bytes.fromhex("ab364723")
 def is_valid_state(content: bytes) -> bool:
     """Return whether a file is a complete, unencrypted state of a TPM 2.0."""
     size = len(content)
-    if not HEADER.size < size <= BYTES_MAX:
+    if not HEADER.size < size <= TPM_BYTES_MAX:
         return False
     expected = (0, size, size - BLOCK_OFFSET, MAGIC)
     return HEADER.unpack_from(content) == expected and content.endswith(MAGIC)

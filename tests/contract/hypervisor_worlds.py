@@ -152,6 +152,7 @@ def libvirt_settings(
         networks={"lan": BRIDGE, "gone": "br-none"},
         network_dir=process.network_dir,
         route_file=process.route_file,
+        sockets_file=process.route_file.with_name("unix"),
         qemu_dir=process.root / "var/lib/libvirt/qemu",
         kvm=None if probe_kvm else KvmFinding(cause=KvmCause.SET),
     )

@@ -103,6 +103,25 @@ class LibvirtdCalls:
             self._process.check()
 
 
+class ProcessTpms:
+    """The port ``GuestTpms`` as one agent's process has it."""
+
+    def __init__(self, calls: LibvirtdCalls) -> None:
+        self._calls = calls
+
+    async def read(self, uuid: str, *, cached: bool = False) -> bytes | None:
+        return await self._calls.quick(lambda driver: driver.tpm.read(uuid))
+
+    async def put(self, uuid: str, content: bytes) -> None:
+        await self._calls.act(lambda driver: driver.tpm.put(uuid, content))
+
+    async def delete(self, uuid: str) -> None:
+        await self._calls.act(lambda driver: driver.tpm.delete(uuid))
+
+    async def is_dead(self, uuid: str) -> bool:
+        return await self._calls.quick(lambda driver: driver.tpm.is_dead(uuid))
+
+
 class ProcessHypervisor:
     """The port ``Hypervisor`` as one agent's process has it."""
 
@@ -110,6 +129,7 @@ class ProcessHypervisor:
         self._process = process
         self._libvirtd = libvirtd
         self._calls = LibvirtdCalls(process, libvirtd)
+        self.tpm = ProcessTpms(self._calls)
 
     def answers(self) -> bool:
         return self._libvirtd.answers()
