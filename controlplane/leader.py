@@ -67,6 +67,7 @@ from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.starts import PermitStarts
 from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
 from controlplane.reconcilers.resources.image_release import ReleaseImages
+from controlplane.reconcilers.resources.saved_firmware import PruneSavedFirmware
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
 from controlplane.reconcilers.resources.volumes import DeleteVolumes
 from controlplane.reconcilers.term_parts import TermParts
@@ -286,6 +287,7 @@ class Leader:
     def _sagas(self, term: TermParts, capacity: Capacity) -> SagaEngine:
         parts = self._parts
         saga_parts = SagaDependencies(
+            encryptor=parts.encryptor,
             state=term.state,
             nodes=term.sessions,
             capacity=capacity,
@@ -354,6 +356,7 @@ class Leader:
             ForgetOldLogins(term),
             WatchKeyEnds(term),
             DropTemporarySnapshots(term),
+            PruneSavedFirmware(term),
         ]
 
 

@@ -365,6 +365,8 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     standby_start: StandbyStart | None = None
     salvaged: tuple[SalvagedOn, ...] = ()
     earlier_sizes: tuple[EarlierSize, ...] = ()
+    # With this, a missing record of its TPM is a loss, and no first start.
+    had_tpm: bool = False
 
 
 class Vm(Record, frozen=True, kw_only=True):

@@ -29,6 +29,7 @@ from controlplane.services.vm import (
     guests,
     migrations,
     nics,
+    tpm,
     vms,
 )
 from shared.derived.states import VmAction
@@ -105,6 +106,8 @@ ROUTES: tuple[Route, ...] = (
         partial(consoles.open_console, path=CONSOLE_PATH),
         "Get a ticket for a WebSocket to a VM's serial port or screen",
     ),
+    get(f"{_VM}/tpm", tpm.get_tpm, "Get when a VM's TPM state was saved, and list earlier states"),
+    post(f"{_ACTIONS}/reset-tpm", tpm.reset_tpm, "Give a stopped VM an empty or an earlier TPM"),
     get(f"{_VM}/guest", guests.guest_facts, "Get what qemu-guest-agent reports from inside a VM"),
     get(
         f"{_VM}/screenshot",

@@ -16,6 +16,7 @@ from shared.parts.audit import FieldChange
 from shared.records.cloud_init import SealedSeed
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.ledger_head import LedgerHead
+from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.webhooks import Backlog, DeadLetters, Positions
 from shared.runtime.codec import to_json
 from shared.text.chat_urls import without_chat_path
@@ -50,7 +51,7 @@ _FOLLOWS |= {"tpm_state"}
 _BY_ITEM = frozenset({"rules", "trusts", "logins"})
 # These kinds are about the request, deliveries or the ledger, or hold nothing but secrets.
 _LEFT_OUT = frozenset({Operation, IdempotencyRecord, SealedSeed, Positions, Backlog, DeadLetters})
-_LEFT_OUT |= {LedgerHead}
+_LEFT_OUT |= {LedgerHead, TpmState, SavedFirmware}
 
 # With these a record takes at most about 10 KB; a usual one 300 bytes.
 CHANGES_MAX = 40

@@ -43,6 +43,7 @@ from shared.parts.adoption import AdoptionStage
 from shared.parts.attachments import DiskState
 from shared.parts.guest_requests import RequestKind
 from shared.records.cloud_init import SealedSeed
+from shared.records.tpm import TpmState
 from shared.records.volumes import Volume
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -303,6 +304,8 @@ def vm_removed(transaction: Transaction, vm: Vm) -> None:
     delete_with_dismissals(transaction, vm)
     if vm.seed is not None:
         transaction.delete(SealedSeed, vm.seed)
+    if transaction.find(TpmState, vm.id) is not None:
+        transaction.delete(TpmState, vm.id)
     end_last_operations(transaction, vm)
 
 

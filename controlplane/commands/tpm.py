@@ -6,10 +6,13 @@ import hashlib
 
 from msgspec.structs import replace
 
-from controlplane.commands.transaction import Transaction
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.vm.conditions import without_condition
 from controlplane.state import ClusterState
+from shared.derived.unpinned_vms import tie_by_tpm
+from shared.derived.vm_properties import TPM_RUNNING, TPM_SAVED, UEFI_SAVED, condition, disks_change
 from shared.errors import StateConflict
-from shared.model import Vm
+from shared.model import Node, Vm
 from shared.parts.tpm import EncryptedFirmware
 from shared.records.tpm import RetainedTpm, SavedFirmware, TpmState, TpmVersion
 
@@ -26,7 +29,10 @@ def has_firmware_state(vm: Vm) -> bool:
 
 def tpm_of(records: Transaction | ClusterState, vm_id: str) -> TpmState:
     """Return the record of a VM's TPM; an empty one if no guest has had a TPM yet."""
-    return records.find(TpmState, vm_id) or TpmState(id=vm_id)
+    if (record := records.find(TpmState, vm_id)) is not None:
+        return record
+    vm = records.find(Vm, vm_id)
+    return TpmState(id=vm_id, current=TpmVersion(used=vm is not None and vm.status.had_tpm))
 
 
 def current_firmware(records: Transaction | ClusterState, vm: Vm) -> EncryptedFirmware:
@@ -55,6 +61,19 @@ def save_firmware(transaction: Transaction, vm_id: str, firmware: EncryptedFirmw
     if transaction.find(SavedFirmware, saved_id) is None:
         transaction.put(SavedFirmware(id=saved_id, vm=vm_id, firmware=firmware))
     return saved_id
+
+
+def save_for_snapshot(transaction: Transaction, vm: Vm, read: EncryptedFirmware) -> str:
+    """Save what a node has read, or else what is recorded; return the id, if the VM needs one."""
+    if not has_firmware_state(vm):
+        return ""
+    # Recorded variables are outdated while the guest's are too large.
+    recorded = vm.uefi_variables if condition(vm, UEFI_SAVED) is None else b""
+    firmware = EncryptedFirmware(
+        tpm=read.tpm or tpm_of(transaction, vm.id).current.state,
+        uefi_variables=read.uefi_variables or recorded,
+    )
+    return save_firmware(transaction, vm.id, firmware)
 
 
 def retain_firmware(
@@ -102,3 +121,36 @@ def undo_replacement(transaction: Transaction, vm_id: str) -> None:
     if record.previous is not None:
         swapped = replace(record, current=record.previous, previous=record.current)
         transaction.put(replace(swapped, number=record.number + 1))
+
+
+def clear_tpm(transaction: Transaction, vm: Vm, reason: str) -> Vm:
+    """Retain a stopped VM's TPM state, and empty the TPM. Raises StateConflict."""
+    refusal = f"the TPM of {vm.name!r} cannot be changed"
+    if vm.status.backup is not None or disks_change(vm):
+        raise StateConflict(f"{refusal} while its disks are being copied or changed: try later")
+    node = transaction.find(Node, vm.status.node or "")
+    has_state = tpm_of(transaction, vm.id).current.state is not None
+    if has_state and node and tie_by_tpm(vm, node) and condition(vm, TPM_SAVED) is None:
+        raise StateConflict(
+            f"{refusal} until its node has reported the last state: try again in a few seconds, "
+            "once the node is online"
+        )
+    if has_state:
+        retain_firmware(transaction, vm, reason)
+    replace_tpm(transaction, vm, TpmVersion())
+    return _without_node_state(vm)
+
+
+def switch_tpm(transaction: Transaction, vm: Vm, changed: Vm, by: Author) -> Vm:
+    """Return the ``changed`` VM, which gets or loses its TPM. Raises StateConflict."""
+    if changed.spec.hardware.tpm:
+        return _without_node_state(changed)
+    transaction.audit("vm.remove_tpm", vm.id, by, vm.tenant)
+    return replace(changed, status=clear_tpm(transaction, vm, "TPM removed").status)
+
+
+def _without_node_state(vm: Vm) -> Vm:
+    """Return a stopped VM whose node has no TPM state that counts."""
+    status = without_condition(without_condition(vm.status, TPM_SAVED), TPM_RUNNING)
+    attempt = None if status.attempt is None else replace(status.attempt, tpm_saved=True)
+    return replace(vm, status=replace(status, attempt=attempt))

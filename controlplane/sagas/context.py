@@ -19,6 +19,7 @@ from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Command, Transaction
 from controlplane.commands.vm.migration_queue import CurrentQueue, MigrationQueue
 from controlplane.commands.vm.migrations import MigrationLimits
+from controlplane.encryption import Encryptor
 from controlplane.fencing.ports import Fencing
 from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.scheduler.planner import Planner
@@ -157,6 +158,8 @@ class SagaDependencies(Struct, frozen=True):
     @property
     def queue(self) -> MigrationQueue:
         return self.current_queue.of(self.state, self.limits)
+
+    encryptor: Encryptor | None = None
 
 
 class StepContext(Struct, frozen=True):

@@ -16,6 +16,7 @@ from functools import wraps
 
 from controlplane.commands.restored import RECOVERING, is_recovering
 from controlplane.commands.sagas import unchanged
+from controlplane.commands.tpm import tpm_of
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.commands.vm.stopped_moves import (
     arrive,
@@ -56,6 +57,7 @@ from shared.messages.file_orders import (
 from shared.messages.vault import Stage
 from shared.model import Node, Operation, Vm
 from shared.parts.attachments import PoolFile
+from shared.parts.tpm import TpmReport
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Long enough for an agent or libvirtd to restart.
@@ -170,7 +172,20 @@ async def _switch(context: StepContext, vm: Vm) -> Outcome:
     if blockers:
         detail = f"{vm.name!r} has changed on its node, and stays there: migrate it again"
         raise StepFailed(problem("superseded", detail, blockers))
+    if vm.spec.hardware.tpm and not _has_tpm_state(context, vm, found.tpm):
+        if not context.is_over_limit(UNREACHABLE_LIMIT):
+            return await poll_again("its node has not reported its TPM state yet")
+        why = f"{vm.name!r} stays on its node, which may have a newer TPM state"
+        raise StepFailed(problem("migration_blocked", why))
     return Done(arrive(found.uefi_variables, job.bytes_total))
+
+
+def _has_tpm_state(context: StepContext, vm: Vm, read: TpmReport | None) -> bool:
+    """Return whether the record is as new as the file that the source has just read."""
+    if read is None:
+        return False
+    current = tpm_of(context.state, vm.id).current
+    return read.digest in ("", current.digest) or read.generation < current.generation
 
 
 async def _finalize(context: StepContext) -> Outcome:

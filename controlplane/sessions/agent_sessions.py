@@ -57,6 +57,7 @@ from shared.messages.queries import Answer, Query
 from shared.model import Node, NodeState, Record, Term, Vm
 from shared.records.admission import Admission
 from shared.records.images import Image
+from shared.records.tpm import TpmState
 from shared.runtime.ids import IdSource
 from shared.runtime.tasks import until_one_ends
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -114,7 +115,7 @@ class AgentSessions:
         self._replicas_seen: Mapping[str, str] = {}
         # Whether a VM's next reboot is to end its guest; the leader's loop for that replaces it.
         self.ends_at_reboot: Callable[[Vm], bool] = lambda vm: False
-        self._report_writer = ReportWriter(applier, state)
+        self._report_writer = ReportWriter(applier, state, encryptor)
         self._sender = DesiredSender(
             applier,
             state,
@@ -431,6 +432,8 @@ class AgentSessions:
             session = self._sessions.get(after.id)
             if session is not None:
                 session.displaced.set()
+        if isinstance(after, TpmState) and (vm := self._state.find(Vm, after.id)) is not None:
+            self.mark(vm)
         for record in (before, after):
             if isinstance(record, Vm):
                 self.mark(record)

@@ -14,6 +14,7 @@ from controlplane.sessions.desired import desired_of, is_repeated, task_in
 from controlplane.sessions.image_orders import image_orders
 from controlplane.sessions.migration_secrets import with_secrets
 from controlplane.sessions.session import AgentSession
+from controlplane.sessions.tpm import with_tpm
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.derived.vm_properties import images_of
@@ -95,6 +96,8 @@ class DesiredSender:
         if desired is not None and images_of(stored.record):
             orders = image_orders(stored.record, node.record.id, self._image, self._replicas())
             desired = replace(desired, images=orders)
+        if desired is not None:
+            desired = with_tpm(desired, self._state, self._encryptor)
         if desired is not None and desired.seeded:
             desired = with_seed(desired, stored.record, self._state, self._encryptor)
         if desired is not None and desired.intent is Intent.RUN and stored.record.next_size:

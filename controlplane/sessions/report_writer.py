@@ -8,8 +8,10 @@ import logging
 from controlplane.commands.node.nodes import ReportInventory, TouchNode
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.reports import ObserveVms
+from controlplane.encryption import Encryptor
 from controlplane.sessions.cleanups import cleanup_of
 from controlplane.sessions.session import AgentSession, QueuedReports
+from controlplane.sessions.tpm import split_upload
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.errors import (
@@ -32,7 +34,8 @@ STORE_FULL_PAUSE_S = 5.0
 
 
 class ReportWriter:
-    def __init__(self, applier: Applier, state: ClusterState) -> None:
+    def __init__(self, applier: Applier, state: ClusterState, encryptor: Encryptor | None) -> None:
+        self._encryptor = encryptor
         self._applier = applier
         self._state = state
 
@@ -59,14 +62,16 @@ class ReportWriter:
                 log.error(
                     "cannot record the cleanup of %s: %s", cleanup.vm_id, refused, extra=extra
                 )
-        while reports:
+        pending = [split_upload(report, self._encryptor) for report in reports]
+        while pending:
+            reports, uploads = zip(*pending, strict=True)
             result = await self._applier.submit(
-                ObserveVms(node_id=session.node_id, reports=reports, by=by)
+                ObserveVms(node_id=session.node_id, reports=reports, by=by, uploads=uploads)
             )
             for vm_id, why in result.refused:
                 extra = fields_of(self._state.newest_operation_on(vm_id)) | {"vm": vm_id}
                 log.error("refused a report on %s: %s", vm_id, why, extra=extra)
-            reports = reports[result.count :]
+            pending = pending[result.count :]
 
     async def _commit(self, session: AgentSession, queued: QueuedReports) -> None:
         if isinstance(queued, Heartbeat):

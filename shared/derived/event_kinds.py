@@ -41,7 +41,7 @@ TENANT_EVENTS = _kinds(
         resize_postponed resized restarting restore_requested restored resume_requested
         revert_requested running shut_off shutdown_requested snapshot_requested
         standby_placed start_failed start_requested started_from_standby starting
-        stop_requested stopped unproven""",
+        stop_requested stopped tpm_reset unproven""",
     "volume: created deleted files_kept released restore_requested restored salvaged",
     "webhook: created deleted replayed secret_rotated tested",
 )
@@ -120,6 +120,7 @@ AUDIT_ACTIONS = _kinds(
         add_login begin_second_factor change create delete end_second_factor grant_role
         lock_second_factor log_out_at_provider lose_groups revoke_role set_password""",
     "vault: create delete join",
+    "vm: remove_tpm reset_tpm",
     """vm:
         add_nic adopt apply_recommendation attach_volume backup change clone
         console_screenshot console_serial console_vnc create delete delete_snapshot

@@ -60,6 +60,8 @@ def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
     if local := local_disks(vm, node):
         are = "s {} are" if len(local) > 1 else " {} is"
         return f"its disk{are.format(', '.join(local))} only on that node"
+    if tie := tie_by_tpm(vm, node):
+        return tie
     if vm.spec.boot.firmware is Firmware.UEFI and may_have_run(vm):
         return tie_by_uefi(vm, node, now)
     return ""
@@ -163,3 +165,11 @@ def tie_by_uefi(vm: Vm, node: Node, now: datetime) -> str:
             "minutes"
         )
     return ""
+
+
+def tie_by_tpm(vm: Vm, node: Node) -> str:
+    """Return why a stopped VM's node may have a newer TPM state; one that is off cannot tell."""
+    attempt = vm.status.attempt
+    if not vm.spec.hardware.tpm or attempt is None or attempt.tpm_saved or node.is_off:
+        return ""
+    return "its newest TPM state may be only on that node, until the agent there has reported it"

@@ -25,6 +25,9 @@ HELD_BACK = "held_back"
 AS_RECORDED = "AsRecorded"
 # This condition exists, and is False, while a guest's UEFI variables are too large for its record.
 UEFI_SAVED = "UefiVariablesSaved"
+# These exist, and are False, while a TPM's state cannot be saved, and while its swtpm is dead.
+TPM_SAVED = "TpmStateSaved"
+TPM_RUNNING = "TpmRunning"
 # This one exists, and is False, while a guest may be on another node than the recorded one, since
 # another tool has migrated it. It is True from `vm locate` until the named node has reported.
 ON_ITS_NODE = "OnItsNode"

@@ -24,3 +24,5 @@ class CloneJournal(Struct, frozen=True, kw_only=True, tag="clone", gc=False):
     temporary: str = ""
     files: tuple[DiskFiles, ...] = ()
     stopped_at: int | None = None
+    # The clone gets an empty TPM instead of a copy.
+    new_tpm: bool = False

@@ -37,6 +37,14 @@ class TpmVersion(Struct, frozen=True, kw_only=True, gc=False):
     def digest(self) -> str:
         return "" if self.state is None else self.state.digest
 
+    @property
+    def is_new(self) -> bool:
+        return self.state is None and not self.used
+
+    @property
+    def is_missing(self) -> bool:
+        return self.state is None and self.used
+
 
 class TpmState(Record, frozen=True, kw_only=True):
     """The TPM of the VM with this id. ``number`` grows with each change of the ``current`` state.

@@ -304,3 +304,15 @@ class NicView(Struct, frozen=True):
 
 class NicList(Struct, frozen=True):
     items: tuple[NicView, ...] = ()
+
+
+class RetainedTpmView(Struct, frozen=True):
+    id: str = ""
+    reason: str = ""
+    replaced_at: datetime | None = None
+
+
+class TpmView(Struct, frozen=True):
+    state: str = ""
+    saved_at: datetime | None = None
+    retained: tuple[RetainedTpmView, ...] = ()

@@ -31,6 +31,7 @@ _OPTION_OF_POINTER = {
 @click.option("--to", "destination", metavar="NODE", help="Destination node.  [default: automatic]")
 @click.option("--pool", metavar="POOL", help="Storage pool for all disks.  [default: the VM's]")
 @click.option("--stopped", is_flag=True, help="Do not start the clone.")
+@click.option("--new-tpm", is_flag=True, help="Give the clone an empty TPM instead of a copy.")
 @dry_run_option
 @output_option
 @wait_options
@@ -41,6 +42,7 @@ def clone(
     vm: str,
     name: str,
     stopped: bool,
+    new_tpm: bool,
     dry_run: bool,
     form: str | None,
     no_wait: bool,
@@ -51,7 +53,7 @@ def clone(
     through cloud-init, its own host name and SSH host keys.
     """
     given = {field: value for field, value in options.items() if value is not None}
-    body = {"name": name, "start": not stopped, **given}
+    body = {"name": name, "start": not stopped, **given} | ({"new_tpm": True} if new_tpm else {})
 
     def submit(_: str) -> Response:
         path = path_of("vms", vm, "actions", "clone")

@@ -40,6 +40,7 @@ from controlplane.cli.vm.locate import locate
 from controlplane.cli.vm.nics import nic
 from controlplane.cli.vm.standby_copies import after_node_loss, copies_of, standby_fields
 from controlplane.cli.vm.state import describe_failed, node_of, state_of, vm_of_row
+from controlplane.cli.vm.tpm import reset_tpm, tpm_fields
 
 LOG_BYTES = 16 * 1024
 # The API's limit for one response.
@@ -110,6 +111,7 @@ vm.add_command(guest)
 vm.add_command(explain)
 vm.add_command(label)
 vm.add_command(locate)
+vm.add_command(reset_tpm)
 vm.add_command(set_fields)
 vm.add_command(grow_disk)
 vm.add_command(remove_disk)
@@ -160,6 +162,7 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         ("Generation", str(status.generation)),
         ("Protected", "yes" if seen.protected else "no"),
         *spec_fields(seen, after_node_loss(invocation, seen.id)),
+        *tpm_fields(invocation, seen),
         ("Conditions", _conditions(seen)),
         ("Error", _fault(seen)),
         ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),

@@ -13,6 +13,7 @@ from controlplane.cli.core.output import NOTHING, Format, Output, Table
 from controlplane.cli.vm.standby_copies import copies_of, explain_copies
 from controlplane.cli.vm.state import describe_failed, node_of
 from shared.derived.vm_properties import HELD_BACK
+from shared.errors import TpmStateMissing
 
 # The code of the reason against all nodes but the VM's own.
 BOUND = "bound_elsewhere"
@@ -46,6 +47,8 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         output.line(f"{seen.name} is {seen.status.phase}{where}{count}{policy}")
     if loss := seen.status.node_loss:
         output.line(f"{loss[0].upper()}{loss[1:]}")
+    if (fault := seen.status.fault) is not None and fault.code == TpmStateMissing.code:
+        output.line(f"It cannot start: {fault.detail}")
     for failed in seen.status.failed_on:
         output.line(f"Node {describe_failed(failed)}")
     for line in at_odds(plan, seen):

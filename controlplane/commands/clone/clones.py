@@ -23,13 +23,14 @@ from controlplane.commands.clone.temporary_snapshots import (
 )
 from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
+from controlplane.commands.tpm import replace_tpm, tpm_of
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
 from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.disks import changeable
-from controlplane.commands.vm.snapshots import snapshot_of
+from controlplane.commands.vm.snapshots import firmware_of, snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import (
@@ -46,6 +47,7 @@ from shared.journals.backups import BackupClaim
 from shared.journals.clones import CloneJournal
 from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
 from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
+from shared.records.tpm import TpmVersion
 
 CLONE = "vm.clone"
 # Even over a slow link, 10 TiB arrive in this time.
@@ -67,6 +69,7 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
     vm: CreateVm
     node_id: str = ""
     power_on: bool = True
+    new_tpm: bool = False
     notes: tuple[str, ...] = ()
     steps: tuple[str, ...]
     no_return: frozenset[str]
@@ -114,6 +117,7 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
                 snapshot=self.snapshot_id,
                 node=self.node_id,
                 power_on=self.power_on,
+                new_tpm=self.new_tpm,
             ),
             notes=self.notes,
         )
@@ -295,13 +299,16 @@ def release_clone(transaction: Transaction, operation: Operation) -> Operation:
     if vm.status.node != journal.node:
         raise StateConflict(f"{vm.name!r} is no longer on the node that has its disks")
     original = _held(transaction, operation, journal.original)
-    then = snapshot_of(original, journal.snapshot).uefi_variables if journal.snapshot else None
+    then = firmware_of(transaction, snapshot_of(original, journal.snapshot or journal.temporary))
+    if vm.spec.hardware.tpm and not journal.new_tpm:
+        copy = TpmVersion(state=then.tpm, saved_at=transaction.now)
+        replace_tpm(transaction, vm, copy if then.tpm else tpm_of(transaction, original.id).current)
     state = replace(vm.disks, change=vm.disks.change + 1)
     whole = replace(
         vm,
         disks=state,
         disks_before=DisksBefore(disks=vm.spec.disks, state=state, cdroms=vm.spec.cdroms),
-        uefi_variables=then or original.uefi_variables,
+        uefi_variables=then.uefi_variables or original.uefi_variables,
         status=replace(vm.status, backup=None, has_run=True),
     )
     put_vm(transaction, whole)

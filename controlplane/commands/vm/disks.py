@@ -24,6 +24,7 @@ from controlplane.commands.operations import (
     record_done,
 )
 from controlplane.commands.shared_objects import Records
+from controlplane.commands.tpm import replace_firmware, undo_replacement
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
 from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
@@ -43,6 +44,7 @@ from shared.messages.protocol import VmReport
 from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Vm
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.spec_parts import CDROMS_MAX, Cdrom
+from shared.parts.tpm import EncryptedFirmware
 from shared.records.volumes import Volume
 
 # As many disks as a spec may have.
@@ -256,11 +258,11 @@ def change_disks(
     state: DiskState,
     *,
     cdroms: tuple[Cdrom, ...] | None = None,
-    uefi_variables: bytes | None = None,
+    firmware: EncryptedFirmware | None = None,
 ) -> str:
     """Write a VM's new desired disks, and return the operation that ends once they are applied.
 
-    ``uefi_variables`` are those that belong to these disks; None leaves the VM's.
+    ``firmware`` belongs to these disks; the VM keeps the parts that it lacks.
     """
     number = vm.disks.change + 1
     spec = replace(vm.spec, disks=disks, cdroms=vm.spec.cdroms if cdroms is None else cdroms)
@@ -268,9 +270,10 @@ def change_disks(
     transaction.audit(kind, vm.id, by, vm.tenant)
     transaction.event(f"{kind}_requested", vm.id, by, tenant=vm.tenant)
     before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
-    if uefi_variables:
-        before = replace(before, uefi_variables=vm.uefi_variables)
-        changed = replace(changed, uefi_variables=uefi_variables, uefi_restored=True)
+    if firmware is not None:
+        variables = vm.uefi_variables if firmware.uefi_variables else None
+        before = replace(before, uefi_variables=variables, tpm_replaced=firmware.tpm is not None)
+        changed = replace_firmware(transaction, changed, firmware)
     if vm.status.node is None:
         # No file exists yet that would have to change.
         operation_id = record_done(transaction, kind, vm, by)
@@ -309,6 +312,8 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
         if refused is None or not report.disks_went_on:
             return vm
         resize_volumes(transaction, vm.disks_before.disks)
+        if vm.disks_before.tpm_replaced:
+            undo_replacement(transaction, vm.id)
         return _with_refused_change(vm, refused)
     return _rolled_back(transaction, vm, vm.disks_before)
 
@@ -327,6 +332,8 @@ def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
     resize_volumes(transaction, before.disks)
     discarded = (*before.state.discarded, *sorted(new_files, key=_pool_and_name))
     state = replace(before.state, change=vm.disks.change + 1, discarded=discarded)
+    if before.tpm_replaced:
+        undo_replacement(transaction, vm.id)
     if before.uefi_variables is not None:
         vm = replace(vm, uefi_variables=before.uefi_variables)
     return replace(
@@ -334,7 +341,11 @@ def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
         spec=replace(vm.spec, disks=before.disks, cdroms=before.cdroms),
         disks=state,
         disks_before=DisksBefore(
-            disks=vm.spec.disks, state=state, refused=vm.disks, cdroms=vm.spec.cdroms
+            disks=vm.spec.disks,
+            state=state,
+            refused=vm.disks,
+            cdroms=vm.spec.cdroms,
+            tpm_replaced=before.tpm_replaced,
         ),
     )
 

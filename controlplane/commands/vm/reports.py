@@ -20,6 +20,8 @@ from controlplane.commands.operations import (
 from controlplane.commands.restored import is_of_before_restore
 from controlplane.commands.standby_series import with_copy_hint
 from controlplane.commands.stop_proof import at_end, with_failed_start
+from controlplane.commands.tpm import has_firmware_state
+from controlplane.commands.tpm_reports import TpmUpload, observe_tpm, store_superseded, tpm_bytes
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.uefi import with_uefi_status
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
@@ -50,6 +52,7 @@ from shared.derived.vm_properties import (
     disks_change,
     is_moving,
     is_watched,
+    nodes_of,
 )
 from shared.errors import Conflict
 from shared.messages.protocol import VmReport
@@ -81,10 +84,14 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
     node_id: str
     report: VmReport
     by: Author
+    upload: TpmUpload = TpmUpload()
 
     def decide(self, transaction: Transaction) -> None:
         vm = transaction.find(Vm, self.report.vm_id)
         if vm is not None:
+            tpm, state = self.report.tpm, self.upload.state
+            if tpm and tpm.superseded and state and self.node_id in nodes_of(vm):
+                store_superseded(transaction, vm, self.node_id, tpm, state)
             vm = observe_displacement(transaction, vm, self.node_id, self.report, self.by)
         if vm is None or vm.status.node != self.node_id:
             return
@@ -95,6 +102,10 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             if managed is None:
                 return
             vm = managed
+        if has_firmware_state(vm):
+            before, vm = vm, observe_tpm(transaction, vm, self.report, self.upload)
+            if vm != before:
+                transaction.put(vm)
         if is_moving(vm):
             # While two nodes may own the VM, neither report alone says what became of it: its saga
             # asks both. But its new node has to know which files its disks consist of.
@@ -147,20 +158,25 @@ class ObserveVms(Struct, frozen=True, kw_only=True):
     node_id: str
     reports: tuple[VmReport, ...]
     by: Author
+    # One for each report, or none at all.
+    uploads: tuple[TpmUpload, ...] = ()
 
     def decide(self, transaction: Transaction) -> AppliedReports:
         began_with, refused = transaction.size(), list[tuple[str, str]]()
-        uefi_bytes = 0
+        firmware_bytes = 0
         for count, report in enumerate(self.reports):
-            if uefi_bytes >= TOGETHER_UEFI_BYTES_MAX:
+            if firmware_bytes >= TOGETHER_UEFI_BYTES_MAX:
                 return AppliedReports(count, tuple(refused))
+            upload = self.uploads[count] if self.uploads else TpmUpload()
             if (vm := transaction.find(Vm, report.vm_id)) is not None:
-                uefi_bytes += len(report.uefi_variables or vm.uefi_variables)
+                firmware_bytes += tpm_bytes(transaction, vm, upload)
+                firmware_bytes += len(report.uefi_variables or vm.uefi_variables)
             if transaction.size() - began_with >= TOGETHER_WRITES_MAX:
                 return AppliedReports(count, tuple(refused))
             savepoint = transaction.savepoint()
             try:
-                ObserveVm(node_id=self.node_id, report=report, by=self.by).decide(transaction)
+                observe = ObserveVm(node_id=self.node_id, report=report, by=self.by, upload=upload)
+                observe.decide(transaction)
             except Conflict as problem:
                 transaction.rollback(savepoint)
                 refused.append((report.vm_id, str(problem)))

@@ -16,6 +16,7 @@ from controlplane.commands.operations import (
     REVERT,
     SNAPSHOT,
 )
+from controlplane.commands.tpm import retain_firmware, save_for_snapshot, saved_firmware
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import (
     change_disks,
@@ -32,6 +33,7 @@ from shared.derived.vm_properties import (
 from shared.errors import NameTaken, NotFound, StateConflict
 from shared.model import AttemptState, Vm
 from shared.parts.attachments import DiskFiles, DiskState, VmSnapshot
+from shared.parts.tpm import EncryptedFirmware
 
 # Each is a file that every read of older data goes through.
 SNAPSHOTS_MAX = 32
@@ -69,6 +71,7 @@ class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
             created_at=transaction.now,
             files=now,
             quiesced=self.quiesced,
+            firmware=save_for_snapshot(transaction, vm, EncryptedFirmware()),
         )
         state = replace(vm.disks, snapshots=(*vm.disks.snapshots, snapshot))
         return change_disks(
@@ -121,6 +124,8 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
         # A restore of some disks has left the others alone.
         left = tuple(each for each in now if each.disk not in saved)
         state = discard_unused_files(vm, replace(state, files=(*state.files, *left)))
+        if left and snapshot.firmware:
+            retain_firmware(transaction, vm, "revert")  # Their keys may be in this state only.
         return change_disks(
             transaction,
             with_new_generation_id(transaction, vm),
@@ -128,8 +133,15 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
             self.by,
             vm.spec.disks,
             state,
-            uefi_variables=snapshot.uefi_variables,
+            firmware=firmware_of(transaction, snapshot),
         )
+
+
+def firmware_of(transaction: Transaction, snapshot: VmSnapshot) -> EncryptedFirmware:
+    """Return the TPM state and UEFI variables of a snapshot, as far as it has them."""
+    if snapshot.firmware:
+        return saved_firmware(transaction, snapshot.firmware)
+    return EncryptedFirmware(uefi_variables=snapshot.uefi_variables or b"")
 
 
 def snapshot_of(vm: Vm, reference: str) -> VmSnapshot:

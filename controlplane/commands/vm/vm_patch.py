@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
 from controlplane.commands.shared_objects import Records, usable
+from controlplane.commands.tpm import switch_tpm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.uefi import switch_secure_boot
 from controlplane.commands.upgrade import (
@@ -150,6 +151,8 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         transaction.event(
             "vm.changed", vm.id, self.by, tenant=vm.tenant, changed=_parts(vm, changed)
         )
+        if changed.spec.hardware.tpm != vm.spec.hardware.tpm:
+            changed = switch_tpm(transaction, vm, changed, self.by)
         put_vm(transaction, changed)
         return vm.id
 

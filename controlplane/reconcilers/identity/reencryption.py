@@ -10,7 +10,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.cluster.reencryption import Reencrypt
-from controlplane.encryption import Ciphertext, Encryptor
+from controlplane.encryption import (
+    Ciphertext,
+    Encryptor,
+    decrypt_firmware,
+    decrypt_tpm,
+    encrypt_firmware,
+    encrypt_tpm,
+)
 from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.identity.second_factor import secret_of, with_secret
@@ -20,6 +27,7 @@ from shared.errors import NovacronError
 from shared.model import Node, Record
 from shared.records.cloud_init import SealedSeed, owner_of
 from shared.records.identity import SigningKey, User
+from shared.records.tpm import SavedFirmware, TpmState, TpmVersion
 
 log = logging.getLogger("controlplane.reconcilers.identity.resealing")
 
@@ -107,7 +115,33 @@ def _reencrypt_user(encryptor: Encryptor, user: User) -> User:
     return replace(user, totp=with_secret(encryptor, user.id, user.totp, secret))
 
 
+def _keys_of_tpm(record: TpmState) -> list[str]:
+    versions = (record.current, record.previous)
+    return [version.state.key_id for version in versions if version and version.state]
+
+
+def _reencrypt_tpm(encryptor: Encryptor, record: TpmState) -> TpmState:
+    def reencrypt(version: TpmVersion) -> TpmVersion:
+        if version.state is None:
+            return version
+        return replace(version, state=encrypt_tpm(encryptor, decrypt_tpm(encryptor, version.state)))
+
+    previous = None if record.previous is None else reencrypt(record.previous)
+    return replace(record, current=reencrypt(record.current), previous=previous)
+
+
+def _keys_of_firmware(saved: SavedFirmware) -> list[str]:
+    return [] if saved.firmware.tpm is None else [saved.firmware.tpm.key_id]
+
+
+def _reencrypt_firmware(encryptor: Encryptor, saved: SavedFirmware) -> SavedFirmware:
+    plain = decrypt_firmware(encryptor, saved.firmware)
+    return replace(saved, firmware=encrypt_firmware(encryptor, plain))
+
+
 CORE_SECRETS = (
+    Secrets(TpmState, _keys_of_tpm, _reencrypt_tpm),
+    Secrets(SavedFirmware, _keys_of_firmware, _reencrypt_firmware),
     Secrets(SealedSeed, lambda seed: (seed.key_id,), _reencrypt_seed),
     Secrets(Node, _keys_of_node, _reencrypt_node),
     Secrets(SigningKey, lambda key: (key.key_id,), _reencrypt_signing_key),

@@ -19,12 +19,15 @@ from shared.derived.vm_properties import (
     LOCATED,
     ON_ITS_NODE,
     PLACED,
+    TPM_RUNNING,
+    TPM_SAVED,
     UEFI_SAVED,
     condition,
     is_deleted,
     is_displaced,
     is_watched,
 )
+from shared.errors import TpmStateMissing
 from shared.model import AttemptState, Node, ObservedPower, Power, Vm, VmPhase
 
 # A node downloads nothing between the permit and the guest's first instruction.
@@ -34,6 +37,8 @@ CONNECT_LIMIT = timedelta(seconds=30)
 # Windows 10 and 11 Pro use no more sockets than this; Home uses one.
 WINDOWS_SOCKETS_MAX = 2
 _CODES = {
+    TPM_RUNNING: FindingCode.TPM_EMULATOR_DEAD,
+    TPM_SAVED: FindingCode.TPM_NOT_SAVED,
     CONNECTED: FindingCode.VM_NOT_CONNECTED,
     PLACED: FindingCode.VM_UNPLACED,
     LOCATED: FindingCode.VM_DATA_UNREACHABLE,
@@ -44,6 +49,8 @@ _CODES = {
 }
 _DETAILS = {RECOVERED: "its node is not known yet after the cluster restore"}
 _REMEDIES = {
+    TPM_RUNNING: f"novacron vm shutdown {NAME}, then start it: its TPM keeps its keys",
+    TPM_SAVED: "a damaged state is replaced by the last saved one at the VM's next start",
     CONNECTED: "it is connected automatically once the cause is fixed; see docs/networks.md",
     PLACED: f"novacron vm explain {NAME} shows what each node lacks",
     LOCATED: f"novacron vm show {NAME}",
@@ -69,13 +76,17 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _of_condition(vm, AS_RECORDED, FindingVerdict.WARNING)
     if condition(vm, UEFI_SAVED) is not None:
         yield _of_condition(vm, UEFI_SAVED, FindingVerdict.WARNING)
+    if condition(vm, TPM_SAVED) is not None:
+        yield _of_condition(vm, TPM_SAVED, FindingVerdict.WARNING)
+    if condition(vm, TPM_RUNNING) is not None and not _is_stopped(vm):
+        yield _of_condition(vm, TPM_RUNNING, FindingVerdict.FAILED)
     if is_displaced(vm):
         yield _of_condition(vm, ON_ITS_NODE, FindingVerdict.FAILED)
     if vm.deleting or is_watched(vm) or is_displaced(vm):
         return
     if status.unproven is not None:
         yield _of_condition(vm, RECOVERED, FindingVerdict.FAILED)
-    elif (found := _not_running(vm, now)) is not None:
+    elif (found := _without_tpm_state(vm) or _not_running(vm, now)) is not None:
         yield found
     elif _stays_unconnected(vm, now):
         yield _of_condition(vm, CONNECTED, FindingVerdict.FAILED)
@@ -135,6 +146,15 @@ def _too_many_sockets(vm: Vm) -> Issue:
         None,
         own=f", and the VM has {vm.spec.socket_count}",
     )
+
+
+def _without_tpm_state(vm: Vm) -> Issue | None:
+    fault = vm.status.fault
+    if fault is None or fault.code != TpmStateMissing.code or vm.spec.power is Power.STOPPED:
+        return None
+    remedy = f"restore a backup, or stop the VM and run novacron vm reset-tpm {NAME}"
+    code = FindingCode.TPM_STATE_MISSING
+    return _issue(vm, code, fault.detail, remedy, FindingVerdict.FAILED, None)
 
 
 def _is_stopped(vm: Vm) -> bool:

@@ -54,6 +54,11 @@ _SAME_WITHOUT_CLOUD_INIT = (
     "SSH host keys, fixed addresses, /etc/machine-id, certificates, passwords. Only the clone's "
     "MACs are new: change the rest at its console, or the two may conflict on the network"
 )
+_SAME_TPM = (
+    "the clone gets a copy of the TPM, with the same keys and identity, so that BitLocker still "
+    "unlocks; for an empty TPM, clone with --new-tpm"
+)
+_NEW_TPM = "the clone gets an empty TPM, so BitLocker asks for its recovery key"
 _RUNS = (
     "the source VM is running, so the clone's disks are crash-consistent; for frozen file "
     "systems, clone a snapshot that was taken with --quiesced"
@@ -66,6 +71,7 @@ class CloneOrder(Struct, frozen=True, kw_only=True):
     ``snapshot``: the disks as they were in this snapshot, by id or name. ``destination``: a node's
     id or name; by default the best node is chosen. ``pool``: the storage pool for all disks; by
     default each uses the pool of its source disk. With ``start`` false, the clone stays stopped.
+    ``new_tpm``: it gets an empty TPM instead of a copy.
     """
 
     name: Name
@@ -73,6 +79,7 @@ class CloneOrder(Struct, frozen=True, kw_only=True):
     destination: Reference | None = None
     pool: Name | None = None
     start: bool = True
+    new_tpm: bool = False
 
 
 class _Clone(Struct, frozen=True):
@@ -202,7 +209,7 @@ async def _planned_clone(
 
 
 def _command(clone: _Clone, order: CloneOrder, seed: SealedSeed | None = None) -> CloneVm:
-    new = clone.new
+    new, tpm_note = clone.new, _NEW_TPM if order.new_tpm else _SAME_TPM
     return CloneVm(
         original_id=clone.original.id,
         snapshot_id=clone.snapshot_id,
@@ -219,7 +226,8 @@ def _command(clone: _Clone, order: CloneOrder, seed: SealedSeed | None = None) -
         ),
         node_id=clone.node_id,
         power_on=order.start,
-        notes=tuple(_notes(clone)),
+        new_tpm=order.new_tpm,
+        notes=(*_notes(clone), *([tpm_note] if new.spec.hardware.tpm else [])),
         steps=CLONING.names,
         no_return=CLONING.no_return,
     )

@@ -14,6 +14,8 @@ export interface Answers {
   "GET /vms/{}/placement": PlacementView;
   "GET /vms/{}/metrics": SeriesView;
   "POST /vms/{}/actions/console": ConsoleTicketView;
+  "GET /vms/{}/tpm": TpmView;
+  "POST /vms/{}/actions/reset-tpm": VmView;
   "GET /vms/{}/guest": GuestFacts;
   "POST /vms/{}/actions/shutdown": OperationView | PlanView;
   "POST /vms/{}/actions/start": OperationView | PlanView;
@@ -278,6 +280,7 @@ export interface Bodies {
   "PATCH /vms/{}": VmPatchInput;
   "POST /vms/{}/nics": NicSpecInput;
   "POST /vms/{}/actions/console": NewConsoleInput;
+  "POST /vms/{}/actions/reset-tpm": TpmResetOrderInput;
   "POST /vms/{}/actions/shutdown": ShutdownOrderInput;
   "POST /vms/{}/actions/migrate": MigrateOrderInput;
   "POST /vms/{}/actions/clone": CloneOrderInput;
@@ -1103,13 +1106,15 @@ export interface CloneJournal {
   temporary: string;
   files: DiskFiles[];
   stopped_at: number | null;
+  new_tpm: boolean;
 }
 
 /**
  * A new VM `name` with copies of all disks of a VM, taken at a single point in time. `snapshot`:
  * the disks as they were in this snapshot, by id or name. `destination`: a node's id or name; by
  * default the best node is chosen. `pool`: the storage pool for all disks; by default each uses
- * the pool of its source disk. With `start` false, the clone stays stopped.
+ * the pool of its source disk. With `start` false, the clone stays stopped. `new_tpm`: it gets
+ * an empty TPM instead of a copy.
  */
 export interface CloneOrderInput {
   name: string;
@@ -1117,6 +1122,7 @@ export interface CloneOrderInput {
   destination?: string | null;
   pool?: string | null;
   start?: boolean;
+  new_tpm?: boolean;
 }
 
 /**
@@ -4447,6 +4453,13 @@ export interface RestoredDisk {
   size_gib: number;
 }
 
+/** An earlier state, which a reset can bring back. */
+export interface RetainedTpmView {
+  id: string;
+  reason: string;
+  replaced_at: string;
+}
+
 export interface RevokeOrderInput {
   reason?: string;
 }
@@ -5287,6 +5300,21 @@ export type Topology = "node" | "unknown";
 
 /** The failure domain of an affinity rule. */
 export type TopologyInput = "node";
+
+/** `to`: the id of a retained state. Without it, the VM gets an empty TPM. */
+export interface TpmResetOrderInput {
+  to?: string | null;
+}
+
+/**
+ * `state` is `none` without a TPM, `new` before its first use, `saved`, or `missing` if a guest
+ * has used it and its node has not sent the state.
+ */
+export interface TpmView {
+  state: string;
+  saved_at: string | null;
+  retained: RetainedTpmView[];
+}
 
 /** Revokes the trust with exactly these `claims`, or all trusts in a provider. */
 export interface TrustEndInput {
