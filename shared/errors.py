@@ -68,6 +68,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── GuestSilent           409  no qemu-guest-agent answers
     │   ├── DiskMissing                a disk of a VM that has run: never recreated
     │   ├── SwitchUnavailable          a node cannot connect overlay NICs now: try again
+    │   ├── TpmStateMissing       409  no usable state of the VM's TPM exists
     │   └── DiskElsewhere         409  the guest's latest data is in a file that others made
     ├── Disconnected              503  the peer of a stream has gone
     ├── RecordUnreadable          500  stored or received bytes do not decode

@@ -21,7 +21,7 @@ from controlplane.commands.transaction import Author, Transaction
 from shared.derived.problems import problem
 from shared.derived.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
 from shared.derived.vm_properties import attempt_generation, is_deleted, reverts_disks
-from shared.errors import DiskElsewhere, StateConflict
+from shared.errors import DiskElsewhere, StateConflict, TpmStateMissing
 from shared.journals.backups import RestoreJournal
 from shared.journals.clones import CloneJournal
 from shared.journals.migration import Leftover
@@ -435,7 +435,8 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
 
 def waits_for_people(vm: Vm) -> bool:
     """Return whether the VM's start waits for a person's action on its node."""
-    return vm.status.fault is not None and vm.status.fault.code == DiskElsewhere.code
+    fault = vm.status.fault
+    return fault is not None and fault.code in (DiskElsewhere.code, TpmStateMissing.code)
 
 
 def _start_failures_max(vm: Vm) -> int:

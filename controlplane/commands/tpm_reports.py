@@ -39,8 +39,12 @@ def store_state(
     record = tpm_of(transaction, vm.id)
     current = record.current
     if report.superseded:
-        return is_known(record, report.digest)
-    if not report.digest or report.generation < current.generation:
+        return _is_known(record, report.digest)
+    if report.rejected == current.digest and current.fallback is not None:
+        earlier = replace(current, state=current.fallback, fallback=None)
+        transaction.put(replace(record, number=record.number + 1, current=earlier))
+        retain_firmware(transaction, vm, "rejected by swtpm", EncryptedFirmware(tpm=current.state))
+    if report.digest in ("", report.rejected) or report.generation < current.generation:
         return True
     if report.digest == current.digest:
         if report.generation > current.generation:
@@ -53,7 +57,7 @@ def store_state(
     return True
 
 
-def is_known(record: TpmState, digest: str) -> bool:
+def _is_known(record: TpmState, digest: str) -> bool:
     return digest in (record.current.digest, *(entry.digest for entry in record.retained))
 
 
@@ -72,7 +76,13 @@ def store_superseded(
 
 def _advance(transaction: Transaction, vm: Vm, state: EncryptedTpm, generation: int) -> None:
     record = tpm_of(transaction, vm.id)
-    current = TpmVersion(state=state, generation=generation, used=True, saved_at=transaction.now)
+    current = TpmVersion(
+        state=state,
+        generation=generation,
+        used=True,
+        saved_at=transaction.now,
+        fallback=record.current.state,
+    )
     previous = None if vm.disks_before is None else record.previous
     transaction.put(replace(record, number=record.number + 1, current=current, previous=previous))
 

@@ -149,6 +149,7 @@ class SagaDependencies(Struct, frozen=True):
     progress: Callable[[MigrationProgress], None] = _ignore
     addresses: Callable[[], dict[str, str]] = dict
     cpu_use: CpuUse = NoCpuUse()
+    encryptor: Encryptor | None = None
     current_queue: CurrentQueue = field(default_factory=CurrentQueue)
 
     @property
@@ -158,8 +159,6 @@ class SagaDependencies(Struct, frozen=True):
     @property
     def queue(self) -> MigrationQueue:
         return self.current_queue.of(self.state, self.limits)
-
-    encryptor: Encryptor | None = None
 
 
 class StepContext(Struct, frozen=True):

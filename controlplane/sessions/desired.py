@@ -117,7 +117,9 @@ def _owned(versioned: Versioned[Vm], node: Node, term: Term) -> Desired:
     vm = versioned.record
     if vm.adoption is not None and is_watched(vm):
         intent = _ADOPTION_INTENTS.get(vm.adoption.stage, Intent.UNKNOWN)
-        return _message(versioned, node, term, intent, vm.status.generation)
+        desired = _message(versioned, node, term, intent, vm.status.generation)
+        variables = vm.uefi_variables if intent is Intent.RELEASE else b""
+        return replace(desired, uefi_variables=variables)
     intent = Intent.REMOVE if vm.deleting else _INTENTS.get(vm.spec.power, Intent.UNKNOWN)
     attempt = vm.status.attempt
     permitted = (

@@ -11,7 +11,7 @@ from controlplane.commands.tpm_reports import TpmUpload
 from controlplane.encryption import Encryptor, decrypt_tpm, encrypt_firmware, encrypt_tpm
 from controlplane.state import ClusterState
 from shared.errors import NovacronError
-from shared.messages.protocol import Desired, VmReport
+from shared.messages.protocol import Desired, Intent, VmReport
 from shared.parts.tpm import DesiredTpm, FirmwareState, TpmReport
 from shared.records.tpm import TpmState
 
@@ -27,7 +27,8 @@ def with_tpm(desired: Desired, state: ClusterState, encryptor: Encryptor | None)
         return desired
     record, content = tpm_of(state, desired.vm_id), b""
     current = record.current
-    if desired.permitted and desired.spec.hardware.tpm and current.state is not None:
+    is_needed = desired.permitted or desired.intent is Intent.RELEASE
+    if is_needed and desired.spec.hardware.tpm and current.state is not None:
         try:
             content = decrypt_tpm(encryptor, current.state)
         except NovacronError as error:

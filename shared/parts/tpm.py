@@ -48,7 +48,7 @@ class EncryptedFirmware(Struct, frozen=True, kw_only=True, gc=False):
 class DesiredTpm(Struct, frozen=True, kw_only=True, gc=False):
     """The recorded state. A node's file counts if a guest of ``generation`` or later wrote it.
 
-    ``state`` comes only with a start permit. Only ``is_new`` allows a start with an empty TPM.
+    ``state`` comes only with a start permit or a release. Only ``is_new`` allows an empty TPM.
     ``retained`` are the digests of the earlier states that the control plane keeps.
     """
 
@@ -70,6 +70,7 @@ class TpmReport(Struct, frozen=True, kw_only=True, gc=False):
     ``final``: the file was read, or found missing or damaged, after the guest had ended.
     ``superseded``: the VM has gone on without this state, which the leader never confirmed.
     ``fault`` says why the file cannot be saved. ``emulator_dead``: the guest runs without swtpm.
+    ``rejected`` is the digest of a state that swtpm could not load.
     """
 
     generation: int = 0
@@ -80,6 +81,7 @@ class TpmReport(Struct, frozen=True, kw_only=True, gc=False):
     superseded: bool = False
     fault: str = ""
     emulator_dead: bool = False
+    rejected: str = ""
 
     def __repr__(self) -> str:
         return f"TpmReport(number={self.number}, generation={self.generation}, …)"

@@ -26,12 +26,14 @@ class TpmVersion(Struct, frozen=True, kw_only=True, gc=False):
     """A state; a node's file is at least as new if a guest of ``generation`` or later wrote it.
 
     Without a ``state`` the TPM is new, unless a guest has ``used`` it: then its state is missing.
+    ``fallback`` is the guest's state before this one, in case swtpm cannot load this one.
     """
 
     state: EncryptedTpm | None = None
     generation: int = 0
     used: bool = False
     saved_at: datetime | None = None
+    fallback: EncryptedTpm | None = None
 
     @property
     def digest(self) -> str:

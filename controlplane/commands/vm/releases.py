@@ -22,12 +22,10 @@ from controlplane.commands.operations import (
 )
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.standby_series import delete_standby_of, retire
-from controlplane.commands.tpm import tpm_of
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import (
     AS_RECORDED,
-    TPM_SAVED,
     backup_tie,
     condition,
     disks_change,
@@ -35,7 +33,7 @@ from shared.derived.vm_properties import (
     unknown_node,
 )
 from shared.errors import StateConflict
-from shared.model import AttemptState, Node, NodeState, Power, Vm, VmPhase
+from shared.model import Node, NodeState, Power, Vm, VmPhase
 from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.attachments import bare_address
 from shared.records.images import Image
@@ -147,11 +145,6 @@ def _blockers_of_created(transaction: Transaction, vm: Vm) -> Iterator[str]:
             f"{where}, so no node has a domain for it: start it first (novacron vm start "
             f"{vm.name}), or delete it"
         )
-    elif vm.spec.hardware.tpm and not _node_has_tpm(transaction, vm):
-        yield (
-            "its node may lack its current TPM state, which it gets with a start: start it again "
-            f"first (novacron vm start {vm.name})"
-        )
     if node is not None and node.state is not NodeState.READY:
         yield f"its node {node.name} is not connected: wait until it is"
     elif node is not None and (node.inventory is None or not node.inventory.releases):
@@ -240,12 +233,3 @@ def _listed(names: Iterable[str]) -> str:
 def _image_name(records: Records, image_id: str) -> str:
     image = records.find(Image, image_id)
     return image_id if image is None else image.name
-
-
-def _node_has_tpm(transaction: Transaction, vm: Vm) -> bool:
-    """Return whether libvirt has a VM's TPM state; a release deletes the only other copy."""
-    attempt, current = vm.status.attempt, tpm_of(transaction, vm.id).current
-    if attempt is None or condition(vm, TPM_SAVED) is not None:
-        return False
-    has_run = attempt.ran or attempt.state is AttemptState.RUNNING
-    return has_run and current.generation <= attempt.generation

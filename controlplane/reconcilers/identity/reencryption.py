@@ -116,15 +116,18 @@ def _reencrypt_user(encryptor: Encryptor, user: User) -> User:
 
 
 def _keys_of_tpm(record: TpmState) -> list[str]:
-    versions = (record.current, record.previous)
-    return [version.state.key_id for version in versions if version and version.state]
+    versions = filter(None, (record.current, record.previous))
+    states = (state for version in versions for state in (version.state, version.fallback))
+    return [state.key_id for state in states if state is not None]
 
 
 def _reencrypt_tpm(encryptor: Encryptor, record: TpmState) -> TpmState:
     def reencrypt(version: TpmVersion) -> TpmVersion:
-        if version.state is None:
-            return version
-        return replace(version, state=encrypt_tpm(encryptor, decrypt_tpm(encryptor, version.state)))
+        state, fallback = (
+            None if old is None else encrypt_tpm(encryptor, decrypt_tpm(encryptor, old))
+            for old in (version.state, version.fallback)
+        )
+        return replace(version, state=state, fallback=fallback)
 
     previous = None if record.previous is None else reencrypt(record.previous)
     return replace(record, current=reencrypt(record.current), previous=previous)

@@ -47,6 +47,8 @@ RULES: dict[str, Needs] = {
     "GET /vms/{vm}/placement": READ,
     "GET /vms/{vm}/metrics": READ,
     "GET /vms/{vm}/console-log": READ,
+    "GET /vms/{vm}/tpm": READ,
+    "POST /vms/{vm}/actions/reset-tpm": CHANGE,
     "GET /vms/{vm}/guest": READ,
     "GET /vms/{vm}/screenshot": CHANGE,
     "POST /vms/{vm}/actions/console": CHANGE,

@@ -35,6 +35,7 @@ from shared.records.recommendations import Dismissals
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from shared.records.standbys import Standby, StandbySeries
 from shared.records.templates import Template
+from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.volumes import Volume
 from shared.records.webhooks import Backlog, DeadLetters, Positions, Webhook
 
@@ -80,7 +81,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     accounts = [Tenant, User, ServiceAccount, Session, LoginLink, Preferences, SigningKey, Share]
     known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
     known += [EventSink, Dismissals, PublicCertificate, Webhook]
-    known += [IdentityProvider, Guesses, LogOut]
+    known += [IdentityProvider, Guesses, LogOut, TpmState, SavedFirmware]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
