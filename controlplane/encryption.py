@@ -69,11 +69,11 @@ def encrypt_tpm(encryptor: Encryptor | None, state: bytes) -> EncryptedTpm:
     """Encrypt a TPM's state. It is bound to no record, so that commands can copy it."""
     digest = tpm_digest(state)
     encrypted = available(encryptor, "TPM states").encrypt(state, f"tpm/{digest}")
-    return EncryptedTpm(digest=digest, key_id=encrypted.key_id, data=encrypted.data)
+    return EncryptedTpm(digest=digest, key_id=encrypted.key_id, secret=encrypted.data)
 
 
 def decrypt_tpm(encryptor: Encryptor | None, state: EncryptedTpm) -> bytes:
-    encrypted = Ciphertext(state.key_id, state.data)
+    encrypted = Ciphertext(state.key_id, state.secret)
     return available(encryptor, "TPM states").decrypt(encrypted, f"tpm/{state.digest}")
 
 

@@ -29,7 +29,7 @@ def tpm_bytes(transaction: Transaction, vm: Vm, upload: TpmUpload) -> int:
     """Return about how many bytes of states a report can add to a commit."""
     recorded = tpm_of(transaction, vm.id).current.state if vm.spec.hardware.tpm else None
     states = filter(None, (recorded, upload.state, upload.snapshot.tpm))
-    return sum(len(state.data) for state in states) + len(upload.snapshot.uefi_variables)
+    return sum(len(state.secret) for state in states) + len(upload.snapshot.uefi_variables)
 
 
 def store_state(

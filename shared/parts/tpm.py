@@ -35,7 +35,7 @@ class EncryptedTpm(Struct, frozen=True, kw_only=True, gc=False):
 
     digest: str
     key_id: str
-    data: bytes
+    secret: bytes
 
 
 class EncryptedFirmware(Struct, frozen=True, kw_only=True, gc=False):

@@ -63,6 +63,7 @@ from shared.records.recommendations import Dismissal, Dismissals
 from shared.records.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
 from tests.worlds.samples.imports import IMPORTS
 from tests.worlds.samples.standbys import SALVAGE, STANDBYS
+from tests.worlds.samples.tpm import TPM_RECORDS
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
@@ -426,6 +427,7 @@ LIBRARY: tuple[Struct, ...] = (
         fingerprint="SHA256:abc",
         created_at=AT,
     ),
+    *TPM_RECORDS,
     cloud_init.SealedSeed(
         id="seed-1", tenant="acme", key_id="key-1", sealed=b"sealed", created_at=AT
     ),

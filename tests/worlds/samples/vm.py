@@ -30,6 +30,7 @@ from tests.worlds.samples.library import (
 )
 from tests.worlds.samples.spec import SPEC
 from tests.worlds.samples.standbys import STATUS_FIELDS
+from tests.worlds.samples.tpm import DESIRED_TPM, FIRMWARE, TPM_REPORT
 
 TERM = model.Term(2, 918842)
 PORT = attachments.Port(
@@ -134,8 +135,10 @@ VM = model.Vm(
             alone=True,
             ran=True,
             uefi_saved=True,
+            tpm_saved=True,
             ended_at=AT,
         ),
+        had_tpm=True,
         earlier_sizes=(EarlierSize(generation=6, size=NEXT_SIZE, has_room=True),),
         rests_on="node-k3f9q2000000000000000000bb",
         failed_on=(
@@ -223,6 +226,8 @@ REPORT = protocol.VmReport(
     missed_moves=(DISK_MOVE,),
     rebooted=True,
     departed=True,
+    tpm=TPM_REPORT,
+    snapshot_firmware=FIRMWARE,
 )
 
 DESIRED = protocol.Desired(
@@ -284,5 +289,6 @@ DESIRED = protocol.Desired(
     uefi_variables=b"entries",
     ends_at_reboot=True,
     may_merge=True,
+    tpm=DESIRED_TPM,
     uefi_restored=True,
 )
