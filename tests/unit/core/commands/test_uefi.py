@@ -78,6 +78,7 @@ def test_a_batch_of_the_largest_variables_is_sent_and_committed_in_parts() -> No
         VmReport(
             vm_id=world.running(f"pc-{number}"),
             generation=1,
+            permit_used=True,
             power=ObservedPower.RUNNING,
             uefi_variables=bytes(PACKED_BYTES_MAX),
         )
