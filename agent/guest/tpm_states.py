@@ -84,6 +84,8 @@ class TpmStates:
         record = recorded_tpm(desired)
         tracked = self._tracked.setdefault(desired.vm_id, _Tracked())
         ended = domain is None or domain.power not in _NOT_ENDED
+        if domain is not None and domain.power is ObservedPower.RUNNING:
+            await self._fence.record_tpm(desired.vm_id, rejected="")
         read_for = (ended, desired.generation, record.generation)
         if tracked.read_for != read_for:
             tracked.read_for = read_for
@@ -102,8 +104,9 @@ class TpmStates:
             )
         last = tracked.last
         if last.digest and last.digest == record.digest:
+            generation = max(last.generation, self._fence.facts(desired.vm_id).tpm.generation)
             await self._fence.record_tpm(
-                desired.vm_id, generation=last.generation, confirmed=last.digest
+                desired.vm_id, generation=generation, confirmed=last.digest
             )
 
     async def read_for_snapshot(self, desired: Desired) -> None:
@@ -135,6 +138,8 @@ class TpmStates:
             tracked.last,
             number=recorded_tpm(desired).number,
             state=self._unconfirmed(desired),
+            digest=tpm_digest(self._last_good(desired)),
+            rejected=self._fence.facts(vm_id).tpm.rejected,
             final=tracked.last.final and report.power not in _NOT_ENDED,
             emulator_dead=tracked.dead_polls == DEAD_POLLS and report.power in RUNNING_POWERS,
         )
@@ -197,9 +202,15 @@ class TpmStates:
         return True
 
     async def check_move(self, desired: Desired) -> tuple[FieldError, ...]:
-        if has_tpm(desired) and await self._hypervisor.tpm.is_dead(desired.domain_uuid):
+        """Return what prevents a live migration: swtpm sends the state from its file."""
+        if not has_tpm(desired):
+            return ()
+        if await self._hypervisor.tpm.is_dead(desired.domain_uuid):
             message = "its TPM emulator (swtpm) has died: stop the VM and start it again"
             return (FieldError("", "tpm_emulator_dead", message),)
+        if not is_valid_state(await self._hypervisor.tpm.read(desired.domain_uuid) or b""):
+            message = "its TPM state file is missing or damaged: stop the VM and start it again"
+            return (FieldError("", "tpm_not_saved", message),)
         return ()
 
     async def _is_expendable(self, desired: Desired) -> bool:

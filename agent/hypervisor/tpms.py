@@ -10,13 +10,13 @@ from typing import Protocol
 
 from shared.errors import HypervisorError
 
-# The command of QEMU at which swtpm loads its state.
-INIT_COMMAND = "CMD_INIT"
+# In QEMU's message if libtpms fails with a state. A locked or unreadable file has another code.
+STATE_REJECTED = "CMD_INIT: 0x101"
 
 
 def is_state_rejected(error: HypervisorError) -> bool:
     """Return whether a start has failed because swtpm cannot load its state."""
-    return INIT_COMMAND in str(error)
+    return STATE_REJECTED in str(error)
 
 
 class GuestTpms(Protocol):

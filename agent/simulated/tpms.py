@@ -6,7 +6,7 @@ import zlib
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 
-from agent.hypervisor.tpms import INIT_COMMAND
+from agent.hypervisor.tpms import STATE_REJECTED
 from agent.simulated.guest import SimulatedDomain
 from shared.errors import HypervisorError
 from shared.firmware.tpm_state import BLOCK_OFFSET, HEADER, MAGIC
@@ -45,7 +45,7 @@ class NodeTpms:
         content = self.files.get(uuid, make_state())
         secret, boots = secret_of(content), _boots_of(content)
         if content != make_state(secret, boots):
-            raise HypervisorError(f"tpm-emulator: TPM result for {INIT_COMMAND}: 0x101")
+            raise HypervisorError(f"tpm-emulator: TPM result for {STATE_REJECTED}")
         self._write(uuid, make_state(secret, boots + 1))
 
     def store_secret(self, name: str, secret: bytes) -> None:

@@ -1,0 +1,83 @@
+"""Tests the port for TPM state files against swtpm and its simulation."""
+
+from __future__ import annotations
+
+import fcntl
+import subprocess
+
+import pytest
+from msgspec.structs import replace
+
+from agent.hypervisor.port import DomainDefinition
+from agent.hypervisor.tpms import is_state_rejected
+from shared.errors import HypervisorError
+from shared.firmware.tpm_state import is_valid_state
+from shared.runtime.ids import domain_uuid
+from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld, World
+from tests.worlds.contract.hypervisor import NAME, definition, libvirtd, run_guest, until, world
+
+__all__ = ["libvirtd", "world"]
+
+UUID = domain_uuid(NAME)
+
+
+def with_tpm(generation: int) -> DomainDefinition:
+    plain = definition(generation)
+    return replace(plain, spec=replace(plain.spec, hardware=replace(plain.spec.hardware, tpm=True)))
+
+
+def kill_swtpm(world: World) -> None:
+    if isinstance(world, SimulatedWorld):
+        world.state.tpms.kill(NAME)
+        return
+    assert isinstance(world, LibvirtWorld)
+    (pid_file,) = (world.process.root / "run/libvirt/qemu/swtpm").glob("*.pid")
+    subprocess.run([*world.process.inside, "kill", "-9", pid_file.read_text().strip()], check=True)
+
+
+@pytest.mark.both_debians
+async def test_a_state_outlasts_its_domain_until_it_is_deleted(world: World) -> None:
+    driver, tpm = world.driver, world.driver.tpm
+    await tpm.delete(UUID)
+    assert await tpm.read(UUID) is None
+    await run_guest(driver, with_tpm(1))
+    for change in (tpm.put(UUID, b"other"), tpm.delete(UUID)):
+        with pytest.raises(HypervisorError, match="running guest"):
+            await change
+    assert not await tpm.is_dead(UUID)
+    kill_swtpm(world)
+    await until(lambda: tpm.is_dead(UUID), "a dead swtpm")
+    await driver.stop(NAME, 1)
+    assert not await tpm.is_dead(UUID)
+    state = await tpm.read(UUID)
+    assert state is not None
+    assert is_valid_state(state)
+
+    await driver.define(with_tpm(2))
+    if isinstance(world, LibvirtWorld):  # as other tools define a TPM
+        xml = world.process.root / "edited.xml"
+        xml.write_text(world.process.virsh("dumpxml", NAME).replace(" persistent_state='yes'", ""))
+        world.process.virsh("define", str(xml))
+    await driver.undefine(NAME, 2)
+    assert await tpm.read(UUID) == state
+
+    await tpm.delete(UUID)
+    assert await tpm.read(UUID, cached=True) is None
+    if isinstance(world, LibvirtWorld):
+        assert not (world.process.root / "var/lib/libvirt/swtpm" / UUID).exists()
+        assert UUID not in world.process.virsh("pool-list", "--all")
+
+    looks_valid = state[:22] + bytes(len(state) - 26) + state[-4:]
+    await tpm.put(UUID, looks_valid)
+    with pytest.raises(HypervisorError) as refusal:
+        await run_guest(driver, with_tpm(3))
+    assert is_state_rejected(refusal.value)
+    assert await tpm.read(UUID) == looks_valid
+    await tpm.put(UUID, state)
+    if isinstance(world, LibvirtWorld):  # another swtpm still has the state: it is not damaged
+        with (world.process.root / "var/lib/libvirt/swtpm" / UUID / "tpm2/.lock").open("w") as lock:
+            fcntl.lockf(lock, fcntl.LOCK_EX)
+            with pytest.raises(HypervisorError) as refusal:
+                await run_guest(driver, with_tpm(4))
+        assert not is_state_rejected(refusal.value)
+    await run_guest(driver, with_tpm(4))
