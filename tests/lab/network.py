@@ -7,6 +7,8 @@ translated: traffic stays in the lab. Nodes with OVN have a third cable, to a br
 from __future__ import annotations
 
 import json
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from tests.lab.commands import attempt, run
@@ -117,6 +119,18 @@ def set_cable(name: str, *, up: bool) -> None:
     for port in _ports(name):
         run("ip", "link", "set", port, "up" if up else "down")
     attempt("ip", "link", "set", _tunnel_port(name), "up" if up else "down")
+
+
+@contextmanager
+def throttled(name: str, *, mbit_per_s: int) -> Iterator[None]:
+    """Limit the rate at which a node receives, for the length of the block."""
+    where = ("dev", _ports(name)[0], "root")
+    limits = ("rate", f"{mbit_per_s}mbit", "burst", "128k", "latency", "50ms")
+    run("tc", "qdisc", "add", *where, "tbf", *limits)
+    try:
+        yield
+    finally:
+        run("tc", "qdisc", "del", *where)
 
 
 def drop_between(anchor_pid: int, address: str) -> None:

@@ -62,7 +62,7 @@ printf '#!/bin/sh\\nexit 101\\n' >root/usr/sbin/policy-rc.d
 chmod 755 root/usr/sbin/policy-rc.d
 inside apt-get update
 # With the recommended packages, as users get them, except for sound and video.
-inside apt-get install --yes --install-recommends {dependencies} swtpm swtpm-tools \\
+inside apt-get install --yes --install-recommends {dependencies} \\
     qemu-system-gui- gstreamer1.0-libav- gstreamer1.0-plugins-good-
 inside apt-get clean
 inside apt-get install --yes --download-only --install-recommends {roles}

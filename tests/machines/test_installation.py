@@ -10,6 +10,7 @@ import msgspec
 import pytest
 
 from controlplane.cli.answers.vm import VmView
+from tests.lab.guests.tpm_guest import read_secret, state_file, store_secret
 from tests.machines.cluster import COMMAND_LIMIT_S, Cluster
 from tests.machines.debian_root import ensure_debian
 from tests.machines.emulator import M1, M2, SINGLE, TIMEOUT_FACTOR, Machine, wait_for
@@ -83,3 +84,35 @@ def test_one_machine_gets_its_vms_back_after_a_reboot(single: Machine, slot: Slo
 
     generation = guest.vm.status.generation + 1
     assert wait_for(lambda: running_guest(generation), "the VM").checksums() == checksums
+
+
+def test_one_machine_keeps_the_secret_in_a_tpm(single: Machine) -> None:
+    def novacron(command: str) -> str:
+        return single.run(f"{NOVACRON} {command}")
+
+    def booted(name: str) -> Guest:
+        vm = msgspec.json.decode(novacron(f"vm show {name} -o json"), type=VmView)
+        return Guest(single, vm).wait_for_agent()
+
+    novacron("up --install")
+    novacron(f"vm create pc --tpm {tiny_guest()} --disk root=1")
+    guest = booted("pc")
+    assert "(enforce)" in single.run("cat /proc/$(pidof swtpm)/attr/current")
+    secret = store_secret(guest)
+
+    novacron("vm stop pc")
+    novacron("vm start pc")
+    assert read_secret(guest.wait_for_agent()) == secret
+
+    novacron("vm stop pc")
+    single.run(f"test -s {state_file(guest.vm.id)} && truncate -s 0 {state_file(guest.vm.id)}")
+    novacron("vm start pc")
+    assert read_secret(guest.wait_for_agent()) == secret
+
+    secret = store_secret(guest)
+    novacron("backup run pc")
+    (backup,) = novacron("backup ls --vm pc -o name").split()
+    novacron("vm rm pc --yes")
+    single.run(f"test ! -e {state_file(guest.vm.id)}")
+    novacron(f"backup restore {backup} --name restored")
+    assert read_secret(booted("restored")) == secret

@@ -9,6 +9,7 @@ import secrets
 from pathlib import Path
 from typing import Protocol
 
+from shared.runtime.ids import domain_uuid
 from tests.lab.layout import LabError
 
 SECRET_BYTES = 24
@@ -27,7 +28,7 @@ class Shell(Protocol):
 
 def state_file(vm_id: str) -> Path:
     """Return where libvirt has a VM's TPM state on a node."""
-    return Path("/var/lib/libvirt/swtpm", vm_id, "tpm2/tpm2-00.permall")
+    return Path("/var/lib/libvirt/swtpm", domain_uuid(vm_id), "tpm2/tpm2-00.permall")
 
 
 def store_secret(guest: Shell) -> str:
