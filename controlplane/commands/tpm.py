@@ -6,15 +6,16 @@ import hashlib
 
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import without_condition
 from controlplane.state import ClusterState
 from shared.derived.unpinned_vms import tie_by_tpm
 from shared.derived.vm_properties import TPM_RUNNING, TPM_SAVED, UEFI_SAVED, condition, disks_change
-from shared.errors import StateConflict
+from shared.errors import StateConflict, TpmStateMissing
 from shared.model import Node, Vm
-from shared.parts.tpm import EncryptedFirmware
+from shared.parts.tpm import EncryptedFirmware, FirmwareState
 from shared.records.tpm import RetainedTpm, SavedFirmware, TpmState, TpmVersion
+from shared.records.volumes import Volume
 
 SAVED_PREFIX = "tpm-"
 SAVED_DIGITS = 20
@@ -33,6 +34,23 @@ def tpm_of(records: Transaction | ClusterState, vm_id: str) -> TpmState:
         return record
     vm = records.find(Vm, vm_id)
     return TpmState(id=vm_id, current=TpmVersion(used=vm is not None and vm.status.had_tpm))
+
+
+def earlier_states(records: Transaction | ClusterState, vm: Vm) -> tuple[RetainedTpm, ...]:
+    """Return what ``vm reset-tpm --to`` accepts: retained states, and those of salvaged disks."""
+    states = {entry.id: entry for entry in tpm_of(records, vm.id).retained}
+    for volume in (records.find(Volume, disk.volume) for disk in vm.spec.disks if disk.volume):
+        if volume is None or volume.salvage is None:
+            continue
+        saved = records.find(SavedFirmware, volume.salvage.firmware)
+        if saved is not None and saved.firmware.tpm is not None:
+            states[saved.id] = RetainedTpm(
+                id=saved.id,
+                digest=saved.firmware.tpm.digest,
+                reason=f"volume {volume.name}",
+                replaced_at=volume.created_at,
+            )
+    return tuple(states.values())
 
 
 def current_firmware(records: Transaction | ClusterState, vm: Vm) -> EncryptedFirmware:
@@ -74,6 +92,15 @@ def save_for_snapshot(transaction: Transaction, vm: Vm, read: EncryptedFirmware)
         uefi_variables=read.uefi_variables or recorded,
     )
     return save_firmware(transaction, vm.id, firmware)
+
+
+def require_tpm_state(state: ClusterState, vm: Vm, read: FirmwareState) -> None:
+    """Raise TpmStateMissing if neither a node's read nor the record has a used TPM's state."""
+    if vm.spec.hardware.tpm and not read.tpm and tpm_of(state, vm.id).current.is_missing:
+        raise TpmStateMissing(
+            f"the TPM state of {vm.name!r} is missing, so a copy of its disks would lack their "
+            f"keys: restore a backup, or accept an empty TPM (novacron vm reset-tpm {vm.name})"
+        )
 
 
 def retain_firmware(

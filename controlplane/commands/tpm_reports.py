@@ -5,15 +5,16 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.tpm import retain_firmware, save_for_snapshot, tpm_of
 from controlplane.commands.transaction import Transaction
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import TPM_RUNNING, TPM_SAVED, condition
 from shared.messages.protocol import VmReport
 from shared.model import Condition, Vm
 from shared.parts.tpm import EncryptedFirmware, EncryptedTpm, TpmReport
 from shared.records.tpm import TpmState, TpmVersion
+from shared.records.volumes import Volume
 
 _DEAD = "its TPM emulator (swtpm) has exited, so the guest cannot use its TPM"
 
@@ -71,7 +72,12 @@ def store_superseded(
     if record.current.is_missing and report.generation >= record.current.generation:
         _advance(transaction, vm, state, report.generation)
     reason = f"found on {transaction.node(node_id).name}"
-    retain_firmware(transaction, vm, reason, EncryptedFirmware(tpm=state))
+    saved_id = retain_firmware(transaction, vm, reason, EncryptedFirmware(tpm=state))
+    # The disks that the VM has left on that node belong to this state, and keep it.
+    for entry in vm.status.salvaged:
+        volume = transaction.find(Volume, entry.volume)
+        if entry.node == node_id and volume is not None and volume.salvage is not None:
+            transaction.put(replace(volume, salvage=replace(volume.salvage, firmware=saved_id)))
 
 
 def _advance(transaction: Transaction, vm: Vm, state: EncryptedTpm, generation: int) -> None:

@@ -9,9 +9,9 @@ import zlib
 
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from shared.derived.unpinned_vms import tie_by_uefi
 from shared.derived.vm_properties import UEFI_SAVED, attempt_generation, condition, may_have_run
 from shared.errors import StateConflict

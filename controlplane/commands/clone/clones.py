@@ -21,6 +21,7 @@ from controlplane.commands.clone.temporary_snapshots import (
     with_temporary_snapshot,
     without_blank_overlays,
 )
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.tpm import replace_tpm, tpm_of
@@ -28,7 +29,6 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
 from controlplane.commands.vm.backup_claims import reason_to_wait
-from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.disks import changeable
 from controlplane.commands.vm.snapshots import firmware_of, snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm

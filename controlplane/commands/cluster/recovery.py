@@ -10,11 +10,11 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED, is_recovering, must_tell
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.found_disks import follow_guest
 from controlplane.commands.vm.locate_vm import (
     Located,

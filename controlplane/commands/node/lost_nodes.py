@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.node.admission import revoke_certificates
 from controlplane.commands.operations import put_vm, vm_removed
 from controlplane.commands.resources.shares import forget_share
@@ -18,7 +19,6 @@ from controlplane.commands.resources.volumes import leave_node, volumes_on
 from controlplane.commands.standby_series import delete_standby_of
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.lost_deletions import (
     delete_without_nodes,
     on_another_node,

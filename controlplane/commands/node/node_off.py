@@ -12,11 +12,11 @@ from collections.abc import Callable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import check_recovered, must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
-from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.migrations import with_log_on
 from shared.derived.unpinned_vms import abandoned_disks
 from shared.derived.vm_properties import PLACED, attempt_generation, may_run_elsewhere

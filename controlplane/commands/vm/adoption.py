@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import (
     ADOPT,
     MANAGE,
@@ -23,7 +24,6 @@ from controlplane.commands.operations import (
 )
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
-from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.releases import released
 from controlplane.commands.vm.vm_allocation import nat_of
 from shared.derived.problems import problem

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.operations import (
     put_vm,
     waits_for_people,
@@ -21,7 +22,6 @@ from controlplane.commands.operations import (
 from controlplane.commands.restored import RECOVERED, check_recovered
 from controlplane.commands.stop_proof import starts_alone
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.cpu import model_to_start, settle_model
 from controlplane.commands.vm.next_size import (
     sized_for_start,

@@ -7,9 +7,9 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from shared.derived.vm_properties import condition
 from shared.errors import StateConflict
 from shared.journals.rebalancing import TOO_BUSY, TOO_BUSY_COOLDOWN

@@ -10,11 +10,11 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import is_of_before_restore, must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.migrations import with_log_on
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import (

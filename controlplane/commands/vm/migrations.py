@@ -12,12 +12,12 @@ from collections.abc import Callable, Collection, Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.operations import put_vm, vm_gone_from_node
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.commands.vm.balanced_guests import after_failed_move
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from shared.derived.standby_rules import same_node_notes
 from shared.derived.vm_properties import (
     LOCATED,

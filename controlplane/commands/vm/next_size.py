@@ -14,8 +14,8 @@ from datetime import timedelta
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import without_condition
 from shared.derived.vm_properties import PLACED, attempt_generation, fallback_size
 from shared.errors import DiskLocked, StateConflict, SwitchUnavailable
 from shared.messages.protocol import VmReport

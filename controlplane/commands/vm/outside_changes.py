@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.disks import DetachVolume
 from controlplane.commands.vm.found_disks import follow_guest
 from controlplane.commands.vm.moved_disks import with_missed_moves

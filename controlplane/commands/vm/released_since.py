@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from controlplane.commands.vm.locate_vm import ReleasedDomain
 from shared.derived.adoption_ties import Tie, TieCode
 from shared.derived.states import RUNNING_POWERS

@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import (
     ignored_shutdown,
     note_retained_files,
@@ -27,7 +28,6 @@ from controlplane.commands.uefi import with_uefi_status
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.commands.vm.adoption import observe_adopted
 from controlplane.commands.vm.attempts import advance_attempt, end_lost_attempt, is_lost
-from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.crash_backoff import after_crash
 from controlplane.commands.vm.disks import files_merged, with_disk_report
 from controlplane.commands.vm.displaced import observe_displacement

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import check_recovered
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.migration_queue import check_queue_position
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.unpinned_vms import NodeCheck, left_node, note_rebound

@@ -12,10 +12,10 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import check_recovered
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.migrations import RecordCleanup, with_log_on
 from shared.derived.unpinned_vms import abandoned_disks, is_proven_stopped, is_stopped, tie_to_node
 from shared.derived.vm_properties import PLACED, attempt_generation, may_run_elsewhere

@@ -11,6 +11,7 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.generation_ids import first_generation_id
 from controlplane.commands.operations import (
     CREATE,
@@ -31,7 +32,6 @@ from controlplane.commands.upgrade import (
     require_level,
 )
 from controlplane.commands.vm.backup_claims import deletable
-from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.lost_deletions import delete_without_nodes, waits_for_off_nodes
 from controlplane.commands.vm.vm_allocation import parts_of
 from shared.derived.standby_rules import usable_copies

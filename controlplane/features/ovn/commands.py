@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import with_condition, without_condition
 from shared.derived.vm_properties import CONNECTED, condition
 from shared.model import Attempt, Condition, Node, Vm
 from shared.parts.ovn import OvnService, OvnState

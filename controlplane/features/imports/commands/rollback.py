@@ -13,12 +13,12 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.object_names import Records
 from controlplane.commands.operations import end_operation, put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.stop_proof import LATE_START_MAX
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.features.imports.commands.copies import note_failure
 from controlplane.features.imports.commands.starts import manual_start_advice

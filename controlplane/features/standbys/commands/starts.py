@@ -16,21 +16,23 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.generation_ids import with_new_generation_id
 from controlplane.commands.node.node_off import bound_elsewhere, check_rebind
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.standby_series import delete_series, put_series, retire
+from controlplane.commands.tpm import replace_firmware, saved_firmware, tpm_of
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import without_backup_claim
-from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.snapshots import with_new_overlays
 from controlplane.features.standbys.commands.salvage import salvage_disks
 from shared.derived.standby_rules import (
     REWOUND,
     StandbyCopyRef,
     copies_elsewhere,
+    lacks_nothing,
     missing_disks,
     missing_time,
     standby_of,
@@ -48,6 +50,7 @@ from shared.errors import NotFound, StateConflict
 from shared.journals.standby_starts import StandbyJournal, StandbyStart
 from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.tpm import EncryptedFirmware
 from shared.records.standbys import Standby, StandbyCopy, StandbySeries
 from shared.records.volumes import Volume
 from shared.text.standby_text import missing_words
@@ -195,6 +198,7 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
         salvaged = salvage_disks(transaction, vm, disks, by)
         started = _with_disks(transaction, vm, disks, confirmed)
         started = with_new_generation_id(transaction, started)
+        started = replace_firmware(transaction, started, _firmware_of(transaction, vm, copy))
         status = replace(
             without_condition(bound_elsewhere(transaction, vm, lost, new_node, ()), AS_RECORDED),
             kept_gib={},
@@ -239,6 +243,20 @@ def _check_start(transaction: Transaction, vm: Vm, journal: StandbyJournal) -> S
     if why:
         raise StateConflict(f"{vm.name!r} cannot start from its standby: {why}")
     return copy
+
+
+def _firmware_of(transaction: Transaction, vm: Vm, copy: StandbyCopy) -> EncryptedFirmware:
+    """Return a copy's state, except what a user has replaced since for exactly these disks."""
+    if not copy.firmware:
+        return EncryptedFirmware()
+    saved = saved_firmware(transaction, copy.firmware)
+    if not lacks_nothing(copy, vm):
+        return saved
+    is_replaced = tpm_of(transaction, vm.id).current.generation > copy.generation
+    return EncryptedFirmware(
+        tpm=None if is_replaced else saved.tpm,
+        uefi_variables=b"" if vm.uefi_restored else saved.uefi_variables,
+    )
 
 
 def _disks_from(vm: Vm, copy: StandbyCopy) -> tuple[DiskSpec, ...]:

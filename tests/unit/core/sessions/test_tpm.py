@@ -40,7 +40,7 @@ class TpmCluster(Cell):
     keys: KeyRing | None = KeyRing([OLD_KEY])
 
     def report(self, node_id: str = "", **fields: Any) -> None:
-        power = self.vm(self.vm_id).status.power_seen
+        power = ObservedPower.ABSENT if node_id else self.vm(self.vm_id).status.power_seen
         plain = VmReport(vm_id=self.vm_id, generation=1, power=power, permit_used=True, **fields)
         report, upload = split_upload(plain, self.keys)
         command = ObserveVm(
