@@ -10,7 +10,6 @@ import base64
 import hashlib
 import struct
 from functools import cache, lru_cache
-from uuid import UUID
 
 from shared.firmware.boot_entries import KNOWN_LOADERS
 from shared.firmware.variable_store import (
@@ -20,6 +19,7 @@ from shared.firmware.variable_store import (
     InvalidStore,
     UefiVariable,
     VariableKey,
+    guid,
     is_formatted,
     pack_store,
     read_variables,
@@ -42,9 +42,9 @@ _CERTIFICATES = {
         *("ms-uefi-2011", "ms-uefi-2023", "ms-uefi-rom-2023"),
     ),
 }
-_MICROSOFT = UUID("77fa9abd-0359-4d32-bd60-28f4e78f784b").bytes_le
-_X509 = UUID("a5c059a1-94e4-4aa7-87b5-ab155c2bf072").bytes_le
-_SHA256 = UUID("c1c41626-504c-4092-aca9-41f936934328").bytes_le
+_MICROSOFT = guid("77fa9abd-0359-4d32-bd60-28f4e78f784b")
+_X509 = guid("a5c059a1-94e4-4aa7-87b5-ab155c2bf072")
+_SHA256 = guid("c1c41626-504c-4092-aca9-41f936934328")
 # Attributes: non-volatile and visible at boot; also visible later, and changed only if signed.
 _FIRMWARE_ONLY, _SIGNED_WRITES = 0x03, 0x27
 # The firmware refuses a replacement that is older, and Microsoft dates its updates March 2010.

@@ -11,7 +11,6 @@ import struct
 import zlib
 from collections.abc import Iterable
 from typing import NamedTuple
-from uuid import UUID
 
 from shared.text.units import KIB, MIB
 
@@ -25,7 +24,6 @@ BYTES_MAX = 4 * MIB
 
 _USUAL_LOG_BYTES = 64 * KIB
 _STORE_START, _FIRST_VARIABLE = 72, 100
-_STORE_FORMAT = UUID("aaf32c78-947b-439a-a180-2e144ec37792").bytes_le
 # Marker, state, attributes, authentication, sizes of name and data, vendor.
 _HEADER = struct.Struct("<2sBxI28sII16s")
 _MARKER = b"\xaa\x55"
@@ -48,10 +46,17 @@ class UefiVariable(NamedTuple):
     authentication: bytes = bytes(28)
 
 
+def guid(text: str) -> bytes:
+    """Return a GUID as UEFI stores it, with its first three groups in little-endian order."""
+    groups = [bytes.fromhex(group) for group in text.split("-")]
+    return b"".join([group[::-1] for group in groups[:3]] + groups[3:])
+
+
 def variable_key(name: str, vendor: str) -> VariableKey:
-    return f"{name}\0".encode("utf-16le"), UUID(vendor).bytes_le
+    return f"{name}\0".encode("utf-16le"), guid(vendor)
 
 
+_STORE_FORMAT = guid("aaf32c78-947b-439a-a180-2e144ec37792")
 PLATFORM_KEY = variable_key("PK", "8be4df61-93ca-11d2-aa0d-00e098032b8c")
 SECURE_BOOT_ENABLE = variable_key("SecureBootEnable", "f0a30bc7-af08-4556-99c4-001009c93a44")
 
