@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from agent.simulated.tpms import make_state
 from controlplane.features.backups.simulated import SimulatedVault
 from controlplane.features.backups.simulated_sources import SimulatedSource
 from shared.messages.source_vms import FoundDisk, FoundNic, FoundVm, Loss, Obstacle
@@ -23,7 +24,8 @@ def add_source(vault: SimulatedVault) -> SimulatedSource:
         _vm(102, "Office PC", (32,)),
         firmware=Firmware.UEFI,
         windows=True,
-        losses=(Loss(what="its TPM", means="BitLocker asks for its recovery key"),),
+        losses=(Loss(what="its sound card", means="the guest runs without it"),),
+        tpm_state=make_state(b"disk key"),
     )
     restarted = Obstacle(
         code="managed_by_ha",

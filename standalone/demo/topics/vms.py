@@ -73,6 +73,8 @@ async def _create(vm: SampleVm, builder: Builder) -> None:
         "disks": [{"name": "root", "pool": vm.pool, "source": {"image": image}}],
         "nics": [{"network": network}],
     }
+    if vm.role == "erp":
+        spec |= {"boot": {"firmware": "uefi", "secure_boot": True}, "hardware": {"tpm": True}}
     if vm.group:
         spec["placement"] = {"anti_affinity": [{"group": vm.group}]}
     labels = {"env": vm.env, "role": vm.role}

@@ -272,5 +272,5 @@ def test_windows_is_installed_from_two_cds_onto_a_chosen_pool(
     spec = sent[0]["spec"]
     assert spec["disks"] == [{"name": "root", "size_gib": 20, "pool": "default"}]
     assert spec["cdroms"] == [{"image": "windows"}, {"image": "drivers"}]
-    assert (spec["hardware"], spec["boot"]) == ({"windows": True}, {"firmware": "uefi"})
+    assert (sent[0]["os"], spec["boot"]) == ("windows", {"firmware": "uefi"})
     assert _order(_body(command)) == _order(sent[0])

@@ -211,3 +211,25 @@ def test_second_disk_of_a_stopped_vm_is_removed(cell: ServedWorld, open_page: Op
 
     expect(page.get_by_role("row", name="scratch")).to_have_count(0)
     assert vm_named(cell, "spare-1").spec.disks == disks[:1]
+
+
+def test_tpm_is_added_reset_and_removed_after_a_warning(cell: ServedWorld, open_page: Open) -> None:
+    def set_tpm(*, wanted: bool) -> None:
+        page.get_by_role("button", name="Edit").click()
+        page.get_by_text("CPU and devices").click()
+        page.get_by_label("TPM 2.0").set_checked(wanted)
+        page.get_by_role("button", name="Save").click()
+
+    page = open_page(cell, "/vms/spare-1")
+    set_tpm(wanted=True)
+    page.get_by_role("button", name="Reset TPM").click()
+    page.get_by_label("I have the guest's recovery keys").check()
+    page.get_by_role("button", name="Reset", exact=True).click()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+
+    set_tpm(wanted=False)
+    expect(page.get_by_text("BitLocker will ask")).to_be_visible()
+    assert vm_named(cell, "spare-1").spec.hardware.tpm
+    page.get_by_role("button", name="Remove TPM").click()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    assert not vm_named(cell, "spare-1").spec.hardware.tpm

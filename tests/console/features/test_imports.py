@@ -101,7 +101,7 @@ def test_vms_are_listed_after_a_changed_host_key_is_confirmed(
     vms = page.get_by_role("region", name="VMs on old")
     expect(vms.get_by_role("row", name="gateway")).to_contain_text("BlockedProxmox's HA")
     expect(vms.get_by_role("row", name="Office PC")).to_contain_text(
-        "With limitationsLoses its TPM"
+        "With limitationsLoses its sound card"
     )
 
 

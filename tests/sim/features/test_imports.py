@@ -9,6 +9,9 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
+from agent.simulated.tpms import make_state, secret_of
+from controlplane.commands.tpm import tpm_of
+from controlplane.encryption import decrypt_tpm
 from controlplane.features.imports.commands import rollback
 from controlplane.features.imports.commands.status import hold_of
 from controlplane.features.imports.schemas import (
@@ -398,3 +401,26 @@ async def test_way_back_keeps_what_was_written_while_the_disks_still_followed(
 
     await it.settled()
     assert contents(node, replay.vms[start.target]) == expected
+
+
+@story
+async def test_guest_gets_the_tpm_state_that_the_old_one_left(it: ImportBench) -> None:
+    it.old.found = replace(it.old.found, tpm_state=make_state(b"earlier"))
+    start = await it.begin_start("stop")
+    it.old.found = replace(it.old.found, tpm_state=make_state(b"last"))
+
+    assert await it.end_of(start) is OperationState.SUCCEEDED
+    await asyncio.sleep(10)  # the node reports the state that its guest really has
+    context = it.cluster.context()
+    state = tpm_of(context.state, it.record.vm).current.state
+    assert secret_of(decrypt_tpm(context.encryptor, state)) == b"last"
+
+
+@story
+async def test_old_guest_runs_again_if_its_tpm_becomes_unreadable(it: ImportBench) -> None:
+    it.old.found = replace(it.old.found, tpm_state=make_state(b"earlier"))
+    start = await it.begin_start("stop")
+    it.old.found = replace(it.old.found, tpm_state=b"")
+
+    assert await it.end_of(start) is OperationState.FAILED
+    assert it.old.runs

@@ -664,7 +664,8 @@ export interface BackupFailure {
  * one, of which `why_full` gives the reason. `plan` is the plan's id, if one asked for it.
  * `change` is the number of the last change of the VM's disks when it began, and `quiesced`: the
  * guest's file systems were frozen then. `missing_disks` are those of the domain that the VM's
- * record lacks; None if the node has not reported them.
+ * record lacks; None if the node has not reported them. `firmware` is the id of the
+ * `SavedFirmware` of that moment; None until it is read, or if the VM needs none.
  */
 export interface BackupJournal {
   type: "backup";
@@ -677,6 +678,7 @@ export interface BackupJournal {
   change: number;
   quiesced: boolean;
   missing_disks: string[] | null;
+  firmware: string | null;
 }
 
 /** Ordered from worst to best, as in the response. */

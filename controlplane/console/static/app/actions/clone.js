@@ -18,7 +18,7 @@ const FIELDS = ["/name", "/snapshot", "/pool"];
 
 /**
  * A null `node` leaves the choice to the cluster.
- * @typedef {{name: string, snapshot: string, pool: string, start: boolean,
+ * @typedef {{name: string, snapshot: string, pool: string, start: boolean, newTpm?: boolean,
  *   node: CandidateView | null}} Choice
  */
 
@@ -88,6 +88,7 @@ export function CloneDialog({ vm, close }) {
  */
 function Fields({ vm, choice, change, problem }) {
   const snapshots = useRead(`/vms/${vm.id}/snapshots`).data?.items ?? [];
+  const hasTpm = useRead(`/vms/${vm.id}`).data?.spec.hardware.tpm;
   return h(
     "form",
     { id: FORM, onSubmit: (/** @type {Event} */ event) => event.preventDefault() },
@@ -115,6 +116,12 @@ function Fields({ vm, choice, change, problem }) {
       error: errorAt(problem, "/pool"),
       onChange: (pool) => change({ pool }),
     }),
+    hasTpm &&
+      h(CheckField, {
+        label: "Give the clone an empty TPM",
+        checked: !!choice.newTpm,
+        onChange: (newTpm) => change({ newTpm }),
+      }),
     h(CheckField, {
       label: "Start the clone",
       checked: choice.start,
@@ -129,16 +136,24 @@ function noteText(note) {
 }
 
 /** @param {Choice} choice */
-function orderOf({ name, snapshot, pool, start, node }) {
-  return { name, snapshot: snapshot || null, pool: pool || null, start, destination: node?.node };
+function orderOf({ name, snapshot, pool, start, node, newTpm }) {
+  return {
+    name,
+    snapshot: snapshot || null,
+    pool: pool || null,
+    start,
+    destination: node?.node,
+    new_tpm: newTpm,
+  };
 }
 
 /** @param {VmRow} vm @param {Choice} choice */
-function commandOf(vm, { name, snapshot, pool, start, node }) {
+function commandOf(vm, { name, snapshot, pool, start, node, newTpm }) {
   const options = [
     snapshot && `--snapshot ${snapshot}`,
     node && `--to ${node.node_name}`,
     pool && `--pool ${pool}`,
+    newTpm && "--new-tpm",
     !start && "--stopped",
   ];
   return ["novacron vm clone", vm.name, name, ...options].filter(Boolean).join(" ");

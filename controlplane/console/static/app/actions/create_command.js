@@ -56,10 +56,10 @@ function optionsOf(order) {
   } = order.spec ?? {};
   const isEmptied = [disks, nics, guest?.ssh_keys].some((each) => each && !each.length);
   const { hostname, ssh_keys: keys, ...otherGuest } = guest ?? {};
-  const { firmware, ...otherBoot } = boot ?? {};
+  const { firmware, secure_boot: secureBoot, ...otherBoot } = boot ?? {};
   const { on_node_loss: loss, ...otherHa } = ha ?? {};
   const { rebalance, ...otherMigration } = migration ?? {};
-  const { windows, ...otherHardware } = hardware ?? {};
+  const { tpm, ...otherHardware } = hardware ?? {};
   const unknown = {
     ...others,
     ...otherHardware,
@@ -98,7 +98,9 @@ function optionsOf(order) {
     ...many("--anti-affinity", (placement?.anti_affinity ?? []).map(groupRuleOf)),
     ...option("--firmware", firmware),
     ...option("--cpu", cpu),
-    ...(windows ? ["--hardware", "windows"] : []),
+    ...option("--os", order.os),
+    ...(tpm ? ["--tpm"] : []),
+    ...(secureBoot ? ["--secure-boot"] : []),
     ...option("--on-node-loss", loss),
     ...(rebalance === false ? ["--no-rebalance"] : []),
     ...(power === "stopped" ? ["--stopped"] : []),

@@ -30,6 +30,8 @@
  * @property {boolean} isStopped
  * @property {boolean} isUefi
  * @property {boolean} isWindows
+ * @property {boolean} hasTpm
+ * @property {boolean} hasSecureBoot
  * @property {string} cpu
  * @property {boolean} waitsForNode
  * @property {boolean} staysPut
@@ -71,6 +73,8 @@ export const EMPTY_FORM = {
   isStopped: false,
   isUefi: false,
   isWindows: false,
+  hasTpm: false,
+  hasSecureBoot: false,
   cpu: "",
   waitsForNode: false,
   staysPut: false,
@@ -113,12 +117,13 @@ export function orderOf(form, source, labels) {
       disks: disksOf(form, source),
       cdroms: cdromsOf(form, source),
       cpu: form.cpu.trim() || undefined,
-      hardware: changed(otherParts.hardware, { windows: form.isWindows || undefined }),
+      hardware: changed(otherParts.hardware, { tpm: form.hasTpm || undefined }),
       nics: chosenList(form.networks, hasParts)?.map((network) => ({ network })),
       ha: form.waitsForNode ? { on_node_loss: /** @type {const} */ ("wait") } : undefined,
       migration: changed(otherParts.migration, { rebalance: form.staysPut ? false : undefined }),
       boot: changed(otherParts.boot, {
-        firmware: form.isUefi ? /** @type {const} */ ("uefi") : undefined,
+        firmware: form.isUefi || form.hasSecureBoot ? /** @type {const} */ ("uefi") : undefined,
+        secure_boot: form.hasSecureBoot || undefined,
       }),
       guest: changed(otherParts.guest, {
         hostname: form.hostname || undefined,
@@ -141,6 +146,7 @@ export function orderOf(form, source, labels) {
     name: form.name.trim(),
     template: isTemplate ? source.name : undefined,
     flavor: sizeKind === "flavor" ? flavor : undefined,
+    os: form.isWindows ? /** @type {const} */ ("windows") : undefined,
     description: form.description || undefined,
     labels: Object.keys(labels).length ? labels : undefined,
     spec,

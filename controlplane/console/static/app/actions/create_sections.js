@@ -137,7 +137,13 @@ function Hardware({ form, source, fault, change }) {
     .all()
     .filter((image) => image.format === "iso" && image.state === "ready")
     .filter((image) => source.kind !== "cd" || image.name !== source.name);
-  const about = [form.isUefi && "UEFI", form.isWindows && "Windows", ...form.cds];
+  const about = [
+    form.isUefi && "UEFI",
+    form.hasSecureBoot && "Secure Boot",
+    form.hasTpm && "TPM",
+    form.isWindows && "Windows",
+    ...form.cds,
+  ];
   return h(
     Section,
     {
@@ -146,18 +152,28 @@ function Hardware({ form, source, fault, change }) {
       error: Object.values(errors).join(""),
     },
     h(CheckField, {
-      label: "Boot with UEFI",
-      checked: form.isUefi,
-      onChange: (isUefi) => change({ isUefi }),
-    }),
-    h(CheckField, {
       label: "Windows guest",
-      hint:
-        "Enables local time, a tablet pointer and Hyper-V enlightenments. The installer needs " +
-        "the VirtIO driver ISO.",
+      hint: "Includes UEFI, Secure Boot, a TPM 2.0, and devices for which Windows has drivers.",
       checked: form.isWindows,
       onChange: (isWindows) => change({ isWindows }),
     }),
+    !form.isWindows && [
+      h(CheckField, {
+        label: "Boot with UEFI",
+        checked: form.isUefi || form.hasSecureBoot,
+        onChange: (isUefi) => change({ isUefi, hasSecureBoot: false }),
+      }),
+      h(CheckField, {
+        label: "Secure Boot",
+        checked: form.hasSecureBoot,
+        onChange: (hasSecureBoot) => change({ hasSecureBoot }),
+      }),
+      h(CheckField, {
+        label: "TPM 2.0",
+        checked: form.hasTpm,
+        onChange: (hasTpm) => change({ hasTpm }),
+      }),
+    ],
     h(ChipsField, {
       label: source.kind === "cd" ? "Additional CDs" : "CDs",
       value: form.cds,

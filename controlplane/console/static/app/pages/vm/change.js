@@ -10,7 +10,7 @@ import { ApiProblem, newKey, read, send } from "../../core/api.js";
 import { labelTexts } from "../../core/search.js";
 import { Button } from "../../parts/button.js";
 import { CheckField, errorAt, otherFaults, TextField } from "../../parts/fields.js";
-import { Dialog } from "../../parts/overlay.js";
+import { ask, Dialog } from "../../parts/overlay.js";
 import { Band, Loading, ProblemBand } from "../../parts/page.js";
 import { ownDevices } from "./hardware.js";
 import { sizeText } from "./next_size.js";
@@ -188,6 +188,15 @@ function Form({ id, base, close }) {
   const submit = async (event) => {
     event.preventDefault();
     if (isSaving) return;
+    if (patchOf(before, values, isLater).spec?.hardware?.tpm === false) {
+      ask({
+        title: `Remove the TPM of ${base.data.name}?`,
+        text: "The guest loses the keys in its TPM, so BitLocker will ask for its recovery key.",
+        verb: "Remove TPM",
+        run: () => save(etag),
+      });
+      return;
+    }
     setSaving(true);
     setProblem(null);
     await save(etag).catch(setProblem);

@@ -42,6 +42,21 @@ const SECTIONS = {
     },
     "/spec/hardware/windows": { label: "Windows guest", type: "check" },
     "/spec/hardware/boot_all_disks": { label: "All disks in the boot order", type: "check" },
+    "/spec/hardware/tpm": {
+      label: "TPM 2.0",
+      type: "check",
+      hint: "If you remove it, BitLocker asks for its recovery key.",
+    },
+    "/spec/boot/secure_boot": {
+      label: "Secure Boot",
+      type: "check",
+      hint: "Requires UEFI. Suspend BitLocker before you change it.",
+    },
+    "/spec/boot/order": {
+      label: "Boot order",
+      lines: [String, String],
+      hint: "One per line: cdrom, disk or net",
+    },
   },
   "High availability (HA) and migration": {
     "/spec/ha/on_node_loss": {
@@ -153,7 +168,9 @@ export function addSettings(spec, before, after, labelPatch) {
 export function SettingSections({ values, problem, hasDevices, onChange }) {
   return Object.entries(SECTIONS).map(([title, settings]) => {
     const pointers = Object.keys(settings);
-    const shown = pointers.filter((each) => hasDevices || !each.startsWith("/spec/hardware"));
+    const shown = pointers.filter(
+      (pointer) => hasDevices || !/^\/spec\/(hardware|boot)\//.test(pointer),
+    );
     return h(
       Section,
       { key: title, title, about: "", error: errorAt(problem, ...pointers) },

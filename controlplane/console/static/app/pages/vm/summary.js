@@ -17,6 +17,7 @@ import { hardwareWords } from "./hardware.js";
 import { NextSize } from "./next_size.js";
 import { AfterLoss } from "./node_loss.js";
 import { Picture } from "./picture.js";
+import { Tpm } from "./tpm.js";
 
 /** @import { VmRow, VmView } from "../../api" */
 
@@ -71,6 +72,9 @@ export function SummaryTab({ vm, row }) {
             ["Disks", h(Disks, { vm, path })],
             ["High availability", h(AfterLoss, { vm, isSummary: true })],
             ["Hardware", hardwareWords(spec.hardware)],
+            ["Secure Boot", vm.status.secure_boot],
+            ["TPM", spec.hardware.tpm && h(Tpm, { vm })],
+            ["Boot order", spec.boot.order.join(", ")],
             ["Description", vm.description],
             ["Labels", Object.keys(vm.labels).length > 0 && h(Labels, { labels: vm.labels })],
             ["Protected", vm.protected && "Yes (cannot be deleted)"],
