@@ -76,8 +76,9 @@ async def with_media(
         bootable_disk(raw, boot.firmware, "[HARDDISK]")
         qemu_img("convert", "-n", "-f", "raw", "-O", "qcow2", raw, pool / root.name)
     bootable_disk(raw, boot.firmware, "[DVD]")
-    await world.one.driver.images.make_copy(INSTALLER, 4096)
-    (pool / file_of_copy(INSTALLER)).write_bytes(el_torito(raw, boot.firmware))
+    if not (cd := pool.with_name("novacron-images") / file_of_copy(INSTALLER)).exists():
+        await world.one.driver.images.make_copy(INSTALLER, 4096)
+    cd.write_bytes(el_torito(raw, boot.firmware))
     hardware = HardwareSpec(disk_bus=DiskBus.SATA, nic_model=NicModel.E1000E, windows=True)
     spec = replace(wanted.spec, boot=boot, cdroms=(Cdrom(),) * 2, hardware=hardware)
     return replace(wanted, spec=spec)

@@ -58,11 +58,13 @@ def add_boot_order(
 ) -> None:
     """Number the devices to boot from. The BIOS shows a boot loader only numbered disks.
 
-    By default the first CD drive follows the first disk, so that it boots while that is empty.
+    By default the first CD drive follows the first disk, so that it boots while that is empty. An
+    order without the disk gets it last, since OVMF deletes the boot entries of unnumbered devices.
     """
     disks = disks if spec.hardware.boot_all_disks else disks[:1]
     of_kind = {BootDevice.DISK: disks, BootDevice.CDROM: drives, BootDevice.NET: nics}
-    chosen = [device for kind in spec.boot.order for device in of_kind.pop(kind, ())]
+    kinds = (*spec.boot.order, BootDevice.DISK) if spec.boot.order else ()
+    chosen = [device for kind in kinds for device in of_kind.pop(kind, ())]
     for order, device in enumerate(chosen or (*disks[:1], *drives[:1], *disks[1:]), start=1):
         etree.SubElement(device, "boot", order=str(order))
 

@@ -17,7 +17,7 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.scheduler.standbys import StandbyPreference, copies_request, place_standby
-from shared.model import BootSpec, Vm
+from shared.model import BootSpec, DiskSpec, Vm
 from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
 from shared.parts.inventory import CpuFacts
 from shared.parts.spec_parts import BootDevice, Firmware
@@ -34,6 +34,7 @@ __all__ = ["api", "cell", "cli", "world"]
 V2 = CpuFacts(model="Nehalem", models=("qemu64", "x86-64-v2"))
 SECURE = BootSpec(firmware=Firmware.UEFI, secure_boot=True)
 WINDOWS = HardwareSpec(disk_bus=DiskBus.SATA, nic_model=NicModel.E1000E, windows=True, tpm=True)
+DISKS = (DiskSpec(name="root", size_gib=1),)
 PXE = {"boot": {"order": ["net"]}}
 
 
@@ -106,7 +107,7 @@ async def test_change_needs_a_stopped_vm_and_a_finalized_upgrade(
     async with world.client() as client:
         assert "while it is Running" in (await client.patch(WEB, json=spec(**change))).text
         await world.stop(client)
-        world.put(status=replace(world.vm.status, conditions=()))
+        world.put(status=replace(world.vm.status, node=None))
         before = world.vm.spec
         world.state.put(replace(stored.record, schema_level=STORAGE_LEVEL), stored.revision)
         assert "upgrade_unfinished" in (await client.patch(WEB, json=spec(**change))).text
@@ -135,7 +136,7 @@ async def test_explain_names_the_missing_packages() -> None:
 def test_moves_restarts_and_standbys_avoid_a_node_without_support(lacks: str) -> None:
     nodes = []
     for name in ("n1", "n2", "n3"):
-        node = make_node(name, cpus="8", memory="4096", pools="default:100")
+        node = make_node(name, cpus="8", memory="4096", pools="default:100:100")
         facts = {"tpm": True, "secure_boot": True, lacks: name != "n2"}
         nodes.append(replace(node, inventory=replace(node.inventory, **facts)))
     plain = make_vm("a", vcpus="1", memory="256")
@@ -149,6 +150,7 @@ def test_moves_restarts_and_standbys_avoid_a_node_without_support(lacks: str) ->
 
 
 async def test_only_vms_created_after_the_upgrade_have_a_generation_id(world: ResizeWorld) -> None:
+    world.put(spec=replace(world.vm.spec, disks=DISKS))
     await post(world, "vms/web-1/actions/clone", name="copy")
     (stored,) = world.state.clusters.values()
     world.state.put(replace(stored.record, schema_level=STORAGE_LEVEL), stored.revision)
@@ -162,7 +164,7 @@ async def test_revert_changes_a_generation_id_and_adds_none(
     world: ResizeWorld, has_id: bool
 ) -> None:
     first = world.vm.generation_id if has_id else ""
-    world.put(generation_id=first)
+    world.put(generation_id=first, spec=replace(world.vm.spec, disks=DISKS))
     async with world.client() as client:
         await world.stop(client)
     await post(world, "vms/web-1/snapshots", name="before")
@@ -173,9 +175,11 @@ async def test_revert_changes_a_generation_id_and_adds_none(
 
 
 def test_domain_numbers_its_boot_devices_and_keeps_its_tpm_state() -> None:
-    wanted, boot = definition(), replace(SECURE, order=(BootDevice.CDROM, BootDevice.DISK))
-    wanted = replace(wanted, spec=replace(wanted.spec, boot=boot, hardware=WINDOWS))
-    root = etree.fromstring(build_domain_xml(wanted, replace(layout(), cdrom_paths=(None, None))))
+    wanted, boot = definition(), replace(SECURE, order=(BootDevice.CDROM,))
+    wanted = replace(wanted, spec=replace(wanted.spec, boot=boot, hardware=WINDOWS, disks=DISKS))
+    paths = replace(layout(), disk_paths=("/pool/root",), cdrom_paths=(None, None))
+    root = etree.fromstring(build_domain_xml(wanted, paths))
+    assert root.xpath("./devices/disk[@device='disk']/boot/@order") == ["3"]
     assert root.xpath("./devices/disk[@device='cdrom']/boot/@order") == ["1", "2"]
     assert root.xpath("./os/boot | ./genid | ./devices/interface/boot") == []
     assert root.xpath("./devices/tpm/backend/@persistent_state") == ["yes"]
