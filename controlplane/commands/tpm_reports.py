@@ -104,7 +104,7 @@ def observe_tpm(transaction: Transaction, vm: Vm, report: VmReport, upload: TpmU
             attempt = replace(attempt, tpm_saved=is_stored and is_final)
             vm = replace(vm, status=replace(vm.status, attempt=attempt))
         if runs:
-            vm = _with_use(transaction, vm, report.generation)
+            vm = with_tpm_used(transaction, vm, report.generation)
         if tpm is not None:
             fault = tpm.fault and f"its TPM state is not being saved: {tpm.fault}"
             vm = _with_fault(transaction, vm, TPM_SAVED, fault)
@@ -112,7 +112,7 @@ def observe_tpm(transaction: Transaction, vm: Vm, report: VmReport, upload: TpmU
     return _with_snapshot(transaction, vm, report, upload.snapshot)
 
 
-def _with_use(transaction: Transaction, vm: Vm, generation: int) -> Vm:
+def with_tpm_used(transaction: Transaction, vm: Vm, generation: int) -> Vm:
     """Record that a guest may have keys in its TPM, even if no state has arrived yet."""
     record = tpm_of(transaction, vm.id)
     if record.current.is_new and generation >= record.current.generation:

@@ -21,6 +21,7 @@ from controlplane.commands.operations import (
 )
 from controlplane.commands.restored import RECOVERED, check_recovered
 from controlplane.commands.stop_proof import starts_alone
+from controlplane.commands.tpm_reports import with_tpm_used
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.cpu import model_to_start, settle_model
 from controlplane.commands.vm.next_size import (
@@ -211,8 +212,11 @@ def end_lost_attempt(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     """End an attempt that a reboot of its node has ended, and return the VM."""
     vm = without_untried_size(vm)
     assert vm.status.attempt is not None, "what was lost was attempted"
-    ended = advance_attempt(vm.status, AttemptEvent.NODE_REBOOTED)
     node_id = vm.status.attempt.node
+    if vm.spec.hardware.tpm:
+        # A guest on a node that was cut off may have stored keys without ever being reported.
+        vm = with_tpm_used(transaction, vm, vm.status.attempt.generation)
+    ended = advance_attempt(vm.status, AttemptEvent.NODE_REBOOTED)
     transaction.event("vm.lost_with_node", vm.id, by, tenant=vm.tenant, node=node_id)
     put_vm(transaction, replace(vm, status=replace(ended, power_seen=ObservedPower.STOPPED)))
     return transaction.vm(vm.id)

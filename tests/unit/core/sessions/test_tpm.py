@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.tpm import tpm_of
+from controlplane.commands.vm.attempts import EndAttempt
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.commands.vm.vms import DeleteVm
@@ -217,3 +218,11 @@ async def test_findings_last_as_long_as_their_cause(cluster: TpmCluster) -> None
     cluster.keys = None
     cluster.upload(SECOND)
     assert cluster.findings() == ["tpm_not_saved"]
+
+
+async def test_guest_lost_before_any_report_of_its_tpm_gets_no_new_one(cluster: TpmCluster) -> None:
+    assert cluster.permit().is_new
+    node = cluster.state.nodes[cluster.node_id].record
+    cluster.state.put(replace(node, boot_id="another"), cluster.state.revision)
+    cluster.apply(EndAttempt(vm_id=cluster.vm_id, by=SYSTEM))
+    assert not cluster.permit().is_new
