@@ -121,6 +121,9 @@ class FoundVm(Struct, frozen=True, kw_only=True, gc=False):
     losses: tuple[Loss, ...] = ()
     obstacles: tuple[Obstacle, ...] = ()
 
+    def __repr__(self) -> str:
+        return f"FoundVm(key={self.key!r}, name={self.name!r}, …)"
+
 
 def keys_in(key: str) -> list[str]:
     """Return the keys of the bare disks that a key joins; for any other key, only that."""

@@ -208,6 +208,7 @@ def hand_over(transaction: Transaction, operation: Operation) -> Operation:
     if record.blueprint.tpm_state is not None:
         version = TpmVersion(state=record.blueprint.tpm_state, saved_at=transaction.now)
         replace_tpm(transaction, restored_vm(transaction, operation), version)
+        record = replace(record, blueprint=replace(record.blueprint, tpm_state=None))
     release_vm(transaction, operation)
     put_vm(transaction, with_hold(transaction.vm(operation.target), Hold.NONE))
     transaction.put(replace(record, runs=Runs.NEW, operation="", confirmed_at=None))

@@ -10,7 +10,10 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from controlplane.commands.sagas import note_delay
+from controlplane.encryption import decrypt_tpm
 from controlplane.features.imports.commands.status import (
     NO_ANSWER,
     archived,
@@ -108,6 +111,9 @@ class SourceCalls:
 
     async def copy(self, backup: str, *, at_rest: bool) -> VaultJobState:
         """Start or poll a copy job, and report its progress. ``at_rest``: the guest is off."""
+        record = archived(self._context.state, self.record)
+        if (tpm := self.record.blueprint.tpm_state) is not None:
+            record = replace(record, tpm_state=decrypt_tpm(self._context.parts.encryptor, tpm))
         request = CopyDisks(
             place=self.source.place,
             key=self.record.key,
@@ -115,7 +121,7 @@ class SourceCalls:
             vm=self.record.id,
             backup=backup,
             disks=self.record.blueprint.disks,
-            record=to_json(archived(self._context.state, self.record)),
+            record=to_json(record),
             at_rest=at_rest,
         )
         state = await self.ask(request, VaultJobState)

@@ -260,10 +260,12 @@ async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Han
 
 
 def _final_firmware(context: StepContext, record: Import, found: FoundVm) -> EncryptedFirmware:
-    """Return what the stopped guest has left. Raises StepFailed rather than use an older TPM."""
+    """Return what the stopped guest has left. Raises StepFailed rather than use older keys."""
     has_tpm = record.blueprint.spec.hardware.tpm
-    if has_tpm and not is_valid_state(found.tpm_state):
-        why = "the TPM state of the stopped source VM cannot be read: see novacron import plan"
+    lacks_keys = record.blueprint.spec.boot.secure_boot and not found.uefi_variables
+    if lacks_keys or (has_tpm and not is_valid_state(found.tpm_state)):
+        what = "UEFI variables" if lacks_keys else "TPM state"
+        why = f"cannot read the {what} of the stopped source VM: --dry-run shows the cause"
         raise StepFailed(problem("source_failed", why))
     tpm = encrypt_tpm(context.parts.encryptor, found.tpm_state) if has_tpm else None
     return EncryptedFirmware(tpm=tpm, uefi_variables=found.uefi_variables)
