@@ -147,6 +147,21 @@ async def read_uefi_variables(hypervisor: Hypervisor, desired: Desired) -> bytes
     return pack_store(found[name].content) if name in found else b""
 
 
+async def is_nvram_lost(hypervisor: Hypervisor, desired: Desired) -> bool:
+    """Return whether a stopped VM has recorded variables, but no usable file on this node.
+
+    libvirt would start it with the distribution's template, which has other keys and no boot
+    entries, and that would then replace the recorded variables. Raises HypervisorError.
+    """
+    is_recorded = desired.uefi_sum or desired.uefi_variables
+    if desired.spec.boot.firmware is not Firmware.UEFI or not is_recorded:
+        return False
+    if await hypervisor.has_uefi_variables(desired.domain_name):
+        return False
+    log.warning("%s: its NVRAM file is missing or damaged; the saved copy is needed", desired.name)
+    return True
+
+
 async def put_uefi_variables(hypervisor: Hypervisor, desired: Desired) -> None:
     """Give a VM the variables that its guest had elsewhere, or that belong to its restored disks.
 

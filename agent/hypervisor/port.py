@@ -429,12 +429,16 @@ class Hypervisor(Protocol):
         """Return the UEFI variables of domains that have changed since ``seen``, by domain.
 
         ``seen`` has a domain's last ``written_at``, or 0. Leaves out those that are just being
-        written, and what would take too long: ask again.
+        written, and what would take too long: ask again. Never returns an erased or truncated file.
         """
         ...
 
+    async def has_uefi_variables(self, name: str) -> bool:
+        """Return whether a stopped domain's NVRAM file exists and is not erased or truncated."""
+        ...
+
     async def put_uefi_variables(self, name: str, content: bytes) -> None:
-        """Write or replace the UEFI variables of a domain that this node does not have yet."""
+        """Write or replace the UEFI variables of a domain that is stopped or not yet defined."""
         ...
 
     async def remove_networks(self, wanted: Collection[str]) -> None:

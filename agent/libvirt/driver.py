@@ -292,6 +292,9 @@ class LibvirtDriver:
     async def uefi_variables(self, seen: Mapping[str, float]) -> dict[str, UefiVariables]:
         return await self._uefi_variables.changed(seen)
 
+    async def has_uefi_variables(self, name: str) -> bool:
+        return await self._uefi_variables.has(name)
+
     async def put_uefi_variables(self, name: str, content: bytes) -> None:
         await self._uefi_variables.put(name, content)
 

@@ -231,6 +231,7 @@ class SimulatedDriver:
             here = {
                 name: UefiVariables(float(len(content)), content)
                 for name, content in self._state.uefi_variables.items()
+                if any(content)
             }
             return {
                 name: here[name]
@@ -239,6 +240,10 @@ class SimulatedDriver:
             }
 
         return await self._call("uefi_variables", "", read)
+
+    async def has_uefi_variables(self, name: str) -> bool:
+        variables = self._state.uefi_variables
+        return await self._call("has_uefi_variables", name, lambda: any(variables.get(name, b"")))
 
     async def put_uefi_variables(self, name: str, content: bytes) -> None:
         variables = self._state.uefi_variables

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from agent.definition import definition_of
 from agent.fence import Fence
 from agent.guest.tpm_states import TpmStates
-from agent.guest.uefi_variables import put_uefi_variables
+from agent.guest.uefi_variables import is_nvram_lost, put_uefi_variables
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.storage.disk_changes import DiskChanges
 from shared.derived.states import RUNNING_POWERS
@@ -88,7 +88,8 @@ class Adoptions:
             await self._changes.check_release(desired, runs=runs)
             if not runs and not await self._tpms.prepare(desired):
                 raise HypervisorError("its earlier TPM state is still being saved: try again")
-            if not runs and (domain is None or desired.uefi_restored):
+            is_outdated = domain is None or desired.uefi_restored
+            if not runs and (is_outdated or await is_nvram_lost(self._hypervisor, desired)):
                 await put_uefi_variables(self._hypervisor, desired)
             self._fence.check(desired.term, desired.vm_id, desired.revision)
         log.info("%s: released", desired.name)

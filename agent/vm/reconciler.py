@@ -25,6 +25,7 @@ from msgspec.structs import replace
 
 from agent.fence import Fence
 from agent.guest.tpm_states import TpmStates
+from agent.guest.uefi_variables import is_nvram_lost
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.inventory import NodeFacts
 from agent.migration.migrations import Migrations
@@ -374,7 +375,10 @@ class VmReconciler:
         await self._restarts.end(desired, domain)
         if not await self._restarts.is_due(desired, domain):
             return False
-        if self._desired.get(desired.vm_id) is desired:
+        if await is_nvram_lost(self._hypervisor, desired):
+            return False  # only a start permit carries the recorded variables
+        # The leader may have been told of the guest's end during that call.
+        if self._desired.get(desired.vm_id) is desired and self._restarts.is_withheld(domain):
             log.warning(
                 "%s: rebooted while the leader is unreachable, so it keeps its size", desired.name
             )

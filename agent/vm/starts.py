@@ -10,7 +10,7 @@ from agent.definition import check_ovn, definition_of, put_seed
 from agent.fence import Fence
 from agent.guest.tpm_files import has_tpm
 from agent.guest.tpm_states import TpmStates
-from agent.guest.uefi_variables import put_uefi_variables
+from agent.guest.uefi_variables import is_nvram_lost, put_uefi_variables
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.hypervisor.tpms import is_state_rejected
 from agent.node_health import NodeHealth
@@ -59,7 +59,7 @@ class Starts:
                 return False
             if not has_seed:
                 await put_seed(self._hypervisor, desired)
-            if is_new or desired.uefi_restored:
+            if is_new or desired.uefi_restored or await is_nvram_lost(self._hypervisor, desired):
                 await put_uefi_variables(self._hypervisor, desired)
             definition = definition_of(desired, desired.generation)
             elsewhere = self._disks.changes.drift.elsewhere(desired.vm_id)

@@ -37,9 +37,10 @@ def switch_secure_boot(transaction: Transaction, vm: Vm) -> Vm:
     if not vm.uefi_restored and condition(vm, UEFI_SAVED) is not None:
         raise StateConflict(f"{refusal}, because its UEFI variables are too large: {remedy}")
     if _node_may_have_newer(transaction, vm):
+        otherwise = "" if vm.uefi_variables else ", or start and stop the VM once"
         raise StateConflict(
             f"{refusal} until its node has reported the guest's boot entries: try again in a few "
-            "seconds, once the node is online"
+            f"seconds, once the node is online{otherwise}"
         )
     try:
         variables = with_secure_boot(vm.uefi_variables, vm.spec.boot.secure_boot)
@@ -54,6 +55,8 @@ def _node_may_have_newer(transaction: Transaction, vm: Vm) -> bool:
     node = transaction.find(Node, vm.status.node) if vm.status.node else None
     if node is None or vm.uefi_restored or not may_have_run(vm):
         return False
+    if vm.status.generation == 0 and vm.adoption is None:
+        return False  # A clone or restored VM has used disks, but no NVRAM file until it starts.
     attempt = vm.status.attempt
     if attempt is not None and attempt.uefi_saved:
         return False

@@ -95,6 +95,11 @@ def is_formatted(content: bytes) -> bool:
     return content[40:44] == b"_FVH"
 
 
+def is_complete(content: bytes) -> bool:
+    """Return whether a file is a firmware volume, and as long as its header says."""
+    return is_formatted(content) and len(content) >= int.from_bytes(content[32:40], "little")
+
+
 def read_variables(content: bytes) -> dict[VariableKey, UefiVariable]:
     """Return the variables that the firmware would find in a file. Raises InvalidStore."""
     variables: dict[VariableKey, UefiVariable] = {}

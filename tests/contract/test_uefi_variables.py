@@ -8,6 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.port import Hypervisor, UefiVariables
+from shared.firmware.boot_entries import KNOWN_LOADERS
+from shared.firmware.variable_store import unpack_store
 from shared.parts.spec_parts import Firmware
 from tests.contract.hypervisor_worlds import SimulatedWorld, World
 from tests.worlds.contract.hypervisor import (
@@ -72,3 +74,20 @@ async def test_a_guest_finds_its_uefi_variables_on_a_node_that_is_new_to_it(worl
     again = await written(driver)
     assert again.content != kept
     assert (kept if simulated else "Entry\0".encode("utf-16le")) in again.content
+
+
+async def test_damaged_nvram_files_are_recognized_and_never_returned(world: World) -> None:
+    driver, good = world.driver, unpack_store(KNOWN_LOADERS)
+    files = {"vm-empty": b"", "vm-zeroed": bytes(len(good))}
+    if not isinstance(world, SimulatedWorld):
+        files["vm-truncated"] = good[:4096]
+    files["vm-good"] = good
+    for name, content in files.items():
+        assert not await driver.has_uefi_variables(name)
+        await driver.put_uefi_variables(name, content)
+        assert await driver.has_uefi_variables(name) == (content == good)
+
+    async def only_good_is_returned() -> bool:
+        return list(await driver.uefi_variables(dict.fromkeys(files, 0.0))) == ["vm-good"]
+
+    await until(only_good_is_returned, "only the complete file")

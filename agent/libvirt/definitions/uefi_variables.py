@@ -18,6 +18,7 @@ from agent.hypervisor.port import UEFI_QUIET_S, UefiVariables
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.streams import download
+from shared.firmware.variable_store import is_complete
 from shared.runtime.clock import Clock
 
 # Half a MiB each: a fraction of a second.
@@ -38,6 +39,15 @@ class LibvirtUefiVariables:
         read = functools.partial(_read_changed, directory=self._directory, seen=seen, now=now)
         async with self._lock:
             return await self._link.read(read)
+
+    async def has(self, domain_name: str) -> bool:
+        def has(connection: libvirt.virConnect) -> bool:
+            with _files(connection, self._directory) as pool:
+                volume = volumes.known_volume(pool, _file_name(domain_name))
+                return volume is not None and is_complete(_content(connection, volume))
+
+        async with self._lock:
+            return await self._link.read(has)
 
     async def put(self, domain_name: str, content: bytes) -> None:
         def put(connection: libvirt.virConnect) -> None:
@@ -61,12 +71,18 @@ def _read_changed(
             written_at = _written_at(volume)
             if written_at == seen_at or now - written_at < UEFI_QUIET_S:
                 continue
-            pieces: list[bytes] = []
-            download(connection, volume, 0, 0, pieces.append)
-            found[name] = UefiVariables(written_at, b"".join(pieces))
+            content = _content(connection, volume)
+            if is_complete(content):
+                found[name] = UefiVariables(written_at, content)
             if len(found) == READ_MAX:
                 break
     return found
+
+
+def _content(connection: libvirt.virConnect, volume: libvirt.virStorageVol) -> bytes:
+    pieces: list[bytes] = []
+    download(connection, volume, 0, 0, pieces.append)
+    return b"".join(pieces)
 
 
 @contextmanager

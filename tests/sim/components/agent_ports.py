@@ -247,6 +247,9 @@ class ProcessHypervisor:
     async def uefi_variables(self, seen: Mapping[str, float]) -> dict[str, UefiVariables]:
         return await self._calls.quick(lambda driver: driver.uefi_variables(seen))
 
+    async def has_uefi_variables(self, name: str) -> bool:
+        return await self._calls.quick(lambda driver: driver.has_uefi_variables(name))
+
     async def put_uefi_variables(self, name: str, content: bytes) -> None:
         await self._calls.act(lambda driver: driver.put_uefi_variables(name, content))
 

@@ -174,3 +174,14 @@ async def test_uefi_variables_are_recorded_and_sent_with_the_next_start() -> Non
     world.report(vm_id, ObservedPower.CRASHED)
     world.permit(vm_id)
     assert desired_state(world, vm_id).uefi_variables == b"entries"
+
+
+@pytest.mark.parametrize("files", [{}, {VM: b""}, {VM: bytes(8)}])
+async def test_lost_nvram_file_is_replaced_by_the_recorded_one(files: dict[str, bytes]) -> None:
+    async with node() as there:
+        await there.wants(spec=UEFI)
+        await there.driver.stop(VM, 1)
+        there.state.uefi_variables = dict(files)
+        recorded = zlib.compress(b"entry ")
+        await there.wants(spec=UEFI, revision=11, generation=2, uefi_variables=recorded)
+        assert there.state.uefi_variables[VM] == b"entry boot "
