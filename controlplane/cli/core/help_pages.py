@@ -39,7 +39,7 @@ SECTIONS = {
         "Basics": "ls show create clone set label rm protect unprotect",
         "Power": "start shutdown stop reboot reset pause resume",
         "Console and monitoring": "console screenshot logs guest top events",
-        "Disks and devices": "snapshot grow-disk move-disk remove-disk cdrom nic",
+        "Disks and devices": "snapshot grow-disk move-disk remove-disk cdrom nic reset-tpm",
         "Placement": "migrate explain",
         "Working with virsh and other tools": "manage release locate merge",
     },
@@ -56,7 +56,7 @@ SECTIONS = {
     "novacron vm set": {
         "General": "--name --description",
         "CPU and memory": "--vcpus --sockets --memory --flavor --next-start --no-next-size --cpu",
-        "Devices and boot": "--hardware --hot-plug-ports --tpm --secure-boot --boot",
+        "Devices and boot": "--hardware --hot-plug-ports --tpm --secure-boot --boot --yes",
         "Placement": f"{_PLACEMENT} --rebalance --no-node-labels --no-node-rules --no-tolerations "
         "--no-affinity --no-anti-affinity",
         "High availability (HA)": "--on-node-loss --ha-priority --restart-on-crash",

@@ -63,7 +63,9 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
 
 
 def _secure_boot_fields(seen: VmView | PlannedSpec) -> list[tuple[str, str]]:
-    if not isinstance(seen, VmView) or not seen.status.secure_boot:
+    if not isinstance(seen, VmView):
+        return [("Secure Boot", "on")] if seen.spec.boot.secure_boot else []
+    if not seen.status.secure_boot:
         return []
     state = seen.status.secure_boot
     if state == "off":

@@ -73,6 +73,8 @@ def hardware_words(hardware: HardwareSpec) -> str:
     words = f"disks {bus}, NICs {model}"
     if hardware.virtio:
         words = f"virtio (original: {words})"
+    if hardware.tpm:
+        words += ", TPM 2.0"
     if hardware.boot_all_disks:
         words += "; all disks in the boot order"
     return f"{words}; for Windows" if hardware.windows else words

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch, at_next_start, is_resized, patched
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
+from controlplane.encryption import available
 from controlplane.scheduler.moves import copied_disks, loss_blocker
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
@@ -44,6 +45,8 @@ NODES_LISTED_MAX = 8
 async def plan_create(context: Context, principal: Principal, new: NewVm) -> PlanView:
     """Return the plan for creating a VM. Raises what ``create_vm`` raises."""
     check_new_vm(context.state, principal.scope.tenant, new)
+    if new.spec.hardware.tpm:
+        available(context.encryptor, "TPM states")
     check_capacity(context)
     revision = cluster_revision(context.state)
     command = CreateVm(

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from controlplane.commands.upgrade import check_spec
 from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, patched
+from controlplane.encryption import available
 from controlplane.scheduler.request import is_uefi, memory_needed_mib
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Principal
@@ -26,6 +27,8 @@ def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch)
     """
     changed, found = patched(context.state, vm, patch)
     check_spec(context.state, changed.spec)
+    if changed.spec.hardware.tpm and not vm.spec.hardware.tpm:
+        available(context.encryptor, "TPM states")
     faults = list(found)
     if vm_phase(vm) is VmPhase.STOPPED:
         faults += _size_faults(context, principal, vm, changed, "/spec")

@@ -11,6 +11,7 @@ from msgspec import Struct
 from controlplane.commands.vm.file_merges import MergeFiles
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
+from controlplane.encryption import available
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.pages import check_whole_limit, records, walk
@@ -110,6 +111,8 @@ async def create_vm(context: Context, principal: Principal, new: NewVm) -> Opera
     Raises Forbidden, ValidationFailed, NameTaken, StoreFull, Unavailable, what committing raises.
     """
     check_new_vm(context.state, principal.scope.tenant, new)
+    if new.spec.hardware.tpm:
+        available(context.encryptor, "TPM states")
     check_capacity(context)
     command = CreateVm(
         name=new.name,

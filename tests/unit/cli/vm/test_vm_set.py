@@ -20,6 +20,7 @@ EVERY_OPTION = """
     --hardware sata,e1000,windows,boot-all-disks --node-label zone=a --node-rule ssd --tolerate gpu
     --affinity db --anti-affinity web --policy pack --on-node-loss wait --ha-priority 0
     --no-restart-on-crash --max-downtime-ms 900 --strict-migration --no-rebalance
+    --tpm --secure-boot --boot cdrom
 """
 
 
@@ -28,7 +29,7 @@ def patchable(kind: inspect.Type | None = None) -> Iterator[tuple[str, ...]]:
     struct = kind or inspect.type_info(SpecPatch)
     assert isinstance(struct, inspect.StructType)
     for field in struct.fields:
-        kinds = getattr(field.type, "types", ())
+        kinds = getattr(field.type, "types", (field.type,))
         inner = next((each for each in kinds if isinstance(each, inspect.StructType)), None)
         places = [(field.name, *rest) for rest in patchable(inner)] if inner else [(field.name,)]
         yield from (place for place in places if place != ("migration", "policy"))

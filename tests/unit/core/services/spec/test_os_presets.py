@@ -123,6 +123,14 @@ async def test_reset_of_all_hardware_removes_no_tpm(world: ResizeWorld) -> None:
         assert pointers(await client.patch(WEB, json=spec(hardware=None))) == ["/spec/hardware"]
 
 
+async def test_replica_without_a_key_file_refuses_a_tpm(world: ResizeWorld) -> None:
+    world.context = replace(world.context, encryptor=None)
+    async with world.client() as client:
+        created = await client.post(VMS, json=order(hardware={"tpm": True}))
+        changed = await client.patch(WEB, json=spec(hardware={"tpm": True}))
+    assert ["no key for TPM states" in answer.text for answer in (created, changed)] == [True] * 2
+
+
 async def test_explain_names_the_missing_packages() -> None:
     world = await office(tpm=False, secure_boot=False)
     await post(world, "vms", name="pc", os="windows", flavor="large", spec=PXE)
