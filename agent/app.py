@@ -21,6 +21,7 @@ from agent.files.orders import FileOrders
 from agent.files.stopped_vms import StoppedVmFiles
 from agent.guest.console_streams import ConsoleStreams, DialConsole
 from agent.guest.monitor import GuestMonitor
+from agent.guest.tpm_files import firmware_for_copy
 from agent.guest.uefi_variables import UefiVariableWatcher
 from agent.hypervisor.backups import GuestBackups
 from agent.hypervisor.consoles import Consoles
@@ -61,6 +62,7 @@ from shared.messages.backup_orders import (
 from shared.messages.protocol import ImageProgress, MigrationProgress, VmReport
 from shared.messages.queries import QueryKind
 from shared.messages.telemetry import TelemetryHello
+from shared.parts.tpm import FirmwareState
 from shared.runtime.executor import Offload
 
 
@@ -247,6 +249,7 @@ class Agent:
                 ports.rng,
                 self.reconciler.is_here,
                 self._vms.disks.changes.precedence,
+                partial(self._read_firmware, ports),
             )
             handlers[SendDisks] = self._sendings.send
             handlers[EndSending] = self._sendings.end
@@ -266,6 +269,10 @@ class Agent:
             self._note_joined,
             others,
         )
+
+    async def _read_firmware(self, ports: AgentPorts, vm_id: str) -> FirmwareState | None:
+        desired = self.reconciler.desired().get(vm_id)
+        return await firmware_for_copy(ports.hypervisor, self.fence, desired)
 
     def _build_file_jobs(
         self, node: NodeFacts, ports: AgentPorts, others: dict[QueryKind, Answering]

@@ -88,6 +88,10 @@ class Engine:
             self._channel.send({"disk": disk}, there.fileno())
         return here
 
+    def send_record(self, record: bytes) -> None:
+        with contextlib.suppress(OSError):  # an engine that has ended says so by its result
+            self._channel.send({"record": record.decode()})
+
     def kill(self) -> None:
         self._process.kill()
 

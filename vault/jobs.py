@@ -68,7 +68,8 @@ class _Job:
         self.tokens = tokens
         disks = request.disks if isinstance(request, CopyDisks) else ()
         total = sum(disk.size_bytes for disk in disks)
-        self.state = VaultJobState(stage=Stage.WAITING, bytes_total=total)
+        follows = isinstance(request, SaveDisks) and request.record_follows
+        self.state = VaultJobState(stage=Stage.WAITING, bytes_total=total, awaits_record=follows)
         self.engine: Engine | None = None
         self.opened = threading.Event()
         self.was_open = False
@@ -77,6 +78,12 @@ class _Job:
     @property
     def is_offer(self) -> bool:
         return isinstance(self.request, OfferDisks)
+
+    def pass_record(self, request: SaveDisks) -> None:
+        """Give the engine the final record, if it waits for one and the request has it."""
+        if self.state.awaits_record and not request.record_follows and self.engine is not None:
+            self.engine.send_record(request.record)
+            self.state = replace(self.state, awaits_record=False)
 
 
 class Jobs:
@@ -116,6 +123,8 @@ class Jobs:
                 job.state = VaultJobState(stage=Stage.WAITING)
             if job.engine is None and not job.opened.is_set():
                 self._start(job_id, job)
+            if isinstance(request, SaveDisks):
+                job.pass_record(request)
         job.opened.wait(ANSWER_LIMIT_S)
         with self._lock:
             if job.state.base_missing:

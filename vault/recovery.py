@@ -11,6 +11,7 @@ import json
 import os
 import sys
 import tempfile
+import zlib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
@@ -119,9 +120,20 @@ def extract(arguments: argparse.Namespace) -> None:
             sys.stderr.write(f"disk {disk} is damaged: {parts} parts were replaced with zeros\n")
         if Path(arguments.output).is_dir():
             found = target.ask({"do": "record", **access, "vm": vm, "backup": backup["id"]})
-            _write(arguments.output, f"{title}.json", found["record"].encode())
-            names.append(f"{title}.json")
+            for suffix, content in _record_files(found["record"]):
+                _write(arguments.output, f"{title}{suffix}", content)
+                names.append(f"{title}{suffix}")
     sys.stderr.write(f"{', '.join(names)}: from backup {backup['id']} of {backup['at']}\n")
+
+
+def _record_files(record: str) -> Iterator[tuple[str, bytes]]:
+    """Yield a VM's record, and its TPM state and UEFI variables as swtpm and QEMU read them."""
+    yield ".json", record.encode()
+    fields = json.loads(record or "{}")
+    if state := fields.get("tpm_state"):
+        yield "-tpm2-00.permall", base64.b64decode(state)
+    if variables := fields.get("vm", {}).get("uefi_variables"):
+        yield "_VARS.fd", zlib.decompress(base64.b64decode(variables))
 
 
 def _add_target(parser: argparse.ArgumentParser) -> None:

@@ -332,6 +332,7 @@ class VaultService:
                 "vm_name": about.name,
                 "tenant": about.tenant,
                 "plan": asked.plan,
+                "record_follows": asked.record_follows,
                 "is_repeated": is_repeated,
             }
         if isinstance(asked, CopyDisks):

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import logging
 import random
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 
 from msgspec.structs import replace
@@ -25,6 +25,7 @@ from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, NovacronError, PoolAtWork, StateConflict
 from shared.messages.backup_orders import BackupJobState, EndSending, SendDisks
 from shared.messages.vault import Stage
+from shared.parts.tpm import FirmwareState
 from shared.runtime.retry import Backoff
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.runtime.tracing import bind
@@ -70,7 +71,9 @@ class DiskSendings:
         rng: random.Random,
         is_here: Callable[[str], bool],
         precedence: Precedence,
+        read_firmware: Callable[[str], Awaitable[FirmwareState | None]],
     ) -> None:
+        self._read_firmware = read_firmware
         self._precedence = precedence
         precedence.add_competitor("the VM is being backed up", self._has_vm)
         self._is_here = is_here
@@ -182,6 +185,8 @@ class DiskSendings:
             raise HypervisorError(
                 f"its disk files were still being merged after {MERGES_LIMIT_S / 60:.0f} min"
             ) from error
+        has_state = order.spec.hardware.tpm or order.spec.boot.secure_boot
+        firmware = await self._read_firmware(order.vm) if has_state else None
         missing = await unrecorded_disks(self._disks, source.name, source.disks, adopted=adopted)
         self._check_place(order.vm, source)
         for name, (disk, token) in zip(sending.relays, order.tokens.items(), strict=True):
@@ -192,6 +197,7 @@ class DiskSendings:
             full=dict(opened.full),
             quiesced=opened.quiesced,
             missing_disks=missing,
+            firmware=firmware,
         )
 
     async def _begin(self, vm_id: str, source: BackupSource) -> OpenDisks:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from agent.fence import Fence
 from agent.guest.uefi_variables import read_uefi_variables
 from agent.hypervisor.port import DomainInfo, Hypervisor
-from shared.firmware.tpm_state import is_valid_state
+from shared.derived.states import RUNNING_POWERS
+from shared.errors import Unavailable
+from shared.firmware.tpm_state import identity_of, is_valid_state
 from shared.messages.protocol import Desired
-from shared.parts.tpm import DesiredTpm, TpmReport, tpm_digest
+from shared.parts.tpm import DesiredTpm, FirmwareState, TpmReport, tpm_digest
 
 
 def has_tpm(desired: Desired) -> bool:
@@ -33,10 +35,25 @@ async def read_tpm(
     content = await hypervisor.tpm.read(desired.domain_uuid) or b""
     digest = tpm_digest(content)
     is_current = generation >= max(record.generation, 1)
-    is_from_guest = digest not in (facts.written, facts.rejected)
+    if record.digest in facts.history and (domain is None or domain.power not in RUNNING_POWERS):
+        is_current &= digest not in facts.history[: facts.history.index(record.digest)]
+    is_same_tpm = facts.identity in ("", identity_of(content))
+    is_from_guest = is_same_tpm and digest not in (facts.written, facts.rejected)
     if is_valid_state(content) and (digest == record.digest or (is_current and is_from_guest)):
         return TpmReport(generation=generation, number=record.number, digest=digest, state=content)
     return TpmReport(generation=generation, number=record.number)
+
+
+async def firmware_for_copy(
+    hypervisor: Hypervisor, fence: Fence, desired: Desired | None
+) -> FirmwareState | None:
+    """Return what a backup or standby copy needs besides the disks. Raises NovacronError."""
+    if desired is None:
+        raise Unavailable("its TPM state and UEFI variables cannot be read on this node yet")
+    if not (desired.spec.hardware.tpm or desired.spec.boot.secure_boot):
+        return None
+    state, variables = await read_firmware(hypervisor, fence, desired)
+    return FirmwareState(tpm=state, uefi_variables=variables)
 
 
 async def read_firmware(

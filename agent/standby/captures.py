@@ -30,6 +30,7 @@ from agent.disk_precedence import Precedence, obstacle
 from agent.drift.guard import DriftGuard, check
 from agent.fence import Fence
 from agent.files.offers import FileOffers
+from agent.guest.tpm_files import firmware_for_copy
 from agent.hypervisor.disk_plan import newer_file, wanted_disks
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import RESERVE_BYTES
@@ -49,6 +50,7 @@ from shared.messages.protocol import Desired
 from shared.messages.standby_orders import CapturedDisk, CaptureDisks, EndCapture, StandbyJobState
 from shared.messages.vault import Stage
 from shared.parts.attachments import PoolFile
+from shared.parts.tpm import FirmwareState
 from shared.runtime.retry import Backoff
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.runtime.tracing import bind
@@ -85,6 +87,7 @@ class _Capture:
         self.state = StandbyJobState(stage=Stage.WAITING)
         self.answered = asyncio.Event()
         self.files: tuple[CapturedDisk, ...] = ()
+        self.firmware: FirmwareState | None = None
         self.asked_s = asyncio.get_running_loop().time()
 
     def answer(self, state: StandbyJobState) -> None:
@@ -117,6 +120,7 @@ class Captures:
         self._hypervisor = hypervisor
         self._port = port
         self._disks = disks
+        self._fence = fence
         self._guard = DriftGuard(disks, fence)
         self._offers = offers
         self._precedence = precedence
@@ -208,9 +212,8 @@ class Captures:
             log.warning("%s: replication failed: %s", order.vm, error)
             capture.answer(failure(error))
             return
-        capture.answer(
-            replace(capture.state, stage=Stage.DONE, captured=capture.files, offer=offer)
-        )
+        done = replace(capture.state, stage=Stage.DONE, captured=capture.files, offer=offer)
+        capture.answer(replace(done, firmware=capture.firmware))
         while (left_s := capture.asked_s + ABANDONED_AFTER_S - loop.time()) > 0:  # noqa: ASYNC110
             await asyncio.sleep(left_s)
         capture.answer(failure(Unavailable("the leader stopped requesting its captured disks")))
@@ -250,6 +253,7 @@ class Captures:
                 needs = await self._shielded(self._port.prepare_capture(source))
                 capture.files = await self._choose_files(order.vm, source, needs)
                 await self._shielded(self._port.begin_capture(source, capture.files))
+                capture.firmware = await firmware_for_copy(self._hypervisor, self._fence, desired)
                 await self._watch(capture, source)
             finally:
                 if not self._is_closed:

@@ -13,6 +13,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.state import ClusterState
 from shared.model import Operation, Record, Vm
 from shared.records.tpm import RETAINED_FOR, SavedFirmware
+from shared.records.volumes import Volume
 from shared.runtime.codec import pack
 
 _SAVED_ID = re.compile(f"{SAVED_PREFIX}[0-9a-f]{{{SAVED_DIGITS}}}".encode())
@@ -28,10 +29,22 @@ def needed_ids(records: Transaction | ClusterState, vm_id: str, now: datetime) -
         holders += records.operations_on(vm_id)
     else:
         holders += (records.find(Operation, op_id) for op_id in records.operation_ids_on(vm_id))
+    holders += _salvaged(records, vm_id)
     packed = b"".join(pack(holder) for holder in holders if holder is not None)
     retained = tpm_of(records, vm_id).retained
     recent = {entry.id for entry in retained if now - entry.replaced_at < RETAINED_FOR}
     return recent | {found.decode() for found in _SAVED_ID.findall(packed)}
+
+
+def _salvaged(records: Transaction | ClusterState, vm_id: str) -> list[Volume | None]:
+    """Return the disks that starts from standby copies have replaced; they outlive their VM."""
+    if (vm := records.find(Vm, vm_id)) is not None:
+        return [records.find(Volume, entry.volume) for entry in vm.status.salvaged]
+    if isinstance(records, Transaction):
+        volumes = list(records.all_of(Volume))
+    else:
+        volumes = [stored.record for stored in records.all_of(Volume)]
+    return [volume for volume in volumes if volume.salvage and volume.salvage.vm == vm_id]
 
 
 class DeleteSavedFirmware(Struct, frozen=True, kw_only=True):

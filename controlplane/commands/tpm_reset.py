@@ -5,7 +5,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from controlplane.commands.operations import put_vm
-from controlplane.commands.tpm import clear_tpm, replace_firmware, saved_firmware, tpm_of
+from controlplane.commands.tpm import (
+    clear_tpm,
+    earlier_states,
+    replace_firmware,
+    saved_firmware,
+)
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.commands.vm.vm_patch import check_redefinable
@@ -31,7 +36,7 @@ class ResetTpm(Struct, frozen=True, kw_only=True, tag="reset_tpm"):
                 f"{vm.name!r} has no TPM: add one first (novacron vm set {vm.name} --tpm)"
             )
         check_redefinable(transaction, vm, "TPM")
-        if self.to and all(entry.id != self.to for entry in tpm_of(transaction, vm.id).retained):
+        if self.to and all(entry.id != self.to for entry in earlier_states(transaction, vm)):
             raise NotFound(
                 f"{vm.name!r} has no earlier TPM state {self.to!r}: see novacron vm show {vm.name}"
             )

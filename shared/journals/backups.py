@@ -13,6 +13,7 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
 
     ``restores``: its disks are still being made from a backup, so that it must not start.
     ``uefi_variables`` are those that it gets together with these disks; empty if it keeps its own.
+    With a TPM or Secure Boot, they are in the ``SavedFirmware`` with the id ``firmware`` instead.
     ``clones``: the operation is a clone, which reads the VM's disks or, with ``restores``, makes
     them. ``moves``: it moves one of them to another pool.
     ``migrates``: it copies the disks of the stopped VM to another node.
@@ -25,6 +26,7 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     clones: bool = False
     moves: bool = False
     migrates: bool = False
+    firmware: str = ""
 
     @property
     def verb(self) -> str:
@@ -52,7 +54,8 @@ class BackupJournal(Struct, frozen=True, kw_only=True, tag="backup", gc=False):
     full one, of which ``why_full`` gives the reason. ``plan`` is the plan's id, if one asked for
     it. ``change`` is the number of the last change of the VM's disks when it began, and
     ``quiesced``: the guest's file systems were frozen then. ``missing_disks`` are those of the
-    domain that the VM's record lacks; None if the node has not reported them.
+    domain that the VM's record lacks; None if the node has not reported them. ``firmware`` is the
+    id of the ``SavedFirmware`` of that moment; None until it is read, or if the VM needs none.
     """
 
     target: str
@@ -64,6 +67,7 @@ class BackupJournal(Struct, frozen=True, kw_only=True, tag="backup", gc=False):
     change: int = 0
     quiesced: bool = False
     missing_disks: tuple[str, ...] | None = None
+    firmware: str | None = None
 
 
 class RestoreJournal(Struct, frozen=True, kw_only=True, tag="restore", gc=False):

@@ -46,7 +46,8 @@ class Salvage(Struct, frozen=True, kw_only=True, gc=False):
 
     ``tops`` are the files that the guest may have written to last, newest first; empty once the
     node has returned, and has put the volume's own file over the right one. ``other_files`` are
-    those of the disk and its snapshots, which are deleted with the volume.
+    those of the disk and its snapshots, which are deleted with the volume. ``firmware`` is the id
+    of the ``SavedFirmware`` that the start replaced.
     """
 
     vm: str
@@ -54,3 +55,4 @@ class Salvage(Struct, frozen=True, kw_only=True, gc=False):
     disk: str
     tops: tuple[str, ...] = ()
     other_files: tuple[str, ...] = ()
+    firmware: str = ""

@@ -14,6 +14,7 @@ from shared.journals.backups import RestoredDisk
 from shared.messages.vault import Stage, VaultPlace
 from shared.model import Problem, VmSpec
 from shared.parts.attachments import DiskState
+from shared.parts.tpm import FirmwareState
 
 
 class SendDisks(Struct, frozen=True, kw_only=True, tag="send"):
@@ -101,6 +102,7 @@ class BackupJobState(Struct, frozen=True, kw_only=True):
     """The state of the work. ``full`` has, by disk, the reason why no changes are marked although a
     base was given. ``quiesced``: the guest's file systems were frozen at that moment.
     ``missing_disks``: the domain's disks that the VM's record lacks; None if not compared.
+    ``firmware`` is of the same moment, for a VM with a TPM or Secure Boot.
 
     DONE: for a backup, the disks are open to the vault, which ends the work; for a fetch, the
     volumes are there.
@@ -113,3 +115,4 @@ class BackupJobState(Struct, frozen=True, kw_only=True):
     bytes_total: int = 0
     problem: Problem | None = None
     missing_disks: tuple[str, ...] | None = None
+    firmware: FirmwareState | None = None

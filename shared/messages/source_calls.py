@@ -93,6 +93,9 @@ class CopyDisks(Struct, frozen=True, kw_only=True, tag="copy_disks"):
     record: bytes = b""
     at_rest: bool = False
 
+    def __repr__(self) -> str:
+        return f"CopyDisks(backup={self.backup!r}, …)"  # the TPM state stays out of logs
+
 
 SourceRequest = (
     ReadHostKey | ListVms | InspectGuests | ShutDownGuest | LockGuest | ReleaseGuest | CopyDisks

@@ -14,6 +14,7 @@ from shared.messages.protocol import FilesOffer
 from shared.messages.vault import Stage
 from shared.model import Problem, VmSpec
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.tpm import FirmwareState
 from shared.records.standbys import StandbyDisk
 
 
@@ -128,7 +129,7 @@ StandbyOrder = CaptureDisks | EndCapture | ReceiveCopy | KeepCopies | ConfirmCop
 
 
 class StandbyJobState(Struct, frozen=True, kw_only=True):
-    """The state of the work of an order."""
+    """The state of the work of an order. ``firmware`` belongs to the ``captured`` disks."""
 
     stage: Stage
     captured: tuple[CapturedDisk, ...] = ()
@@ -138,3 +139,4 @@ class StandbyJobState(Struct, frozen=True, kw_only=True):
     bytes_done: int = 0
     bytes_total: int = 0
     problem: Problem | None = None
+    firmware: FirmwareState | None = None

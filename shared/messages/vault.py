@@ -76,6 +76,9 @@ class SaveDisks(Struct, frozen=True, kw_only=True, tag="save"):
     ``plan`` is the id of the plan that asked, and comes back with an adopted target. The work ends
     by itself when all disks were read, or when a node's connection breaks. After a restart of the
     vault it has failed.
+
+    ``record_follows``: the record lacks the TPM state and UEFI variables, which are read with the
+    disks. The backup is committed only with the record of a later request without this flag.
     """
 
     target: str
@@ -85,6 +88,10 @@ class SaveDisks(Struct, frozen=True, kw_only=True, tag="save"):
     sizes_bytes: dict[str, int]
     record: bytes = b""
     plan: str = ""
+    record_follows: bool = False
+
+    def __repr__(self) -> str:
+        return f"SaveDisks(backup={self.backup!r}, …)"  # the TPM state stays out of logs
 
 
 class OfferDisks(Struct, frozen=True, kw_only=True, tag="offer"):
@@ -237,6 +244,7 @@ class VaultJobState(Struct, frozen=True, kw_only=True, tag="work"):
 
     ``base_missing``: the target no longer has the base, so that everything has to be read: the
     work has not begun. An offer can go on with a ``problem``: a part of a disk is damaged.
+    ``awaits_record`` confirms ``SaveDisks.record_follows``, which a vault of 0.6 ignores.
     """
 
     stage: Stage
@@ -246,6 +254,7 @@ class VaultJobState(Struct, frozen=True, kw_only=True, tag="work"):
     base_missing: bool = False
     backup: Backup | None = None
     problem: Problem | None = None
+    awaits_record: bool = False
 
     def __repr__(self) -> str:
         return f"VaultJobState(stage={self.stage!r}, …)"  # the tokens stay out of logs
@@ -253,6 +262,9 @@ class VaultJobState(Struct, frozen=True, kw_only=True, tag="work"):
 
 class RecordRead(Struct, frozen=True, kw_only=True, tag="record"):
     record: bytes
+
+    def __repr__(self) -> str:
+        return "RecordRead(…)"  # the TPM state stays out of logs
 
 
 class FileRead(Struct, frozen=True, kw_only=True, tag="file"):

@@ -66,6 +66,8 @@ class StandbyCopy(Struct, frozen=True, kw_only=True, gc=False):
     ``generation`` is the VM's highest one then, and ``change`` the last one of its disks.
     ``at_rest``: the VM was stopped, so that the copy lacks nothing until one of the two changes.
     ``why_whole`` says why disks were copied whole; empty if only changes were.
+    ``firmware`` is the id of that moment's ``SavedFirmware``, if the VM had a ``tpm`` or
+    ``secure_boot``.
     """
 
     id: str
@@ -77,6 +79,9 @@ class StandbyCopy(Struct, frozen=True, kw_only=True, gc=False):
     why_whole: str = ""
     sent_bytes: int = 0
     took_s: float = 0.0
+    firmware: str = ""
+    tpm: bool = False
+    secure_boot: bool = False
 
 
 class StandbySeries(Record, frozen=True, kw_only=True):

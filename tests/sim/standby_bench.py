@@ -30,8 +30,8 @@ LOCAL = (DiskSpec(name="root", size_gib=1),)
 class StandbyBench(Bench):
     """``events`` is all that has happened."""
 
-    def __init__(self, nodes: int) -> None:
-        super().__init__(nodes)
+    def __init__(self, nodes: int, **settings: Any) -> None:
+        super().__init__(nodes, **settings)
         self.replay = self.judge.replay
         self.witness = CopyWitness(self.cluster, self.replay, random.Random(1))
         self.events: list[SimEvent] = []
@@ -126,9 +126,9 @@ class StandbyBench(Bench):
         await asyncio.sleep(1)
 
 
-def run(story: Callable[[StandbyBench], Awaitable[None]], nodes: int = 3) -> None:
+def run(story: Callable[[StandbyBench], Awaitable[None]], nodes: int = 3, **settings: Any) -> None:
     async def main() -> None:
-        bench = StandbyBench(nodes)
+        bench = StandbyBench(nodes, **settings)
         try:
             await story(bench)
         finally:

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import subprocess
 import sys
 import tempfile
+import zlib
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from shared.messages.vault import Accepted, KeepFile, MakeTarget, TargetMade
+from shared.messages.vault import Accepted, KeepFile, MakeTarget, Stage, TargetMade, VaultJobState
 from tests.source_tree import ROOT
 from tests.stored_releases import releases_since, unpack_stored
-from tests.vault.disks import are_equal, fetched, make_disk, qemu, used_bytes, write
+from tests.vault.disks import are_equal, fetched, make_disk, opened, qemu, used_bytes, write
 from tests.vault.saving import DISK_MIB, RECORD, TARGET, order, save
 from tests.vault.vault_process import VaultProcess, running_vault
 from tests.worlds.agent.relay_world import Certificates
@@ -127,3 +129,26 @@ def test_a_vault_continues_a_restore_from_the_state_of_an_earlier_release(releas
         write(disk, (1, 0, 64), (2, 64, 64))
         assert are_equal(restored, disk)
         assert (state / "holder").read_text() == holder
+
+
+def test_a_backup_waits_for_the_tpm_state_and_extract_writes_it(
+    vault: VaultProcess, directory: Path, disk: Path, tmp_path: Path
+) -> None:
+    request = replace(order("backup-9", "vda", vm="vm-9"), record_follows=True)
+    token = vault.until(request, Stage.WAITING).tokens["vda"]
+    with opened(disk, "vda", marked=False) as connection:
+        vault.relay(connection, token).join()
+    assert vault.call(request, VaultJobState).awaits_record
+
+    state, variables = bytes(range(256)) * 700, b"boot entries"
+    packed = base64.b64encode(zlib.compress(variables)).decode()
+    record = {"vm": {"uefi_variables": packed}, "tpm_state": base64.b64encode(state).decode()}
+    final = replace(request, record=json.dumps(record).encode(), record_follows=False)
+    vault.until(final, Stage.DONE)
+
+    done = command(directory, "extract", "vm-9", "--output", str(tmp_path))
+    assert done.returncode == 0, done.stderr
+    assert (tmp_path / "web-1-tpm2-00.permall").read_bytes() == state
+    assert (tmp_path / "web-1_VARS.fd").read_bytes() == variables
+    files = (path for path in directory.rglob("*") if path.is_file())
+    assert not [path for path in files if base64.b64encode(state)[:64] in path.read_bytes()]

@@ -6,16 +6,18 @@ import os
 import socket
 import threading
 from collections.abc import Callable
-from queue import Queue
+from queue import Empty, Queue
 
 from vault.engine.channel import Channel
 from vault.engine.faults import Fault
 from vault.engine.nbd_client import NbdClient
 
 Accept = Callable[[str, socket.socket], None]
+# The leader sends the final record seconds after the disks are open; this outlasts an election.
+RECORD_LIMIT_S = 600.0
 
 
-def follow(channel: Channel, accept: Accept) -> None:
+def follow(channel: Channel, accept: Accept, records: Queue[str] | None = None) -> None:
     """Give each connection to ``accept``, in a thread of its own, until the vault goes.
 
     Then this process ends at once, whatever it does: borg repairs a repository whose writer died,
@@ -28,6 +30,9 @@ def follow(channel: Channel, accept: Accept) -> None:
                 message = channel.receive()
             except EOFError:
                 os._exit(0)
+            if records is not None and "record" in message.fields:
+                records.put(message.fields["record"])
+                continue
             disk, descriptors = message.fields["disk"], message.descriptors
             connection = socket.socket(fileno=descriptors[0])
             threading.Thread(target=accept, args=(disk, connection), daemon=True).start()
@@ -44,6 +49,15 @@ class Inbox:
 
     def __init__(self, disks: dict[str, int]) -> None:
         self._clients: dict[str, Queue[NbdClient | Fault]] = {disk: Queue() for disk in disks}
+        self.records: Queue[str] = Queue()
+
+    def take_record(self) -> str:
+        """Return the VM's final record, once the leader has sent it. Raises Fault."""
+        try:
+            return self.records.get(timeout=RECORD_LIMIT_S)
+        except Empty:
+            why = "the control plane did not send the VM's TPM state and UEFI variables"
+            raise Fault("unavailable", why) from None
 
     def accept(self, disk: str, connection: socket.socket) -> None:
         try:

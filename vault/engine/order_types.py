@@ -76,6 +76,7 @@ class SaveOrder(Access):
     vm_name: str
     tenant: str
     plan: str
+    record_follows: bool
     is_repeated: bool
 
 

@@ -37,7 +37,7 @@ def execute(order: Order, descriptors: list[int], channel: Channel) -> None:
         return
     if order["do"] == "save":
         inbox = Inbox(order["disks"])
-        follow(channel, inbox.accept)
+        follow(channel, inbox.accept, inbox.records)
         _reply(channel, save(place, order, inbox, channel.send))
         _keep_reserve(place)
         return

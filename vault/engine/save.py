@@ -56,7 +56,8 @@ def save(place: Place, order: SaveOrder, inbox: Inbox, report: Report) -> Mappin
             client = inbox.take(disk)
             copy.add_disk(disk, client, old.get(disk))
             client.close()
-        backup = copy.finish(place)
+        record = inbox.take_record() if order["record_follows"] else order["record"]
+        backup = copy.finish(place, record.encode())
     return {"backup": backup}
 
 
@@ -105,10 +106,9 @@ class _Copy:
         self._size += client.size
         add_file(self._archive, f"{disk}{archives.DISK_SUFFIX}", chunks, client.size)
 
-    def finish(self, place: Place) -> dict[str, Any]:
+    def finish(self, place: Place, record: bytes) -> dict[str, Any]:
         """Add the VM's record and commit; return the backup's entry for the index."""
         order = self._order
-        record = order["record"].encode()
         add_file(
             self._archive, archives.RECORD, [self._store(record)] if record else [], len(record)
         )

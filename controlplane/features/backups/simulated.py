@@ -246,6 +246,7 @@ class SimulatedVault:
         if job is None:
             job = self._begin(request.backup, request, tuple(request.sizes_bytes))
             job.ready_s = asyncio.get_running_loop().time() + self.queue_s
+            job.state = replace(job.state, awaits_record=request.record_follows)
         if asyncio.get_running_loop().time() < job.ready_s:
             return VaultJobState(stage=Stage.WAITING)
         is_read = len(job.links) == len(job.tokens)
@@ -255,6 +256,8 @@ class SimulatedVault:
         if ends_s and not (is_read and min(ends_s) >= job.due_s):
             fault = problem("connection_lost", "the node's connection broke", retryable=True)
             job.state = VaultJobState(stage=Stage.FAILED, problem=fault)
+        elif job.state.awaits_record and request.record_follows:
+            return job.state
         elif is_read and asyncio.get_running_loop().time() >= job.due_s:
             self._finish(job, request, archives)
         return job.state

@@ -7,7 +7,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from controlplane.commands.tpm import tpm_of
+from controlplane.commands.tpm import earlier_states, tpm_of
 from controlplane.commands.tpm_reset import ResetTpm
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.views import VmView
@@ -46,7 +46,7 @@ async def get_tpm(context: Context, principal: Principal, reference: str) -> Tpm
     record = tpm_of(context.state, vm.id)
     retained = tuple(
         RetainedTpmView(id=entry.id, reason=entry.reason, replaced_at=entry.replaced_at)
-        for entry in record.retained
+        for entry in earlier_states(context.state, vm)
     )
     if not vm.spec.hardware.tpm:
         return TpmView(retained=retained)

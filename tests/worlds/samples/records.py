@@ -300,7 +300,7 @@ SAMPLES: tuple[Struct, ...] = (
     *IMAGES,
     *LIBRARY,
     *BACKUPS,
-    backups.ArchivedVm(vm=VM, tenant_name="acme"),
+    backups.ArchivedVm(vm=VM, tenant_name="acme", tpm_state=b"state"),
     peer_messages.ReadCpuUse(week_before=2, quarter=1),
     peer_messages.ReadVmDays(vms=("vm-1",)),
     peer_messages.VmDaysRead(rows={"vm-1": b"rows"}),

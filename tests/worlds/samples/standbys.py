@@ -38,6 +38,9 @@ STANDBYS = (
         disks=_DISKS,
         copies=(
             StandbyCopy(
+                firmware="tpm-1",
+                tpm=True,
+                secure_boot=True,
                 id="copy-1",
                 at=AT,
                 disks=_DISKS,
@@ -54,7 +57,9 @@ STANDBYS = (
         deleting=True,
     ),
 )
-SALVAGE = Salvage(vm="vm-1", domain_name="vm-1", disk="root", tops=("b",), other_files=("a",))
+SALVAGE = Salvage(
+    vm="vm-1", domain_name="vm-1", disk="root", tops=("b",), other_files=("a",), firmware="tpm-1"
+)
 STATUS_FIELDS: dict[str, Any] = {
     "standby_on": "node-2",
     "standby_start": StandbyStart(at=AT, missing_from=AT, missing_until=AT),

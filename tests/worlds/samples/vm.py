@@ -156,7 +156,11 @@ VM = model.Vm(
         crashes=1,
         locked_since=AT,
         backup=backup_work.BackupClaim(
-            operation="op-1", node="node-1", restores=True, uefi_variables=b"entries"
+            firmware="tpm-1",
+            operation="op-1",
+            node="node-1",
+            restores=True,
+            uefi_variables=b"entries",
         ),
         not_before=AT,
         fault=PROBLEM,

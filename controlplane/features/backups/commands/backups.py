@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
+from controlplane.commands.tpm import save_for_snapshot
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.commands.vm.backup_claims import free_vm, reason_to_wait
@@ -33,6 +34,7 @@ from shared.journals.backups import BackupClaim, BackupJournal
 from shared.messages.backup_orders import BackupJobState
 from shared.model import Operation, OperationState, Power, Vm
 from shared.parts.cluster_settings import BackupSlots
+from shared.parts.tpm import EncryptedFirmware
 from shared.records.backups import (
     BACKUPS_MAX,
     Backup,
@@ -219,8 +221,8 @@ def fall_back_to_full(why: str) -> Effect:
     return effect
 
 
-def note_opened(opened: BackupJobState) -> Effect:
-    """Record how the node has opened the disks."""
+def note_opened(opened: BackupJobState, firmware: EncryptedFirmware | None = None) -> Effect:
+    """Record how the node has opened the disks, and the ``firmware`` that it read with them."""
     full = opened.full
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
@@ -236,6 +238,9 @@ def note_opened(opened: BackupJobState) -> Effect:
             )
         if has_level(transaction, TOPOLOGY_LEVEL):
             journal = replace(journal, missing_disks=opened.missing_disks)
+        if firmware is not None:
+            saved = save_for_snapshot(transaction, transaction.vm(operation.target), firmware)
+            journal = replace(journal, firmware=saved)
         return replace(operation, saga=replace(journal, quiesced=opened.quiesced))
 
     return effect

@@ -13,6 +13,13 @@ from msgspec.structs import replace
 
 from controlplane.commands.generation_ids import with_new_generation_id
 from controlplane.commands.operations import put_vm
+from controlplane.commands.tpm import (
+    has_firmware_state,
+    replace_firmware,
+    retain_firmware,
+    save_firmware,
+    saved_firmware,
+)
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import without_dead_claim
@@ -32,6 +39,7 @@ from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim, RestoredDisk
 from shared.model import DisksBefore, DiskSpec, Operation, Vm, VmPhase
 from shared.parts.attachments import DiskFiles, VmSnapshot
+from shared.parts.tpm import EncryptedFirmware, EncryptedTpm
 from shared.records.volumes import Volume
 
 FindVolume = Callable[[str], Volume | None]
@@ -42,7 +50,7 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
 
     ``volumes`` are the ids of the volumes that these disks were then, by disk; None from a replica
     that does not know the field. ``uefi_variables`` are the guest's then: it boots its first disk
-    by them, so they come back with that one.
+    by them, so they come back with that one, as does the state of its ``tpm``.
 
     Returns the operation's id. Raises NotFound, StateConflict.
     """
@@ -51,6 +59,7 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
     sizes_gib: dict[str, int]
     volumes: dict[str, str] | None = None
     uefi_variables: bytes = b""
+    tpm: EncryptedTpm | None = None
     course: Course
     by: Author
 
@@ -82,6 +91,10 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
             restores=True,
             uefi_variables=self.uefi_variables if boots else b"",
         )
+        if boots and (self.tpm is not None or has_firmware_state(vm)):
+            firmware = EncryptedFirmware(tpm=self.tpm, uefi_variables=self.uefi_variables)
+            saved = save_firmware(transaction, vm.id, firmware)
+            claim = replace(claim, uefi_variables=b"", firmware=saved)
         put_vm(transaction, replace(vm, status=replace(vm.status, backup=claim)))
         return operation.id
 
@@ -173,7 +186,13 @@ def replace_disks(transaction: Transaction, operation: Operation) -> Operation:
         raise StateConflict(f"the disks of {vm.name!r} have changed meanwhile")
     restored = {each.disk: each for each in journal.disks}
     assert vm.status.backup is not None, "the restore holds it"
-    variables = vm.status.backup.uefi_variables
+    firmware = EncryptedFirmware(uefi_variables=vm.status.backup.uefi_variables)
+    if vm.status.backup.firmware:
+        firmware = saved_firmware(transaction, vm.status.backup.firmware)
+    old_variables = vm.uefi_variables if firmware.uefi_variables else None
+    # Also if the backup has no TPM state: the restored guest may clear the TPM.
+    boots = vm.spec.disks[0].name in restored
+    retained = retain_firmware(transaction, vm, "restore") if boots else ""
     now = files_of(vm.id, vm.spec, vm.disks)
     snapshot = VmSnapshot(
         id=transaction.new_id("snapshot"),
@@ -181,7 +200,8 @@ def replace_disks(transaction: Transaction, operation: Operation) -> Operation:
         created_at=transaction.now,
         files=tuple(each for each in now if each.disk in restored),
         replaced=True,
-        uefi_variables=vm.uefi_variables if variables else None,
+        uefi_variables=None if retained else old_variables,
+        firmware=retained,
     )
     files = tuple(
         DiskFiles(disk=each.disk, files=(restored[each.disk].file,))
@@ -204,9 +224,8 @@ def replace_disks(transaction: Transaction, operation: Operation) -> Operation:
     disks = tuple(_grown(disk, restored.get(disk.name)) for disk in vm.spec.disks)
     resize_volumes(transaction, disks)
     before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
-    if variables:
-        before = replace(before, uefi_variables=vm.uefi_variables)
-        vm = replace(vm, uefi_variables=variables, uefi_restored=True)
+    before = replace(before, uefi_variables=old_variables, tpm_replaced=firmware.tpm is not None)
+    vm = replace_firmware(transaction, vm, firmware)
     vm = with_new_generation_id(transaction, vm)
     spec = replace(vm.spec, disks=disks)
     put_vm(transaction, replace(vm, spec=spec, disks=state, disks_before=before))

@@ -18,6 +18,7 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import DeleteVolume
 from controlplane.commands.sagas import Effect, new_saga, open_saga
+from controlplane.commands.tpm import replace_firmware
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.commands.vm.disks import (
@@ -37,6 +38,7 @@ from shared.model import (
     Vm,
 )
 from shared.parts.attachments import PoolFile
+from shared.parts.tpm import EncryptedFirmware, EncryptedTpm
 from shared.records.backups import Backup, BackupSeries, lack_of, series_id
 from shared.records.volumes import Volume
 
@@ -56,7 +58,7 @@ class Course(Struct, frozen=True, kw_only=True):
     """How a restore goes on: the saga's steps, and what happens when the disks are there.
 
     ``follows``: the guest starts at once, and its disks are copied while it runs.
-    ``allow_damaged``: what the backup has lost becomes zeros.
+    ``allow_damaged``: what the backup has lost becomes zeros. ``notes`` are for its user.
     """
 
     steps: tuple[str, ...]
@@ -65,10 +67,11 @@ class Course(Struct, frozen=True, kw_only=True):
     follows: bool = False
     allow_damaged: bool = False
     parent: str | None = None
+    notes: tuple[str, ...] = ()
 
 
 class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
-    """Makes a new VM of a backup; all disks of ``vm`` come from there, and ``uefi_variables``.
+    """Makes a new VM of a backup; its disks, ``uefi_variables`` and ``tpm`` come from there.
 
     Returns the operation's id. Raises what ``CreateVm`` raises, and NotFound without the backup.
     """
@@ -77,12 +80,15 @@ class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
     vm: CreateVm
     course: Course
     uefi_variables: bytes = b""
+    tpm: EncryptedTpm | None = None
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, "a backup")
         series, backup = backup_in(transaction, self.source)
         by, vm = self.vm.by, self.vm.make(transaction)
-        vm = replace(vm, uefi_variables=self.uefi_variables)
+        vm = replace(vm, uefi_variables=self.uefi_variables or vm.uefi_variables)
+        if vm.spec.hardware.tpm:
+            vm = replace_firmware(transaction, vm, EncryptedFirmware(tpm=self.tpm))
         disks = tuple(
             RestoredDisk(
                 disk=disk.name,
@@ -354,6 +360,7 @@ def open_restore(
     for backup in () if series is None or kind == RESTORE_VOLUME else series.backups:
         if backup.id == journal.backup and backup.missing_disks:
             operation = replace(operation, notes=(lack_of(backup.missing_disks),))
+    operation = replace(operation, notes=(*operation.notes, *course.notes))
     open_saga(transaction, operation)
     transaction.audit(kind, target, by, tenant)
     transaction.event(

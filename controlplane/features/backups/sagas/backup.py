@@ -14,8 +14,12 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+from msgspec.structs import replace
+
 from controlplane.commands.sagas import note_delay, unchanged
+from controlplane.commands.tpm import has_firmware_state, require_tpm_state, saved_firmware
 from controlplane.commands.vm.backup_claims import free_vm, reason_to_wait
+from controlplane.encryption import decrypt_firmware, encrypt_firmware
 from controlplane.features.backups.commands.backups import (
     BACKUP,
     add_backup,
@@ -47,6 +51,7 @@ from shared.messages.backup_orders import BackupJobState, BackupOrder, EndSendin
 from shared.messages.vault import Accepted, EndJob, SaveDisks, Stage, VaultJobState, VaultPlace
 from shared.model import AttemptState, Node, Problem, Vm
 from shared.parts.cluster_settings import BackupSlots
+from shared.parts.tpm import FirmwareState
 from shared.records.backups import (
     ArchivedVm,
     BackupSeries,
@@ -116,6 +121,9 @@ async def _prepare(context: StepContext) -> Outcome:
         return Writes(fall_back_to_full("the target no longer has the last backup"))
     if state.stage is Stage.FAILED:
         raise StepFailed(_fault(state))
+    if state.tokens and has_firmware_state(vm) and not state.awaits_record:
+        why = f"vault {vault.name!r} cannot back up a VM with a TPM or Secure Boot: upgrade it"
+        raise StepFailed(problem("backup_blocked", why))
     if state.tokens or state.stage is Stage.DONE:
         return Done(unchanged)
     _check_node(context, journal)
@@ -145,14 +153,16 @@ async def _open(context: StepContext) -> Outcome:
     if state.stage is Stage.FAILED or state.base_missing:
         raise StepFailed(_fault(state))
     job = await _poll_export(context, vm, journal, vault, state)
+    if job is not None and job.firmware is not None:
+        # Also if the job has ended since: the vault may have read all, and wait only for this.
+        return _opened(context, vm, job)
     if job is not None and job.stage is Stage.FAILED and state.stage is not Stage.DONE:
         # The node's job also ends when the vault has read everything, so ask the vault again.
         state = await _vault_job(context, vault, _save_request(context, vm, journal))
         if isinstance(state, NovacronError) or state.stage is not Stage.DONE:
             raise StepFailed(_fault(job))
     if state.stage is Stage.DONE or (job is not None and job.stage is Stage.DONE):
-        opened = job or BackupJobState(stage=Stage.DONE)
-        return Done(note_opened(opened))
+        return _opened(context, vm, job or BackupJobState(stage=Stage.DONE))
     _check_node(context, journal)
     if context.is_over_limit(ANSWER_LIMIT if job is None else OPEN_LIMIT):
         why = "did not open the disks" if job is not None else "did not respond"
@@ -304,9 +314,37 @@ def _why_queued(context: StepContext, vm: Vm, vault: Vault) -> str:
     return no_backup_slot(others, node_id, vault.id, vault_id_of, slots)
 
 
+def _opened(context: StepContext, vm: Vm, job: BackupJobState) -> Done:
+    """End the step that opens the disks. Raises StepFailed if the TPM's state cannot be saved."""
+    if not has_firmware_state(vm):
+        return Done(note_opened(job))
+    read = job.firmware or FirmwareState()
+    try:
+        require_tpm_state(context.state, vm, read)
+        return Done(note_opened(job, encrypt_firmware(context.parts.encryptor, read)))
+    except NovacronError as error:
+        raise StepFailed(problem_of(error)) from error
+
+
+def _firmware(context: StepContext, journal: BackupJournal) -> FirmwareState:
+    """Return the state that was read with the disks. Raises StepFailed."""
+    if not journal.firmware:
+        return FirmwareState()
+    try:
+        saved = saved_firmware(context.state, journal.firmware)
+        return decrypt_firmware(context.parts.encryptor, saved)
+    except NovacronError as error:
+        raise StepFailed(problem_of(error)) from error
+
+
 def _save_request(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
     tenant = context.state.find(Tenant, vm.tenant)
-    archived = ArchivedVm(vm=vm, tenant_name="" if tenant is None else tenant.name)
+    firmware = _firmware(context, journal)
+    archived = ArchivedVm(
+        vm=replace(vm, uefi_variables=firmware.uefi_variables or vm.uefi_variables),
+        tenant_name="" if tenant is None else tenant.name,
+        tpm_state=firmware.tpm,
+    )
     return SaveDisks(
         target=journal.target,
         vm=vm.id,
@@ -315,6 +353,7 @@ def _save_request(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveD
         sizes_bytes={disk.name: disk.size_gib * GIB for disk in vm.spec.disks},
         record=to_json(archived),
         plan=journal.plan,
+        record_follows=has_firmware_state(vm) and journal.firmware is None,
     )
 
 

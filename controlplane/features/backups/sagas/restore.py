@@ -47,12 +47,13 @@ from controlplane.sagas.context import (
 from controlplane.sagas.vault_jobs import ask_node, ask_vault, poll_again, vault_of
 from controlplane.scheduler.volume_home import volume_home
 from shared.derived.problems import problem
-from shared.derived.vm_properties import disks_change, reverts_disks
+from shared.derived.unpinned_vms import tie_by_tpm
+from shared.derived.vm_properties import TPM_SAVED, condition, disks_change, reverts_disks
 from shared.errors import BackupDamaged, NotFound, NovacronError, Unavailable
 from shared.journals.backups import RestoreJournal
 from shared.messages.backup_orders import EndFetching, FetchDisks, FollowDisks
 from shared.messages.vault import Accepted, EndJob, OfferDisks, Stage, VaultJobState, VaultPlace
-from shared.model import AttemptState, NodeState, Power, Problem, Vm
+from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
 from shared.records.backups import BackupTarget
 from shared.records.volumes import Volume
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -163,6 +164,10 @@ async def _use(context: StepContext) -> Outcome:
     if not _is_in_place(context, journal):
         return Done(release_vm)
     if vm.disks.change < journal.change:
+        node = context.state.find(Node, journal.node)
+        if node and condition(vm, TPM_SAVED) is None and tie_by_tpm(vm, node):
+            check_destination(context, journal)
+            return Waits("the node has not reported the last state of the VM's TPM yet")
         return Writes(replace_disks)
     if disks_change(vm) and not reverts_disks(vm):
         return Waits("the node has not acknowledged the disks yet")

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from controlplane.commands.sagas import unchanged
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.encryption import encrypt_tpm
 from controlplane.features.backups.commands.backup_index import Source
 from controlplane.features.backups.commands.restores import FOLLOW, PLACE, Course, RestoreAsVm
 from controlplane.features.backups.commands.verification import (
@@ -230,7 +231,9 @@ async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
     """Return the command that live-restores an isolated copy of the backed-up VM."""
     request = ReadRecord(target=journal.target, vm=journal.vm, backup=journal.backup)
     answer = await ask_vault(context, vault_of(context, journal.target), request, RecordRead)
-    archived = msgspec.json.decode(answer.record, type=ArchivedVm).vm
+    record = msgspec.json.decode(answer.record, type=ArchivedVm)
+    archived = record.vm
+    tpm = encrypt_tpm(context.parts.encryptor, record.tpm_state) if record.tpm_state else None
     source = Source(series=series_id(journal.vm, journal.target), backup=journal.backup)
     vm = CreateVm(
         name=f"{archived.name[:NAME_PART]}-verify-{context.operation.id[-UNIQUE:]}",
@@ -245,7 +248,9 @@ async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
         follows=True,
         parent=context.operation.id,
     )
-    return RestoreAsVm(source=source, vm=vm, course=course, uefi_variables=archived.uefi_variables)
+    return RestoreAsVm(
+        source=source, vm=vm, course=course, uefi_variables=archived.uefi_variables, tpm=tpm
+    )
 
 
 def isolated_spec(spec: VmSpec) -> VmSpec:

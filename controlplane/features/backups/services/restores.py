@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.upgrade import check_spec
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.encryption import encrypt_tpm
 from controlplane.features.backups.commands.backup_index import Source, why_absent
 from controlplane.features.backups.commands.restore_over import RestoreOver, check_same_disks
 from controlplane.features.backups.commands.restores import (
@@ -25,6 +26,11 @@ from controlplane.features.backups.commands.restores import (
 from controlplane.features.backups.sagas.restore import RESTORING
 from controlplane.features.backups.schemas import RestoreInto, RestoreOrder
 from controlplane.features.backups.services.backup_list import ask_vault, find_backup
+from controlplane.features.backups.services.restored_firmware import (
+    check_same_firmware,
+    new_vm_notes,
+    variables_for,
+)
 from controlplane.scheduler.volume_home import volume_home
 from controlplane.services.context import Context, Permission, Principal, Scope, write_permission
 from controlplane.services.dry_run import dry_run
@@ -52,6 +58,7 @@ from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
 from shared.messages.vault import ReadRecord, RecordRead
 from shared.model import Vm, VmSpec
 from shared.parts.nic_places import NicPlaces
+from shared.parts.tpm import EncryptedTpm
 from shared.records.backups import ArchivedVm, Backup, BackupSeries, BackupTarget, lack_of
 from shared.records.cloud_init import SealedSeed
 from shared.records.imports import Import, is_import_id
@@ -81,6 +88,7 @@ class _Found(Struct, frozen=True):
     series: BackupSeries
     backup: Backup
     archived: Vm
+    tpm: EncryptedTpm | None
 
     @property
     def source(self) -> Source:
@@ -118,17 +126,23 @@ async def plan_restore(
     found = await _load_backup(context, principal, reference, order)
     check_store(context)
     revision = cluster_revision(context.state)
-    notes = (lack_of(found.backup.missing_disks),) if found.backup.missing_disks else ()
+    notes: tuple[str, ...] = (
+        (lack_of(found.backup.missing_disks),) if found.backup.missing_disks else ()
+    )
     if order.into is RestoreInto.NEW_VM:
         new = _new_vm(context.state, found, order)
-        await dry_run(context, _as_vm(found, order, new))
+        as_vm = _as_vm(found, order, new)
+        await dry_run(context, as_vm)
+        notes += as_vm.course.notes
         vm = hypothetical_vm(context, found.principal, new)
         placement = await planned(context, principal, vm)
         made_as = PlannedSpec(labels=vm.labels, flavor=vm.flavor, spec=vm.spec)
         plan = replace(planned_vm(context, vm, "restore", placement), made_as=made_as, notes=notes)
         return plan_view(RESTORE, (plan,), revision)
     if order.into is RestoreInto.SAME_VM:
-        await dry_run(context, _restore_in_place(context, found, order))
+        in_place = _restore_in_place(context, found, order)
+        await dry_run(context, in_place)
+        notes += in_place.course.notes
         vm = context.state.vms[found.series.vm].record
         plan = replace(planned_vm(context, vm, "restore", None), notes=notes)
         return plan_view(RESTORE, (plan,), revision)
@@ -155,7 +169,8 @@ async def _load_backup(
         raise Unavailable(why_absent(target, backup.id, str(error))) from error
     archived = msgspec.json.decode(answer.record, type=ArchivedVm)
     acting = replace(principal, scope=Scope(tenant=series.tenant))
-    return _Found(acting, series, backup, archived.vm)
+    tpm = encrypt_tpm(context.encryptor, archived.tpm_state) if archived.tpm_state else None
+    return _Found(acting, series, backup, archived.vm, tpm)
 
 
 def _foreign_fields(order: RestoreOrder) -> Iterator[FieldError]:
@@ -191,8 +206,9 @@ def _as_vm(
     return RestoreAsVm(
         source=found.source,
         vm=vm,
-        course=_course(order),
-        uefi_variables=found.archived.uefi_variables,
+        course=_course(order, new_vm_notes(new.spec, has_state=found.tpm is not None)),
+        uefi_variables=variables_for(new.spec, found.archived),
+        tpm=found.tpm,
     )
 
 
@@ -292,6 +308,8 @@ def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> R
     volumes = {name: volume for name in names if (volume := then[name].volume) is not None}
     # A leader of an earlier release does not check this.
     check_same_disks(vm, names, volumes, lambda found: context.state.find(Volume, found))
+    boots = vm.spec.disks[0].name in names
+    notes = check_same_firmware(vm, found.archived, has_state=bool(found.tpm)) if boots else ()
     needed: dict[str, int] = {}
     for disk in vm.spec.disks:
         if disk.name in names:
@@ -303,7 +321,8 @@ def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> R
         sizes_gib={name: then[name].size_gib for name in names},
         volumes=volumes,
         uefi_variables=found.archived.uefi_variables,
-        course=_course(order),
+        tpm=found.tpm,
+        course=_course(order, notes),
         by=found.principal.author,
     )
 
@@ -375,11 +394,12 @@ def _no_such_disk(backup: Backup, pointer: str) -> FieldError:
     return FieldError(pointer, "not_found", message)
 
 
-def _course(order: RestoreOrder) -> Course:
+def _course(order: RestoreOrder, notes: tuple[str, ...] = ()) -> Course:
     return Course(
         steps=RESTORING.names,
         no_return=RESTORING.no_return,
         power_on=order.start,
         follows=order.at_once,
         allow_damaged=order.allow_damaged,
+        notes=notes,
     )

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import forget_volume
+from controlplane.commands.tpm import retain_firmware
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.vm_properties import all_files, change_of_file, files_of
 from shared.journals.standby_starts import Salvage, SalvagedOn
@@ -71,6 +72,7 @@ def salvage_disks(
     A disk whose removal its node has not reported gets one too: no other record names its files.
     """
     node_id = vm.status.node or ""
+    firmware = retain_firmware(transaction, vm, "start from standby")
     made = []
     for old in _old_disks(vm, {(disk.name, disk.volume) for disk in replaced}):
         volume_id = transaction.new_id("volume")
@@ -91,6 +93,7 @@ def salvage_disks(
                 disk=old.disk.name,
                 tops=tuple(old.tops),
                 other_files=tuple(sorted(old.files)),
+                firmware=firmware,
             ),
         )
         made.append(SalvagedOn(volume=make_named(transaction, volume, by), node=node_id))

@@ -14,11 +14,13 @@ from msgspec.structs import replace
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.standby_series import delete_series, put_series, retire
+from controlplane.commands.tpm import save_firmware
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from shared.derived.standby_rules import present_series
 from shared.errors import StateConflict
 from shared.model import Node, Vm
+from shared.parts.tpm import EncryptedFirmware
 from shared.records.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries, gib_by_pool
 
 BY = Author("leader")
@@ -101,12 +103,14 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
     series_id: str
     copy: StandbyCopy
     keep: int
+    firmware: EncryptedFirmware = EncryptedFirmware()
 
     def decide(self, transaction: Transaction) -> None:
         series = _present(transaction, self.series_id)
-        if self.copy in series.copies:
+        if any(copy.id == self.copy.id for copy in series.copies):
             return
-        copies = (*series.copies, self.copy)[-self.keep :]
+        saved = save_firmware(transaction, series.vm, self.firmware)
+        copies = (*series.copies, replace(self.copy, firmware=saved))[-self.keep :]
         put_series(transaction, replace(series, copies=copies, problem=""))
         others = transaction.standby_series_of(series.vm)
         retire(transaction, (each for each in others if each.superseded))

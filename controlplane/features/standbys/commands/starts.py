@@ -168,6 +168,15 @@ def disk_notes(vm: Vm, own: Node, copy: StandbyCopy) -> list[str]:
     ]
     if vm.disks.rewound > copy.change:
         notes.append(f"the copy {REWOUND}, and has the data from before that")
+    for name, flag, then, now in (
+        ("a TPM", "--tpm", copy.tpm, vm.spec.hardware.tpm),
+        ("Secure Boot", "--secure-boot", copy.secure_boot, vm.spec.boot.secure_boot),
+    ):
+        if then and not now and not lacks_nothing(copy, vm):
+            notes.append(
+                f"the copy was made with {name}, which the VM no longer has: if the guest cannot "
+                f"unlock its disks, stop it and run novacron vm set {vm.name} {flag}"
+            )
     pools = {disk.name: disk.pool for disk in _disks_from(vm, copy)}
     notes += [
         f"disk {disk.name!r} leaves the shared pool {disk.pool}: it continues from the copy, in "

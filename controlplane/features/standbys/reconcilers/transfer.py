@@ -17,6 +17,8 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
+from controlplane.commands.tpm import current_firmware, require_tpm_state
+from controlplane.encryption import encrypt_firmware
 from controlplane.features.standbys.commands.series import RecordCopy
 from controlplane.features.standbys.sagas.jobs import ask_standby_node
 from controlplane.reconcilers.term_parts import TermParts
@@ -39,6 +41,7 @@ from shared.messages.standby_orders import (
 )
 from shared.messages.vault import Stage
 from shared.model import AttemptState, Node, Problem, Vm
+from shared.parts.tpm import EncryptedFirmware, FirmwareState
 from shared.records.standbys import StandbyCopy, StandbySeries
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -96,9 +99,8 @@ async def send_copy(term: TermParts, transfer: Transfer) -> None:
     # Retain the base's dirty bitmaps until the new copy is recorded: a retry needs them.
     bitmaps = () if base is None else (base.id,)
     try:
-        copy = await _copy(term, transfer, copy_id)
-        await _record(term, RecordCopy(series_id=transfer.series.id, copy=copy, keep=transfer.keep))
-        bitmaps = (copy.id,)
+        await _record(term, await _copy(term, transfer, copy_id))
+        bitmaps = (copy_id,)
     except LeadershipLost:
         raise
     except NovacronError:
@@ -145,7 +147,7 @@ async def await_job(
     raise Interrupted("the VM or its standby has changed")
 
 
-async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCopy:
+async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> RecordCopy:
     """Have the VM's node capture the disks, and the standby node fetch the captured files."""
     vm, series, base = transfer.vm, transfer.series, transfer.base
     attempt = vm.status.attempt
@@ -177,6 +179,7 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
     )
     captured = await await_job(term, transfer.source.id, capture, is_wanted)
     assert captured.offer is not None, "captured files are offered"
+    firmware = _firmware(term, vm, captured.firmware)
     receive = ReceiveCopy(
         vm=vm.id,
         series=series.id,
@@ -194,16 +197,31 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> StandbyCop
     finally:
         keepalive.cancel()
     reasons = (disk.why_whole for disk in captured.captured if disk.why_whole)
-    return StandbyCopy(
+    copy = StandbyCopy(
         id=copy_id,
         at=began_at,
         disks=series.disks,
         generation=vm.status.generation,
         change=vm.disks.change,
         at_rest=not generation,
+        tpm=vm.spec.hardware.tpm,
+        secure_boot=vm.spec.boot.secure_boot,
         why_whole=transfer.why_whole or next(reasons, ""),
         sent_bytes=received.bytes_total,
         took_s=round((term.clock.now() - began_at).total_seconds(), 3),
+    )
+    return RecordCopy(series_id=series.id, copy=copy, keep=transfer.keep, firmware=firmware)
+
+
+def _firmware(term: TermParts, vm: Vm, read: FirmwareState | None) -> EncryptedFirmware:
+    """Complete a node's read from the records now: they may change during the transfer."""
+    if read is None:
+        return EncryptedFirmware()
+    require_tpm_state(term.state, vm, read)
+    fresh, recorded = encrypt_firmware(term.encryptor, read), current_firmware(term.state, vm)
+    return EncryptedFirmware(
+        tpm=fresh.tpm or recorded.tpm,
+        uefi_variables=fresh.uefi_variables or recorded.uefi_variables,
     )
 
 

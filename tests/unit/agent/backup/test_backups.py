@@ -101,6 +101,7 @@ class World:
             random.Random(1),
             lambda vm_id: not self.has_left,
             self.precedence,
+            lambda vm_id: asyncio.sleep(0),
         )
 
     async def until(self, stage: Stage, order: Any = ORDER) -> BackupJobState:
