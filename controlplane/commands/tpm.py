@@ -127,7 +127,11 @@ def replace_firmware(transaction: Transaction, vm: Vm, firmware: EncryptedFirmwa
     A part that ``firmware`` lacks stays as it is, so that this never empties a TPM.
     """
     if firmware.tpm is not None:
-        replace_tpm(transaction, vm, TpmVersion(state=firmware.tpm, saved_at=transaction.now))
+        # If swtpm rejects the saved state, the replaced one may be the only copy of the keys.
+        old = tpm_of(transaction, vm.id).current
+        fallback = old.fallback if old.digest == firmware.tpm.digest else old.state
+        version = TpmVersion(state=firmware.tpm, saved_at=transaction.now, fallback=fallback)
+        replace_tpm(transaction, vm, version)
     if not firmware.uefi_variables:
         return vm
     return replace(vm, uefi_variables=firmware.uefi_variables, uefi_restored=True)

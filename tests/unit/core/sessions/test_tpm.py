@@ -22,6 +22,8 @@ from controlplane.sessions.tpm import split_upload, with_tpm
 from controlplane.store.applier import Applier
 from shared.derived.problems import problem
 from shared.derived.unpinned_vms import tie_by_tpm
+from shared.errors import StateConflict
+from shared.firmware.secure_boot_keys import with_secure_boot
 from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, Term
 from shared.parts.tpm import DesiredTpm, FirmwareState, TpmReport, tpm_digest
@@ -62,9 +64,9 @@ class TpmCluster(Cell):
     def confirm_disks(self, **fields: Any) -> None:
         self.report(disk_change=self.vm(self.vm_id).disks.change, **fields)
 
-    def snapshot(self, state: bytes) -> None:
+    def snapshot(self, state: bytes, variables: bytes = b"keys") -> None:
         self.apply(TakeSnapshot(vm_id=self.vm_id, name="then", quiesced=False, by=SYSTEM))
-        self.confirm_disks(snapshot_firmware=FirmwareState(tpm=state, uefi_variables=b"keys"))
+        self.confirm_disks(snapshot_firmware=FirmwareState(tpm=state, uefi_variables=variables))
 
     def revert(self) -> None:
         self.apply(RevertVm(vm_id=self.vm_id, snapshot_id="then", by=SYSTEM))
@@ -77,6 +79,15 @@ class TpmCluster(Cell):
         assert "canary" not in repr(desired)
         assert desired.tpm is not None
         return desired.tpm
+
+    def edit(self, part: str, **fields: Any) -> None:
+        vm = self.vm(self.vm_id)
+        spec = replace(vm.spec, **{part: replace(getattr(vm.spec, part), **fields)})
+        self.state.put(replace(vm, spec=spec), self.state.revision)
+
+    def edit_status(self, **fields: Any) -> None:
+        vm = self.vm(self.vm_id)
+        self.state.put(replace(vm, status=replace(vm.status, **fields)), self.state.revision)
 
     def findings(self) -> list[str]:
         issues = check_vm(self.vm(self.vm_id), None, self.clock.now(), sees_nodes=True)
@@ -92,9 +103,7 @@ class TpmCluster(Cell):
 async def cluster() -> TpmCluster:
     made = TpmCluster()
     await made.fill()
-    vm = made.vm(made.vm_id)
-    spec = replace(vm.spec, hardware=replace(vm.spec.hardware, tpm=True))
-    made.state.put(replace(vm, spec=spec), made.state.revision)
+    made.edit("hardware", tpm=True)
     return made
 
 
@@ -131,6 +140,80 @@ async def test_rejected_state_gives_way_to_the_one_before(cluster: TpmCluster) -
     for _ in range(2):
         cluster.upload(SECOND, rejected=tpm_digest(SECOND))
         assert (cluster.permit().state, cluster.permit().retained) == (FIRST, (tpm_digest(SECOND),))
+
+
+async def test_node_that_rejects_every_state_leaves_the_newest(cluster: TpmCluster) -> None:
+    cluster.upload(FIRST)
+    cluster.stop_with(SECOND)
+    for state in (SECOND, FIRST, FIRST, SECOND):
+        cluster.upload(state, rejected=tpm_digest(state))
+    assert cluster.permit().state == SECOND
+    assert tpm_digest(FIRST) in cluster.permit().retained
+    assert str(await cluster.get(f"{V1}/events")).count("vm.tpm_rejected") == 2
+
+
+async def test_fallback_that_a_guest_ran_on_stays(cluster: TpmCluster) -> None:
+    cluster.upload(FIRST)
+    cluster.stop_with(SECOND)
+    cluster.upload(SECOND, rejected=tpm_digest(SECOND))
+    cluster.edit_status(power_seen=ObservedPower.RUNNING)
+    cluster.upload(FIRST)
+    cluster.edit_status(power_seen=ObservedPower.STOPPED)
+    cluster.upload(FIRST, rejected=tpm_digest(FIRST))
+    assert cluster.permit().state == FIRST
+
+
+@pytest.mark.parametrize(
+    ("late", "written_by", "last_permit", "expected"),
+    [
+        (b"late", 1, 1, b"late"),
+        (b"late", 1, 2, SECOND),
+        (b"late", 0, 1, SECOND),
+        (FIRST, 1, 1, SECOND),
+    ],
+)
+async def test_late_state_becomes_current_only_if_it_is_the_newest(
+    cluster: TpmCluster, late: bytes, written_by: int, last_permit: int, expected: bytes
+) -> None:
+    cluster.upload(FIRST)
+    cluster.upload(SECOND)
+    cluster.edit_status(attempt=None, generation=last_permit, power_seen=ObservedPower.STOPPED)
+    cluster.upload(late, superseded=True, generation=written_by)
+    assert (cluster.permit().state, cluster.permit().retained) == (expected, (tpm_digest(late),))
+
+
+async def test_snapshot_needs_the_tpm_and_secure_boot_that_it_had(cluster: TpmCluster) -> None:
+    cluster.snapshot(FIRST, with_secure_boot(b"", True))
+    cluster.stop_with(SECOND)
+    cluster.edit("hardware", tpm=False)
+    with pytest.raises(StateConflict, match="web-1 --tpm --secure-boot first"):
+        cluster.revert()
+    for new_tpm, flags in ((False, "--tpm --secure-boot"), (True, "--secure-boot")):
+        order = {"name": "copy", "snapshot": "then", "new_tpm": new_tpm}
+        refusal = await cluster.post(f"{VM}/actions/clone", order, 409)
+        assert f"web-1 {flags} first" in refusal["detail"]
+    cluster.edit("hardware", tpm=True)
+    cluster.edit("boot", secure_boot=True)
+    assert (await cluster.post(f"{VM}/snapshots/then/actions/revert"))["notes"] == []
+    assert cluster.permit().state == FIRST
+
+
+async def test_revert_says_that_it_turns_secure_boot_off(cluster: TpmCluster) -> None:
+    cluster.snapshot(FIRST, with_secure_boot(with_secure_boot(b"", True), False))
+    cluster.stop_with(SECOND)
+    cluster.edit("boot", secure_boot=True)
+    (note,) = (await cluster.post(f"{VM}/snapshots/then/actions/revert"))["notes"]
+    assert note.startswith("Secure Boot is off")
+
+
+async def test_revert_to_a_rejected_state_keeps_the_good_one(cluster: TpmCluster) -> None:
+    cluster.snapshot(FIRST)
+    cluster.stop_with(SECOND)
+    for _ in range(2):
+        cluster.revert()
+        cluster.confirm_disks()
+    cluster.upload(FIRST, rejected=tpm_digest(FIRST))
+    assert cluster.permit().state == SECOND
 
 
 async def test_stopped_vm_is_tied_until_its_last_state_is_stored(cluster: TpmCluster) -> None:
