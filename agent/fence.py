@@ -66,6 +66,11 @@ class TpmFacts(Struct, frozen=True, kw_only=True):
     written: str = ""
     confirmed: str = ""
     rejected: str = ""
+    # Of the TPM that the guest was given. swtpm creates another one when it finds no file.
+    identity: str = ""
+    # The running guest's last states, oldest first. swtpm does not flush its file, so a power loss
+    # can bring an earlier one back.
+    history: tuple[str, ...] = ()
 
 
 class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
@@ -173,7 +178,7 @@ class Fence:
             if generation <= facts.arrival:
                 return facts
             used = max(generation, facts.used_generation)
-            return replace(facts, used_generation=used, arrival=generation)
+            return replace(facts, used_generation=used, arrival=generation, tpm=TpmFacts())
 
         await self._change(vm_id, expected)
 
@@ -197,7 +202,7 @@ class Fence:
         """Persist that a guest is here, and that no migration has taken it away."""
         await self._change(vm_id, lambda facts: replace(facts, departed=0, sent=0))
 
-    async def record_tpm(self, vm_id: str, **changes: int | str) -> None:
+    async def record_tpm(self, vm_id: str, **changes: object) -> None:
         """Persist fields of a VM's ``TpmFacts``."""
         await self._change(vm_id, lambda facts: replace(facts, tpm=replace(facts.tpm, **changes)))
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -19,8 +20,8 @@ from agent.guest.tpm_files import has_tpm, read_firmware, read_tpm, recorded_tpm
 from agent.guest.uefi_variables import TPM_PERIOD_S
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from shared.derived.states import RUNNING_POWERS
-from shared.errors import FieldError, HypervisorError, TpmStateMissing
-from shared.firmware.tpm_state import is_valid_state
+from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, TpmStateMissing
+from shared.firmware.tpm_state import identity_of, is_valid_state
 from shared.messages.protocol import Desired, VmReport
 from shared.model import ObservedPower
 from shared.parts.tpm import FirmwareState, TpmReport, tpm_digest
@@ -29,6 +30,9 @@ log = logging.getLogger(__name__)
 
 # swtpm also ends a moment before the QEMU of a guest that powers off.
 DEAD_POLLS = 2
+# Covers the 30 s after which Linux writes a file back.
+HISTORY_MAX = 12
+_LOST = "its state file is missing, damaged or that of another TPM"
 _NOT_ENDED = (*RUNNING_POWERS, ObservedPower.UNKNOWN)
 
 
@@ -100,9 +104,11 @@ class TpmStates:
             tracked.last = replace(
                 tracked.last if not found.state and self._last_good(desired) else found,
                 final=ended,
-                fault="its state file is missing or damaged" if is_lost else "",
+                fault=_LOST if is_lost else "",
             )
         last = tracked.last
+        if (state := self._last_good(desired)) and not ended:
+            await self._record_state(desired.vm_id, state)
         if last.digest and last.digest == record.digest:
             generation = max(last.generation, self._fence.facts(desired.vm_id).tpm.generation)
             await self._fence.record_tpm(
@@ -176,7 +182,9 @@ class TpmStates:
             await self._fence.record_tpm(vm_id, written=record.digest)
             uuid = desired.domain_uuid
             await (tpm.put(uuid, state) if state else tpm.delete(uuid))
-        await self._fence.record_tpm(vm_id, generation=desired.generation)
+        await self._fence.record_tpm(
+            vm_id, generation=desired.generation, identity=identity_of(state)
+        )
         last = self._tracked[vm_id].last if self._last_good(desired) else TpmReport()
         self._tracked[vm_id] = _Tracked(last=replace(last, final=False))
         return True
@@ -208,8 +216,9 @@ class TpmStates:
         if await self._hypervisor.tpm.is_dead(desired.domain_uuid):
             message = "its TPM emulator (swtpm) has died: stop the VM and start it again"
             return (FieldError("", "tpm_emulator_dead", message),)
-        if not is_valid_state(await self._hypervisor.tpm.read(desired.domain_uuid) or b""):
-            message = "its TPM state file is missing or damaged: stop the VM and start it again"
+        domain = await self._hypervisor.domain(desired.domain_name)
+        if not (await read_tpm(self._hypervisor, self._fence, desired, domain)).state:
+            message = f"its TPM cannot move, since {_LOST}: stop the VM and start it again"
             return (FieldError("", "tpm_not_saved", message),)
         return ()
 
@@ -222,10 +231,21 @@ class TpmStates:
         if not is_valid_state(content) or digest in known:
             self._superseded.pop(desired.vm_id, None)
             return True
+        found = await read_tpm(self._hypervisor, self._fence, desired, None)
+        # Without a generation, the leader only retains it.
+        generation = found.generation if found.state else 0
         self._superseded[desired.vm_id] = TpmReport(
-            generation=facts.generation, digest=digest, state=content, superseded=True
+            generation=generation, digest=digest, state=content, superseded=True
         )
         return False
+
+    async def _record_state(self, vm_id: str, state: bytes) -> None:
+        digest = tpm_digest(state)
+        earlier = (other for other in self._fence.facts(vm_id).tpm.history if other != digest)
+        history = (*earlier, digest)[-HISTORY_MAX:]
+        # With a full disk, the upload matters even more.
+        with suppress(HypervisorUnavailable):
+            await self._fence.record_tpm(vm_id, identity=identity_of(state), history=history)
 
     def _last_good(self, desired: Desired) -> bytes:
         """Return the state that was read last, unless the record has replaced it."""

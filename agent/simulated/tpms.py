@@ -9,14 +9,16 @@ from typing import Any
 from agent.hypervisor.tpms import STATE_REJECTED
 from agent.simulated.guest import SimulatedDomain
 from shared.errors import HypervisorError
-from shared.firmware.tpm_state import BLOCK_OFFSET, HEADER, MAGIC
+from shared.firmware.tpm_state import BLOCK_OFFSET, HEADER, MAGIC, SEEDS_MAGIC
 
-# A state has a checksum, the number of boots and the secret.
-_BOOTS = slice(HEADER.size + 4, HEADER.size + 8)
+# A state has a checksum, a platform seed, the number of boots and the secret.
+_BEFORE_SEED = SEEDS_MAGIC + bytes(26) + b"\4"
+_SEED = slice(HEADER.size + 4 + len(_BEFORE_SEED), HEADER.size + 8 + len(_BEFORE_SEED))
+_BOOTS = slice(_SEED.stop, _SEED.stop + 4)
 
 
-def make_state(secret: bytes = b"", boots: int = 0) -> bytes:
-    body = boots.to_bytes(4) + secret
+def make_state(secret: bytes = b"", boots: int = 0, seed: bytes = b"seed") -> bytes:
+    body = _BEFORE_SEED + seed + boots.to_bytes(4) + secret
     rest = zlib.crc32(body).to_bytes(4) + body + MAGIC
     size = HEADER.size + len(rest)
     return HEADER.pack(0, size, size - BLOCK_OFFSET, MAGIC) + rest
@@ -25,6 +27,10 @@ def make_state(secret: bytes = b"", boots: int = 0) -> bytes:
 def secret_of(content: bytes) -> bytes:
     """Return the secret in a state; empty for a new TPM."""
     return content[_BOOTS.stop : -len(MAGIC)]
+
+
+def is_loadable(content: bytes) -> bool:
+    return content == make_state(secret_of(content), _boots_of(content), content[_SEED])
 
 
 def _boots_of(content: bytes) -> int:
@@ -42,15 +48,17 @@ class NodeTpms:
 
     def boot(self, uuid: str) -> None:
         """Load a state, or create one; a boot alone changes it. Raises HypervisorError."""
-        content = self.files.get(uuid, make_state())
+        new_seed = zlib.crc32(uuid.encode() + self._loaded.get(uuid, b"")).to_bytes(4)
+        content = self.files.get(uuid, make_state(seed=new_seed))
         secret, boots = secret_of(content), _boots_of(content)
-        if content != make_state(secret, boots):
+        if not is_loadable(content):
             raise HypervisorError(f"tpm-emulator: TPM result for {STATE_REJECTED}")
-        self._write(uuid, make_state(secret, boots + 1))
+        self._write(uuid, make_state(secret, boots + 1, content[_SEED]))
 
     def store_secret(self, name: str, secret: bytes) -> None:
         uuid = self._domains[name].uuid
-        self._write(uuid, make_state(secret, _boots_of(self._loaded[uuid])))
+        loaded = self._loaded[uuid]
+        self._write(uuid, make_state(secret, _boots_of(loaded), loaded[_SEED]))
 
     def read_secret(self, name: str) -> bytes | None:
         """Return what a guest reads from its TPM; None if that does not answer."""

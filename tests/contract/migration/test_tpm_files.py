@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from agent.hypervisor.port import DomainDefinition
 from agent.hypervisor.tpms import is_state_rejected
 from shared.errors import HypervisorError
-from shared.firmware.tpm_state import is_valid_state
+from shared.firmware.tpm_state import identity_of, is_valid_state
 from shared.runtime.ids import domain_uuid
 from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld, World
 from tests.worlds.contract.hypervisor import NAME, definition, libvirtd, run_guest, until, world
@@ -81,3 +81,13 @@ async def test_a_state_outlasts_its_domain_until_it_is_deleted(world: World) -> 
                 await run_guest(driver, with_tpm(4))
         assert not is_state_rejected(refusal.value)
     await run_guest(driver, with_tpm(4))
+    assert identity_of(await tpm.read(UUID) or b"") == identity_of(state) != ""
+    if isinstance(world, LibvirtWorld):
+
+        async def is_another_tpm() -> bool:
+            return identity_of(await tpm.read(UUID) or state) != identity_of(state)
+
+        await driver.pause(NAME, 4)
+        (world.process.root / "var/lib/libvirt/swtpm" / UUID / "tpm2/tpm2-00.permall").unlink()
+        await driver.reset(NAME, 4)
+        await until(is_another_tpm, "a blank TPM after a reset without a file")

@@ -29,8 +29,8 @@ LEAVE = MigrationOrder(
     operation="",
     role=MigrationRole.SOURCE,
     stage=MigrationStage.FINALIZE,
-    generation=1,
-    source_generation=1,
+    generation=2,
+    source_generation=2,
     boot_id="",
     peer="",
 )
@@ -175,6 +175,47 @@ async def test_a_lost_file_or_emulator_is_reported_and_prevents_a_migration() ->
         assert [found.code for found in await there.agent.check_move(VM)] == ["tpm_emulator_dead"]
 
 
+async def test_a_blank_tpm_that_swtpm_has_created_never_replaces_the_saved_one() -> None:
+    async with node() as there:
+        await order(there)
+        await there.stop_agent()
+        del there.state.tpms.files[UUID]
+        there.state.tpms.boot(UUID)  # as at a hard reset
+        blank = tpm_digest(there.state.tpms.files[UUID])
+        await there.start_agent()
+        assert "another TPM" in tpm_in(await order(there)).fault
+        assert await there.agent.check_move(VM)
+        await order(there, intent=Intent.STOP)
+        assert not any(tpm_in(report).state for report in there.reports)
+        await order(there, replace(RECORD, retained=(blank,)), generation=2)
+        assert there.state.tpms.read_secret(VM) == b"old"
+
+
+async def test_an_earlier_file_that_a_power_loss_brings_back_does_not_count() -> None:
+    async with node() as there:
+        earlier = tpm_in(await order(there)).state
+        there.state.tpms.store_secret(VM, b"new")
+        sent = tpm_in(await there.later())
+        await there.stop_agent()
+        there.state.reboot()
+        there.state.tpms.files[UUID] = earlier
+        await there.start_agent()
+        record = replace(RECORD, digest=sent.digest, state=sent.state)
+        await order(there, replace(record, retained=(tpm_digest(earlier),)), generation=2)
+        assert there.state.tpms.read_secret(VM) == b"new"
+
+
 def test_the_doctor_names_missing_programs(tmp_path: Path) -> None:
     (tmp_path / "swtpm").touch(0o755)
     assert swtpm(str(tmp_path)).detail.endswith("without swtpm_setup, swtpm_ioctl")
+
+
+@pytest.mark.parametrize("is_rejected", [False, True])
+async def test_a_returning_node_offers_only_a_good_state_as_the_newest(is_rejected: bool) -> None:
+    async with node() as there:
+        await lose_power_after_a_change(there)
+        if is_rejected:
+            there.state.tpms.files[UUID] = OLD.replace(b"old", b"bad")
+            await order(there, generation=2)
+        sent = tpm_in(await order(there, generation=2, intent=Intent.LEAVE, migration=LEAVE))
+        assert (sent.superseded, sent.generation) == (True, 0 if is_rejected else 1)
