@@ -56,6 +56,23 @@ class OutgoingMigration(Struct, frozen=True, kw_only=True):
     domain_name: str
 
 
+class TpmFacts(Struct, frozen=True, kw_only=True):
+    """What is known about a VM's TPM state file; states are named by their digests."""
+
+    # The last generation for whose guest the file was prepared.
+    generation: int = 0
+    # The last state that the agent took from the record, that the leader confirmed, and that swtpm
+    # could not load.
+    written: str = ""
+    confirmed: str = ""
+    rejected: str = ""
+    # Of the TPM that the guest was given. swtpm creates another one when it finds no file.
+    identity: str = ""
+    # The running guest's last states, oldest first. swtpm does not flush its file, so a power loss
+    # can bring an earlier one back.
+    history: tuple[str, ...] = ()
+
+
 class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     """The durable facts about one VM. The field names are part of the log's format."""
 
@@ -93,6 +110,7 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     departed: int = 0
     # The source generation of the last outgoing migration, until the guest is seen to run here.
     sent: int = 0
+    tpm: TpmFacts = TpmFacts()
 
 
 class VmForgotten(Struct, frozen=True, tag="forgotten"):
@@ -160,7 +178,7 @@ class Fence:
             if generation <= facts.arrival:
                 return facts
             used = max(generation, facts.used_generation)
-            return replace(facts, used_generation=used, arrival=generation)
+            return replace(facts, used_generation=used, arrival=generation, tpm=TpmFacts())
 
         await self._change(vm_id, expected)
 
@@ -183,6 +201,10 @@ class Fence:
     async def record_running(self, vm_id: str) -> None:
         """Persist that a guest is here, and that no migration has taken it away."""
         await self._change(vm_id, lambda facts: replace(facts, departed=0, sent=0))
+
+    async def record_tpm(self, vm_id: str, **changes: object) -> None:
+        """Persist fields of a VM's ``TpmFacts``."""
+        await self._change(vm_id, lambda facts: replace(facts, tpm=replace(facts.tpm, **changes)))
 
     def departed_vms(self) -> list[VmFacts]:
         return [facts for facts in self._vms.values() if facts.departed]

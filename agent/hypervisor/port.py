@@ -13,6 +13,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from agent.hypervisor.tpms import GuestTpms
 from shared.derived.vm_properties import written_files
 from shared.errors import FieldError, HypervisorError
 from shared.journals.migration import EndState, MigrationFigures
@@ -93,6 +94,7 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
     spec: VmSpec
     ports: tuple[Port, ...] = ()
     nic_places: NicPlaces = NicPlaces()
+    generation_id: str = ""
     disks: DiskState = DiskState()
     seeded: bool = False
     adopted: bool = False
@@ -127,6 +129,8 @@ class HypervisorFacts(Struct, frozen=True, kw_only=True):
     qemu_version: str
     migration_tls: bool = False
     firmwares: tuple[Firmware, ...] = ()
+    tpm: bool = False
+    secure_boot: bool = False
     kvm: KvmFinding | None = None
     spare_cpus: int = 0
     spare_memory_mib: int = 0
@@ -199,6 +203,9 @@ DomainListener = Callable[[str], None]
 
 class Hypervisor(Protocol):
     """``name`` is a domain name (``DomainInfo.name``). All methods raise HypervisorUnavailable."""
+
+    @property
+    def tpm(self) -> GuestTpms: ...
 
     def answers(self) -> bool:
         """Return whether the connection to libvirt is up; it is given up after 20 s of silence."""
@@ -422,12 +429,16 @@ class Hypervisor(Protocol):
         """Return the UEFI variables of domains that have changed since ``seen``, by domain.
 
         ``seen`` has a domain's last ``written_at``, or 0. Leaves out those that are just being
-        written, and what would take too long: ask again.
+        written, and what would take too long: ask again. Never returns an erased or truncated file.
         """
         ...
 
+    async def has_uefi_variables(self, name: str) -> bool:
+        """Return whether a stopped domain's NVRAM file exists and is not erased or truncated."""
+        ...
+
     async def put_uefi_variables(self, name: str, content: bytes) -> None:
-        """Write or replace the UEFI variables of a domain that this node does not have yet."""
+        """Write or replace the UEFI variables of a domain that is stopped or not yet defined."""
         ...
 
     async def remove_networks(self, wanted: Collection[str]) -> None:

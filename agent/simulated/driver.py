@@ -34,6 +34,7 @@ from agent.simulated.migration import SimulatedMigration
 from agent.simulated.node import SimulatedNodeState
 from agent.simulated.restores import SimulatedRestores
 from agent.simulated.standbys import SimulatedStandbys
+from agent.simulated.tpms import SimulatedTpms
 from shared.errors import (
     DomainNotFound,
     FieldError,
@@ -91,6 +92,7 @@ class SimulatedDriver:
         self.disks = SimulatedDisks(
             state.domains, state.storage, state.fabric, state.address, self._call
         )
+        self.tpm = SimulatedTpms(state.tpms, self._call)
         self.backups = SimulatedBackups(state, self._call)
         self.standbys = SimulatedStandbys(state, self._call)
         self.restores = SimulatedRestores(state, self._call)
@@ -229,6 +231,7 @@ class SimulatedDriver:
             here = {
                 name: UefiVariables(float(len(content)), content)
                 for name, content in self._state.uefi_variables.items()
+                if any(content)
             }
             return {
                 name: here[name]
@@ -237,6 +240,10 @@ class SimulatedDriver:
             }
 
         return await self._call("uefi_variables", "", read)
+
+    async def has_uefi_variables(self, name: str) -> bool:
+        variables = self._state.uefi_variables
+        return await self._call("has_uefi_variables", name, lambda: any(variables.get(name, b"")))
 
     async def put_uefi_variables(self, name: str, content: bytes) -> None:
         variables = self._state.uefi_variables

@@ -19,6 +19,7 @@ from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Command, Transaction
 from controlplane.commands.vm.migration_queue import CurrentQueue, MigrationQueue
 from controlplane.commands.vm.migrations import MigrationLimits
+from controlplane.encryption import Encryptor
 from controlplane.fencing.ports import Fencing
 from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.scheduler.planner import Planner
@@ -148,6 +149,7 @@ class SagaDependencies(Struct, frozen=True):
     progress: Callable[[MigrationProgress], None] = _ignore
     addresses: Callable[[], dict[str, str]] = dict
     cpu_use: CpuUse = NoCpuUse()
+    encryptor: Encryptor | None = None
     current_queue: CurrentQueue = field(default_factory=CurrentQueue)
 
     @property

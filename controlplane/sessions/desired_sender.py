@@ -14,9 +14,11 @@ from controlplane.sessions.desired import desired_of, is_repeated, task_in
 from controlplane.sessions.image_orders import image_orders
 from controlplane.sessions.migration_secrets import with_secrets
 from controlplane.sessions.session import AgentSession
+from controlplane.sessions.tpm import with_tpm
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.derived.vm_properties import images_of
+from shared.messages.batches import split_by_size
 from shared.messages.protocol import (
     TOGETHER_MAX,
     Desired,
@@ -65,10 +67,8 @@ class DesiredSender:
 
     async def _send(self, session: AgentSession, vm_ids: Iterable[str]) -> None:
         due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)
-        if len(due) == 1:
-            await session.channel.send(due[0])
-        elif due:
-            await session.channel.send(DesiredTogether(desired=due))
+        for part in split_by_size(due):
+            await session.channel.send(part[0] if len(part) == 1 else DesiredTogether(desired=part))
 
     def _due(self, session: AgentSession, vm_id: str) -> Desired | None:
         """Return the message about a VM, and record it as sent; None if nothing has changed."""
@@ -96,6 +96,8 @@ class DesiredSender:
         if desired is not None and images_of(stored.record):
             orders = image_orders(stored.record, node.record.id, self._image, self._replicas())
             desired = replace(desired, images=orders)
+        if desired is not None:
+            desired = with_tpm(desired, self._state, self._encryptor)
         if desired is not None and desired.seeded:
             desired = with_seed(desired, stored.record, self._state, self._encryptor)
         if desired is not None and desired.intent is Intent.RUN and stored.record.next_size:

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 
 from shared.derived.vm_properties import (
     AS_RECORDED,
+    UEFI_SAVED,
     backup_tie,
     condition,
     disks_change,
@@ -59,6 +60,8 @@ def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
     if local := local_disks(vm, node):
         are = "s {} are" if len(local) > 1 else " {} is"
         return f"its disk{are.format(', '.join(local))} only on that node"
+    if tie := tie_by_tpm(vm, node):
+        return tie
     if vm.spec.boot.firmware is Firmware.UEFI and may_have_run(vm):
         return tie_by_uefi(vm, node, now)
     return ""
@@ -149,6 +152,8 @@ def _never_wrote(vm: Vm) -> bool:
 
 def tie_by_uefi(vm: Vm, node: Node, now: datetime) -> str:
     """Return why a guest's boot entries may be only on its node."""
+    if condition(vm, UEFI_SAVED) is not None and not vm.uefi_restored and not node.is_off:
+        return "its UEFI variables are too large to be saved, and are only on that node"
     if not vm.uefi_variables:
         return "its UEFI variables are only on that node"
     attempt = vm.status.attempt
@@ -160,3 +165,11 @@ def tie_by_uefi(vm: Vm, node: Node, now: datetime) -> str:
             "minutes"
         )
     return ""
+
+
+def tie_by_tpm(vm: Vm, node: Node) -> str:
+    """Return why a stopped VM's node may have a newer TPM state; one that is off cannot tell."""
+    attempt = vm.status.attempt
+    if not vm.spec.hardware.tpm or attempt is None or attempt.tpm_saved or node.is_off:
+        return ""
+    return "its newest TPM state may be only on that node, until the agent there has reported it"

@@ -38,6 +38,7 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         *next_size_fields(seen.next_size if isinstance(seen, VmView) else None),
         ("Flavor", seen.flavor or out.NOTHING),
         ("Boot", _boot(spec.boot)),
+        *_secure_boot_fields(seen),
         ("Command line", spec.boot.cmdline or out.NOTHING),
         ("Disks", "\n".join(map(_disk, spec.disks)) or out.NOTHING),
         ("CDs", ", ".join(cdrom.image or "(empty)" for cdrom in spec.cdroms) or out.NOTHING),
@@ -61,6 +62,17 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
     ]
 
 
+def _secure_boot_fields(seen: VmView | PlannedSpec) -> list[tuple[str, str]]:
+    if not isinstance(seen, VmView):
+        return [("Secure Boot", "on")] if seen.spec.boot.secure_boot else []
+    if not seen.status.secure_boot:
+        return []
+    state = seen.status.secure_boot
+    if state == "off":
+        state += f" in its UEFI variables (novacron vm set {seen.name} --secure-boot)"
+    return [("Secure Boot", state)]
+
+
 def _sockets(vcpus: int, sockets: int | None) -> str:
     if sockets is None:
         return f"{vcpus}, one for each vCPU"
@@ -80,7 +92,7 @@ def _after_loss(seen: VmView | PlannedSpec) -> str:
 
 def _boot(boot: BootSpec) -> str:
     if boot.kernel is None:
-        return f"first disk, {boot.firmware.upper()}"
+        return f"{', then '.join(boot.order) or 'first disk'}, {boot.firmware.upper()}"
     return f"{boot.kernel}, {boot.initrd or 'no initrd'}"
 
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import (
     ignored_shutdown,
     note_retained_files,
@@ -20,11 +21,13 @@ from controlplane.commands.operations import (
 from controlplane.commands.restored import is_of_before_restore
 from controlplane.commands.standby_series import with_copy_hint
 from controlplane.commands.stop_proof import at_end, with_failed_start
+from controlplane.commands.tpm import has_firmware_state
+from controlplane.commands.tpm_reports import TpmUpload, observe_tpm, store_superseded, tpm_bytes
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.uefi import with_uefi_status
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from controlplane.commands.vm.adoption import observe_adopted
 from controlplane.commands.vm.attempts import advance_attempt, end_lost_attempt, is_lost
-from controlplane.commands.vm.conditions import with_condition
 from controlplane.commands.vm.crash_backoff import after_crash
 from controlplane.commands.vm.disks import files_merged, with_disk_report
 from controlplane.commands.vm.displaced import observe_displacement
@@ -49,6 +52,7 @@ from shared.derived.vm_properties import (
     disks_change,
     is_moving,
     is_watched,
+    nodes_of,
 )
 from shared.errors import Conflict
 from shared.messages.protocol import VmReport
@@ -63,9 +67,12 @@ from shared.model import (
 from shared.parts.attachments import bare_address
 from shared.parts.guest_requests import RequestKind
 from shared.parts.guests import outer_addresses
+from shared.text.units import KIB
 
 # A batch of reports uses at most about half of the writes of a group commit.
 TOGETHER_WRITES_MAX = 60
+# Its VMs' UEFI variables use at most about a third of etcd's largest request.
+TOGETHER_UEFI_BYTES_MAX = 512 * KIB
 
 # A domain in one of these states was started under its permit, or may have been.
 _AFTER_A_START = frozenset({ObservedPower.STOPPED, ObservedPower.SHUT_OFF, ObservedPower.CRASHED})
@@ -77,10 +84,14 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
     node_id: str
     report: VmReport
     by: Author
+    upload: TpmUpload = TpmUpload()
 
     def decide(self, transaction: Transaction) -> None:
         vm = transaction.find(Vm, self.report.vm_id)
         if vm is not None:
+            tpm, state = self.report.tpm, self.upload.state
+            if tpm and tpm.superseded and state and self.node_id in nodes_of(vm):
+                store_superseded(transaction, vm, self.node_id, tpm, state)
             vm = observe_displacement(transaction, vm, self.node_id, self.report, self.by)
         if vm is None or vm.status.node != self.node_id:
             return
@@ -91,6 +102,10 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             if managed is None:
                 return
             vm = managed
+        if has_firmware_state(vm):
+            before, vm = vm, observe_tpm(transaction, vm, self.report, self.upload)
+            if vm != before:
+                transaction.put(vm)
         if is_moving(vm):
             # While two nodes may own the VM, neither report alone says what became of it: its saga
             # asks both. But its new node has to know which files its disks consist of.
@@ -143,15 +158,25 @@ class ObserveVms(Struct, frozen=True, kw_only=True):
     node_id: str
     reports: tuple[VmReport, ...]
     by: Author
+    # One for each report, or none at all.
+    uploads: tuple[TpmUpload, ...] = ()
 
     def decide(self, transaction: Transaction) -> AppliedReports:
         began_with, refused = transaction.size(), list[tuple[str, str]]()
+        firmware_bytes = 0
         for count, report in enumerate(self.reports):
+            if firmware_bytes >= TOGETHER_UEFI_BYTES_MAX:
+                return AppliedReports(count, tuple(refused))
+            upload = self.uploads[count] if self.uploads else TpmUpload()
+            if (vm := transaction.find(Vm, report.vm_id)) is not None:
+                firmware_bytes += tpm_bytes(transaction, vm, upload)
+                firmware_bytes += len(report.uefi_variables or vm.uefi_variables)
             if transaction.size() - began_with >= TOGETHER_WRITES_MAX:
                 return AppliedReports(count, tuple(refused))
             savepoint = transaction.savepoint()
             try:
-                ObserveVm(node_id=self.node_id, report=report, by=self.by).decide(transaction)
+                observe = ObserveVm(node_id=self.node_id, report=report, by=self.by, upload=upload)
+                observe.decide(transaction)
             except Conflict as problem:
                 transaction.rollback(savepoint)
                 refused.append((report.vm_id, str(problem)))
@@ -173,6 +198,7 @@ def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> 
         vm = replace(vm, uefi_restored=not runs)
     elif report.uefi_variables is not None and has_level(transaction, HARDWARE_LEVEL):
         vm = replace(vm, uefi_variables=report.uefi_variables)
+    vm = with_uefi_status(transaction, vm, report)
     status = replace(
         vm.status,
         observed_revision=max(vm.status.observed_revision, report.revision),

@@ -11,6 +11,8 @@ from typing import TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
+from controlplane.commands.generation_ids import first_generation_id
 from controlplane.commands.operations import (
     CREATE,
     DELETE,
@@ -30,13 +32,13 @@ from controlplane.commands.upgrade import (
     require_level,
 )
 from controlplane.commands.vm.backup_claims import deletable
-from controlplane.commands.vm.conditions import without_condition
 from controlplane.commands.vm.lost_deletions import delete_without_nodes, waits_for_off_nodes
 from controlplane.commands.vm.vm_allocation import parts_of
 from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction, check_action
 from shared.derived.vm_properties import PLACED, attempt_generation, backup_tie, undeletable_data
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
+from shared.firmware.secure_boot_keys import with_secure_boot
 from shared.model import Operation, Power, Record, Vm, VmSpec
 from shared.parts.guest_requests import GuestRequest, RequestKind
 from shared.parts.nic_places import NicPlaces
@@ -122,6 +124,8 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             domain_uuid=domain_uuid(vm_id),
             ports=parts.ports if has_level(transaction, IMAGES_LEVEL) else (),
             nic_places=self.nic_places,
+            uefi_variables=with_secure_boot(b"", True) if self.spec.boot.secure_boot else b"",
+            generation_id=first_generation_id(transaction, vm_id),
             origins=parts.origins,
             seed=None if self.seed is None else self.seed.id,
             flavor=None if flavor is None else flavor.name,

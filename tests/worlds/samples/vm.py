@@ -30,6 +30,7 @@ from tests.worlds.samples.library import (
 )
 from tests.worlds.samples.spec import SPEC
 from tests.worlds.samples.standbys import STATUS_FIELDS
+from tests.worlds.samples.tpm import DESIRED_TPM, FIRMWARE, TPM_REPORT
 
 TERM = model.Term(2, 918842)
 PORT = attachments.Port(
@@ -101,6 +102,7 @@ VM = model.Vm(
     domain_uuid="6f1e0c7e-5d0b-5b8e-9d0a-6e6f76616372",
     ports=(PORT,),
     nic_places=nic_places.NicPlaces(gaps=(0,), added=(1,)),
+    generation_id="0b9d6c1e-52f7-5a43-8c1d-7e2f4a6b8c90",
     origins=(ORIGIN,),
     seed="seed-1",
     flavor="large",
@@ -132,8 +134,11 @@ VM = model.Vm(
             permitted_at=AT,
             alone=True,
             ran=True,
+            uefi_saved=True,
+            tpm_saved=True,
             ended_at=AT,
         ),
+        had_tpm=True,
         earlier_sizes=(EarlierSize(generation=6, size=NEXT_SIZE, has_room=True),),
         rests_on="node-k3f9q2000000000000000000bb",
         failed_on=(
@@ -151,7 +156,11 @@ VM = model.Vm(
         crashes=1,
         locked_since=AT,
         backup=backup_work.BackupClaim(
-            operation="op-1", node="node-1", restores=True, uefi_variables=b"entries"
+            firmware="tpm-1",
+            operation="op-1",
+            node="node-1",
+            restores=True,
+            uefi_variables=b"entries",
         ),
         not_before=AT,
         fault=PROBLEM,
@@ -180,6 +189,8 @@ VM = model.Vm(
     ),
 )
 REPORT = protocol.VmReport(
+    uefi_bytes=7,
+    uefi_final_sum=3406482302,
     vm_id=VM.id,
     generation=7,
     power=model.ObservedPower.SHUT_OFF,
@@ -219,6 +230,8 @@ REPORT = protocol.VmReport(
     missed_moves=(DISK_MOVE,),
     rebooted=True,
     departed=True,
+    tpm=TPM_REPORT,
+    snapshot_firmware=FIRMWARE,
 )
 
 DESIRED = protocol.Desired(
@@ -254,6 +267,7 @@ DESIRED = protocol.Desired(
     has_run=True,
     ports=(PORT,),
     nic_places=VM.nic_places,
+    generation_id=VM.generation_id,
     origins=(ORIGIN,),
     disks=DISKS,
     disks_change=True,
@@ -275,8 +289,10 @@ DESIRED = protocol.Desired(
     operation="op-k3f9q2000000000000000000cc",
     trace=TRACE,
     uefi_sum=3406482302,
+    uefi_bytes_max=49152,
     uefi_variables=b"entries",
     ends_at_reboot=True,
     may_merge=True,
+    tpm=DESIRED_TPM,
     uefi_restored=True,
 )

@@ -14,6 +14,8 @@ export interface Answers {
   "GET /vms/{}/placement": PlacementView;
   "GET /vms/{}/metrics": SeriesView;
   "POST /vms/{}/actions/console": ConsoleTicketView;
+  "GET /vms/{}/tpm": TpmView;
+  "POST /vms/{}/actions/reset-tpm": VmView;
   "GET /vms/{}/guest": GuestFacts;
   "POST /vms/{}/actions/shutdown": OperationView | PlanView;
   "POST /vms/{}/actions/start": OperationView | PlanView;
@@ -278,6 +280,7 @@ export interface Bodies {
   "PATCH /vms/{}": VmPatchInput;
   "POST /vms/{}/nics": NicSpecInput;
   "POST /vms/{}/actions/console": NewConsoleInput;
+  "POST /vms/{}/actions/reset-tpm": TpmResetOrderInput;
   "POST /vms/{}/actions/shutdown": ShutdownOrderInput;
   "POST /vms/{}/actions/migrate": MigrateOrderInput;
   "POST /vms/{}/actions/clone": CloneOrderInput;
@@ -661,7 +664,8 @@ export interface BackupFailure {
  * one, of which `why_full` gives the reason. `plan` is the plan's id, if one asked for it.
  * `change` is the number of the last change of the VM's disks when it began, and `quiesced`: the
  * guest's file systems were frozen then. `missing_disks` are those of the domain that the VM's
- * record lacks; None if the node has not reported them.
+ * record lacks; None if the node has not reported them. `firmware` is the id of the
+ * `SavedFirmware` of that moment; None until it is read, or if the VM needs none.
  */
 export interface BackupJournal {
   type: "backup";
@@ -674,6 +678,7 @@ export interface BackupJournal {
   change: number;
   quiesced: boolean;
   missing_disks: string[] | null;
+  firmware: string | null;
 }
 
 /** Ordered from worst to best, as in the response. */
@@ -850,11 +855,23 @@ export interface BatchView {
   items: BatchItem[];
 }
 
+/** The boot settings that an existing VM can change. */
+export interface BootChangeInput {
+  secure_boot?: boolean | null;
+  order?: BootDeviceInput[] | null;
+}
+
+export type BootDevice = "cdrom" | "disk" | "net" | "unknown";
+
+export type BootDeviceInput = "cdrom" | "disk" | "net";
+
 export interface BootPatch {
   firmware: Firmware | null;
   kernel: string | null;
   initrd: string | null;
   cmdline: string | null;
+  secure_boot: boolean | null;
+  order: BootDevice[] | null;
 }
 
 export interface BootPatchInput {
@@ -862,17 +879,22 @@ export interface BootPatchInput {
   kernel?: string | null;
   initrd?: string | null;
   cmdline?: string | null;
+  secure_boot?: boolean | null;
+  order?: BootDeviceInput[] | null;
 }
 
 /**
  * The guest's boot: by `firmware` from its first disk, or with a given kernel. `kernel` and
- * `initrd` are names of artefacts on the nodes.
+ * `initrd` are names of artefacts on the nodes. `secure_boot` needs UEFI. `order`: the kinds of
+ * device to boot from; by default the first disk, then the first CD.
  */
 export interface BootSpec {
   firmware: Firmware;
   kernel: string | null;
   initrd: string | null;
   cmdline: string;
+  secure_boot: boolean;
+  order: BootDevice[];
 }
 
 /** A node's bridge; `vlans`: its libvirt can connect a guest's NIC to a VLAN of it. */
@@ -1086,13 +1108,15 @@ export interface CloneJournal {
   temporary: string;
   files: DiskFiles[];
   stopped_at: number | null;
+  new_tpm: boolean;
 }
 
 /**
  * A new VM `name` with copies of all disks of a VM, taken at a single point in time. `snapshot`:
  * the disks as they were in this snapshot, by id or name. `destination`: a node's id or name; by
  * default the best node is chosen. `pool`: the storage pool for all disks; by default each uses
- * the pool of its source disk. With `start` false, the clone stays stopped.
+ * the pool of its source disk. With `start` false, the clone stays stopped. `new_tpm`: it gets
+ * an empty TPM instead of a copy.
  */
 export interface CloneOrderInput {
   name: string;
@@ -1100,6 +1124,7 @@ export interface CloneOrderInput {
   destination?: string | null;
   pool?: string | null;
   start?: boolean;
+  new_tpm?: boolean;
 }
 
 /**
@@ -1688,6 +1713,7 @@ export interface FitOrderInput {
   labels?: Record<string, string | null> | null;
   flavor?: string | null;
   cloud_init?: CloudInitInput | null;
+  os?: "windows" | null;
   lose?: number | null;
   lose_label?: string | null;
 }
@@ -1975,6 +2001,7 @@ export interface HardwarePatch {
   windows: boolean | null;
   virtio: boolean | null;
   boot_all_disks: boolean | null;
+  tpm: boolean | null;
 }
 
 export interface HardwarePatchInput {
@@ -1983,6 +2010,7 @@ export interface HardwarePatchInput {
   windows?: boolean | null;
   virtio?: boolean | null;
   boot_all_disks?: boolean | null;
+  tpm?: boolean | null;
 }
 
 /**
@@ -1990,7 +2018,7 @@ export interface HardwarePatchInput {
  * case, except as the first disk. `windows`: the guest gets a clock in local time, a USB tablet
  * and Hyper-V's interfaces. `virtio`: it has virtio's faster devices instead; the others stay
  * recorded for a rollback. `boot_all_disks`: every disk has a boot order, so that the boot
- * loader can read all of them.
+ * loader can read all of them. `tpm`: the guest has a TPM 2.0, whose state follows the VM.
  */
 export interface HardwareSpec {
   disk_bus: DiskBus;
@@ -1998,6 +2026,7 @@ export interface HardwareSpec {
   windows: boolean;
   virtio: boolean;
   boot_all_disks: boolean;
+  tpm: boolean;
 }
 
 /** An unreachable node that is not being fenced, and the reason. */
@@ -2273,7 +2302,7 @@ export interface InsertCdOrderInput {
  * does. `pool_faults` explain why pools cannot be used now: `pools` then lacks them, or has them
  * without free space. `releases`: its agent can release VMs that NovaCron has created, and
  * `merges`: it can merge other tools' overlay files. `ovn` is set if it can carry overlay
- * networks.
+ * networks. `tpm`: it has swtpm. `secure_boot`: it has UEFI firmware with Secure Boot.
  */
 export interface Inventory {
   cpus: number;
@@ -2301,6 +2330,8 @@ export interface Inventory {
   releases: boolean;
   merges: boolean;
   ovn: OvnFacts | null;
+  tpm: boolean;
+  secure_boot: boolean;
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */
@@ -3241,6 +3272,7 @@ export interface NewTemplateInput {
   labels?: Record<string, string>;
   flavor?: string | null;
   spec?: SpecPartsInput;
+  os?: "windows" | null;
 }
 
 /**
@@ -4423,6 +4455,13 @@ export interface RestoredDisk {
   size_gib: number;
 }
 
+/** An earlier state, which a reset can bring back. */
+export interface RetainedTpmView {
+  id: string;
+  reason: string;
+  replaced_at: string;
+}
+
 export interface RevokeOrderInput {
   reason?: string;
 }
@@ -4908,7 +4947,7 @@ export interface SpecPartsInput {
   sockets?: number | null;
 }
 
-/** `vcpus`, `sockets`, `memory_mib` and `hardware` need a stopped VM. */
+/** `vcpus`, `sockets`, `memory_mib`, `hardware` and `boot` need a stopped VM. */
 export interface SpecPatchInput {
   vcpus?: number;
   memory_mib?: number;
@@ -4919,6 +4958,7 @@ export interface SpecPatchInput {
   cpu?: string | null;
   hardware?: HardwarePatchInput | null;
   sockets?: number | null;
+  boot?: BootChangeInput;
 }
 
 export interface SshKeyList {
@@ -5263,6 +5303,21 @@ export type Topology = "node" | "unknown";
 /** The failure domain of an affinity rule. */
 export type TopologyInput = "node";
 
+/** `to`: the id of a retained state. Without it, the VM gets an empty TPM. */
+export interface TpmResetOrderInput {
+  to?: string | null;
+}
+
+/**
+ * `state` is `none` without a TPM, `new` before its first use, `saved`, or `missing` if a guest
+ * has used it and its node has not sent the state.
+ */
+export interface TpmView {
+  state: string;
+  saved_at: string | null;
+  retained: RetainedTpmView[];
+}
+
 /** Revokes the trust with exactly these `claims`, or all trusts in a provider. */
 export interface TrustEndInput {
   provider: string;
@@ -5510,7 +5565,9 @@ export interface VmNodeLossView {
 /**
  * A VM to create or to plan. `spec` is a merge patch over the spec of the `template`: null
  * removes a value. `flavor` sets the size, unless the spec has one. The size of a disk with an
- * image is optional, and so is that of the first disk if the flavor has one.
+ * image is optional, and so is that of the first disk if the flavor has one. `os` fills in the
+ * firmware, devices and first disk that this system needs; it overrides the template, and `spec`
+ * overrides it.
  */
 export interface VmOrderInput {
   name: string;
@@ -5520,6 +5577,7 @@ export interface VmOrderInput {
   labels?: Record<string, string | null> | null;
   flavor?: string | null;
   cloud_init?: CloudInitInput | null;
+  os?: "windows" | null;
 }
 
 /**
@@ -5622,7 +5680,8 @@ export interface VmSpec {
  * `virtualization` and `cpu` are those with which the guest was started; empty if unknown.
  * `failed_on` are the nodes that have failed to start it since it last ran. `standby_start` is
  * its last start from a copy, and `salvaged` are the volumes with the disks that it has left
- * behind by such starts.
+ * behind by such starts. `secure_boot` is `on`, `off` or `unknown`, judged by its UEFI
+ * variables; empty unless its spec has Secure Boot.
  */
 export interface VmStatusView {
   phase: VmPhase;
@@ -5644,6 +5703,7 @@ export interface VmStatusView {
   failed_on: FailedStarts[];
   standby_start: StandbyStart | null;
   salvaged: SalvagedOn[];
+  secure_boot: string;
 }
 
 /**
