@@ -28,6 +28,7 @@ from shared.records.backups import BackupSeries
 from shared.records.tpm import RETAINED_FOR
 from tests.sim.bench import ADMIN
 from tests.sim.kept_backups import keep_backup
+from tests.sim.observers.events import DeleteAsked
 from tests.sim.standby_bench import LOCAL, StandbyBench, run
 from tests.worlds.core.archived import TARGET, VAULT
 
@@ -80,6 +81,7 @@ def test_a_deleted_vm_is_restored_with_its_tpm(stopped: bool, at_once: bool) -> 
         if stopped:
             await act(bench, VmAction.STOP)
         backup = await back_up(bench)
+        bench.cluster.observe(DeleteAsked(bench.vm_id))
         await bench.succeeds(call(bench, delete_vm))
         await asyncio.sleep(60)
         bench.vm_id = (await restore(bench, backup, at_once=at_once)).target
@@ -173,13 +175,14 @@ def test_an_older_copy_has_its_tpm_and_the_salvaged_disk_keeps_the_last() -> Non
         await bench.until_running_beside(lost, 60)
         assert secret(bench) == b"old"
 
-        lost.power_on()
+        lost.boot()
         await asyncio.sleep(120)
         volume = bench.replay.volumes[bench.vm.status.salvaged[0].volume]
         assert volume.salvage is not None
         later = volume.created_at + 2 * RETAINED_FOR
         state = bench.cluster.context().state
         assert volume.salvage.firmware in needed_ids(state, bench.vm_id, later)
+        bench.cluster.observe(DeleteAsked(bench.vm_id))
         await bench.succeeds(call(bench, delete_vm))
         await asyncio.sleep(60)
 
