@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.tpm import retain_firmware, save_for_snapshot, tpm_of
-from controlplane.commands.transaction import Transaction
+from controlplane.commands.transaction import Author, Transaction
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import TPM_RUNNING, TPM_SAVED, condition
 from shared.messages.protocol import VmReport
 from shared.model import Condition, Vm
 from shared.parts.tpm import EncryptedFirmware, EncryptedTpm, TpmReport
-from shared.records.tpm import TpmState, TpmVersion
+from shared.records.tpm import SavedFirmware, TpmState, TpmVersion
 from shared.records.volumes import Volume
 
 _DEAD = "its TPM emulator (swtpm) has exited, so the guest cannot use its TPM"
@@ -41,10 +41,6 @@ def store_state(
     current = record.current
     if report.superseded:
         return _is_known(record, report.digest)
-    if report.rejected == current.digest and current.fallback is not None:
-        earlier = replace(current, state=current.fallback, fallback=None)
-        transaction.put(replace(record, number=record.number + 1, current=earlier))
-        retain_firmware(transaction, vm, "rejected by swtpm", EncryptedFirmware(tpm=current.state))
     if report.digest in ("", report.rejected) or report.generation < current.generation:
         return True
     if report.digest == current.digest:
@@ -58,6 +54,31 @@ def store_state(
     return True
 
 
+def _fall_back(transaction: Transaction, vm: Vm, rejected: str, by: Author) -> None:
+    """Replace a state that swtpm rejects by the one before it, once.
+
+    If that is rejected too, the node is the likely cause, and the newer state is current again.
+    """
+    current = tpm_of(transaction, vm.id).current
+    newer = transaction.find(SavedFirmware, current.instead_of)
+    state = current.fallback if newer is None else newer.firmware.tpm
+    if rejected != current.digest or state is None:
+        return
+    firmware = EncryptedFirmware(tpm=current.state)
+    saved_id = retain_firmware(transaction, vm, "rejected by swtpm", firmware)
+    current = replace(current, state=state, fallback=None, instead_of="" if newer else saved_id)
+    record = tpm_of(transaction, vm.id)
+    transaction.put(replace(record, number=record.number + 1, current=current))
+    uses = "newer" if newer else "earlier"
+    transaction.event("vm.tpm_rejected", vm.id, by, tenant=vm.tenant, retained=saved_id, uses=uses)
+
+
+def _keep_fallback(transaction: Transaction, vm: Vm) -> None:
+    record = tpm_of(transaction, vm.id)
+    if record.current.instead_of:
+        transaction.put(replace(record, current=replace(record.current, instead_of="")))
+
+
 def _is_known(record: TpmState, digest: str) -> bool:
     return digest in (record.current.digest, *(entry.digest for entry in record.retained))
 
@@ -65,11 +86,11 @@ def _is_known(record: TpmState, digest: str) -> bool:
 def store_superseded(
     transaction: Transaction, vm: Vm, node_id: str, report: TpmReport, state: EncryptedTpm
 ) -> None:
-    """Retain a state that arrives after the VM has gone on; one that waits for it gets it."""
+    """Retain a state that arrives late; it also becomes current if it is the newest."""
     record = tpm_of(transaction, vm.id)
     if any(entry.digest == state.digest for entry in record.retained):
         return
-    if record.current.is_missing and report.generation >= record.current.generation:
+    if _is_newest(vm, record.current, report):
         _advance(transaction, vm, state, report.generation)
     reason = f"found on {transaction.node(node_id).name}"
     saved_id = retain_firmware(transaction, vm, reason, EncryptedFirmware(tpm=state))
@@ -78,6 +99,16 @@ def store_superseded(
         volume = transaction.find(Volume, entry.volume)
         if entry.node == node_id and volume is not None and volume.salvage is not None:
             transaction.put(replace(volume, salvage=replace(volume.salvage, firmware=saved_id)))
+
+
+def _is_newest(vm: Vm, current: TpmVersion, report: TpmReport) -> bool:
+    """Return whether a late state is the only one, or that of the VM's last permitted guest."""
+    # A power failure can take a file back to the state before the recorded one.
+    known = (state.digest for state in (current.state, current.fallback) if state is not None)
+    if report.generation < current.generation or report.digest in known:
+        return False
+    is_last = vm.status.attempt is None and report.generation == vm.status.generation
+    return current.is_missing or is_last
 
 
 def _advance(transaction: Transaction, vm: Vm, state: EncryptedTpm, generation: int) -> None:
@@ -93,10 +124,16 @@ def _advance(transaction: Transaction, vm: Vm, state: EncryptedTpm, generation: 
     transaction.put(replace(record, number=record.number + 1, current=current, previous=previous))
 
 
-def observe_tpm(transaction: Transaction, vm: Vm, report: VmReport, upload: TpmUpload) -> Vm:
+def observe_tpm(
+    transaction: Transaction, vm: Vm, report: VmReport, upload: TpmUpload, by: Author
+) -> Vm:
     """Store the states in a report of the VM's node, and return the VM for the caller to write."""
     if vm.spec.hardware.tpm:
         tpm, runs = report.tpm, report.power in RUNNING_POWERS
+        if runs:
+            _keep_fallback(transaction, vm)
+        elif tpm is not None and tpm.rejected:
+            _fall_back(transaction, vm, tpm.rejected, by)
         is_stored = tpm is not None and store_state(transaction, vm, tpm, upload.state)
         attempt = vm.status.attempt
         if attempt is not None and report.generation == attempt.generation and (runs or tpm):

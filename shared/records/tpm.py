@@ -27,6 +27,7 @@ class TpmVersion(Struct, frozen=True, kw_only=True, gc=False):
 
     Without a ``state`` the TPM is new, unless a guest has ``used`` it: then its state is missing.
     ``fallback`` is the guest's state before this one, in case swtpm cannot load this one.
+    ``instead_of`` is the id of the saved state that swtpm rejected, until a guest runs on this one.
     """
 
     state: EncryptedTpm | None = None
@@ -34,6 +35,7 @@ class TpmVersion(Struct, frozen=True, kw_only=True, gc=False):
     used: bool = False
     saved_at: datetime | None = None
     fallback: EncryptedTpm | None = None
+    instead_of: str = ""
 
     @property
     def digest(self) -> str:

@@ -30,7 +30,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
 from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.commands.vm.disks import changeable
-from controlplane.commands.vm.snapshots import firmware_of, snapshot_of
+from controlplane.commands.vm.snapshots import check_snapshot_firmware, firmware_of, snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import (
@@ -85,8 +85,12 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
                 f"cannot clone {original.name!r} while its node is unreachable: wait until the "
                 "node is online"
             )
+        notes = self.notes
+        if self.snapshot_id:
+            snapshot, needs_tpm = snapshot_of(original, self.snapshot_id), not self.new_tpm
+            notes += check_snapshot_firmware(transaction, original, snapshot, needs_tpm=needs_tpm)
         vm = self.vm.make(transaction)
-        operation = self._operation(transaction, vm)
+        operation = self._operation(transaction, vm, notes)
         open_saga(transaction, operation)
         transaction.audit(CLONE, vm.id, by, vm.tenant)
         transaction.event("vm.created", vm.id, by, tenant=vm.tenant, name=vm.name)
@@ -102,7 +106,7 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
         put_vm(transaction, replace(vm, spec=spec, origins=origins, status=status))
         return operation.id
 
-    def _operation(self, transaction: Transaction, vm: Vm) -> Operation:
+    def _operation(self, transaction: Transaction, vm: Vm, notes: tuple[str, ...]) -> Operation:
         return new_saga(
             transaction,
             CLONE,
@@ -119,7 +123,7 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
                 power_on=self.power_on,
                 new_tpm=self.new_tpm,
             ),
-            notes=self.notes,
+            notes=notes,
         )
 
 

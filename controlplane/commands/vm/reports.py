@@ -103,7 +103,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
                 return
             vm = managed
         if has_firmware_state(vm):
-            before, vm = vm, observe_tpm(transaction, vm, self.report, self.upload)
+            before, vm = vm, observe_tpm(transaction, vm, self.report, self.upload, self.by)
             if vm != before:
                 transaction.put(vm)
         if is_moving(vm):

@@ -31,12 +31,17 @@ from shared.derived.vm_properties import (
     next_file,
 )
 from shared.errors import NameTaken, NotFound, StateConflict
-from shared.model import AttemptState, Vm
+from shared.firmware.variable_store import secure_boot_is_on
+from shared.model import AttemptState, Operation, Vm
 from shared.parts.attachments import DiskFiles, DiskState, VmSnapshot
 from shared.parts.tpm import EncryptedFirmware
 
 # Each is a file that every read of older data goes through.
 SNAPSHOTS_MAX = 32
+_SECURE_BOOT_OFF = (
+    "Secure Boot is off, as in the snapshot: to enable it, run novacron vm set VM --secure-boot "
+    "while the VM is stopped"
+)
 
 
 class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
@@ -120,13 +125,14 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
                 f"{vm.name!r} has different disks than when {snapshot.name!r} was taken: attach "
                 "or detach volumes until they match"
             )
+        notes = check_snapshot_firmware(transaction, vm, snapshot)
         state = with_new_overlays(vm, with_invalid_bitmaps(vm.disks), snapshot.files)
         # A restore of some disks has left the others alone.
         left = tuple(each for each in now if each.disk not in saved)
         state = discard_unused_files(vm, replace(state, files=(*state.files, *left)))
         if left and snapshot.firmware:
             retain_firmware(transaction, vm, "revert")  # Their keys may be in this state only.
-        return change_disks(
+        operation_id = change_disks(
             transaction,
             with_new_generation_id(transaction, vm),
             REVERT,
@@ -135,6 +141,32 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
             state,
             firmware=firmware_of(transaction, snapshot),
         )
+        if notes and (operation := transaction.find(Operation, operation_id)):
+            transaction.put(replace(operation, notes=notes))
+        return operation_id
+
+
+def check_snapshot_firmware(
+    transaction: Transaction, vm: Vm, snapshot: VmSnapshot, *, needs_tpm: bool = True
+) -> tuple[str, ...]:
+    """Return notes for a revert or clone. Raises StateConflict if ``vm`` lacks what it had then."""
+    then = firmware_of(transaction, snapshot)
+    was_on, is_on = secure_boot_is_on(then.uefi_variables), secure_boot_is_on(vm.uefi_variables)
+    lacking = {}
+    if needs_tpm and then.tpm is not None and not vm.spec.hardware.tpm:
+        lacking["a TPM"] = "--tpm"
+    # Imported variables can have keys although the VM never had Secure Boot.
+    if snapshot.firmware and was_on and not is_on and not vm.spec.boot.secure_boot:
+        lacking["Secure Boot"] = "--secure-boot"
+    if lacking:
+        raise StateConflict(
+            f"snapshot {snapshot.name!r} was taken with {' and '.join(lacking)}, which {vm.name!r} "
+            f"no longer has, so the guest may not unlock its disks: run novacron vm set {vm.name} "
+            f"{' '.join(lacking.values())} first"
+        )
+    if vm.spec.boot.secure_boot and was_on is False:
+        return (_SECURE_BOOT_OFF,)
+    return ()
 
 
 def firmware_of(transaction: Transaction, snapshot: VmSnapshot) -> EncryptedFirmware:

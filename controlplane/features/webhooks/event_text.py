@@ -41,6 +41,7 @@ _PHRASES = {
     "vm.changed_outside": "was changed outside NovaCron",
     "vm.leftover": "left files on its node",
     "vm.displaced": "was migrated by another tool",
+    "vm.tpm_rejected": "had its TPM state replaced, because swtpm rejected it",
     "vm.tpm_reset": "had its TPM reset",
     "vm.located": "is on a known node again",
     "vm.unproven": "is on hold after the cluster restore",

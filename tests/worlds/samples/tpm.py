@@ -9,7 +9,9 @@ from shared.records.tpm import RetainedTpm, SavedFirmware, TpmState, TpmVersion
 
 _AT = datetime(2026, 12, 1, tzinfo=UTC)
 _STATE = EncryptedTpm(digest="d1", key_id="key-1", secret=b"encrypted")
-_VERSION = TpmVersion(state=_STATE, generation=7, used=True, saved_at=_AT, fallback=_STATE)
+_VERSION = TpmVersion(
+    state=_STATE, generation=7, used=True, saved_at=_AT, fallback=_STATE, instead_of="tpm-1"
+)
 _RETAINED = RetainedTpm(id="tpm-1", digest="d1", reason="reset", replaced_at=_AT)
 
 FIRMWARE = FirmwareState(tpm=b"state", uefi_variables=b"entries")
