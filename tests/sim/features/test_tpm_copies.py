@@ -195,7 +195,8 @@ def test_an_older_copy_has_its_tpm_and_the_salvaged_disk_keeps_the_last() -> Non
         order = TpmResetOrder(to=volume.salvage.firmware)
         with pytest.raises(NotFound):
             await call(bench, reset_tpm, order)
-        await bench.succeeds(call(bench, attach_volume, AttachOrder(volume=volume.name)))
+        context = bench.cluster.context()
+        await bench.succeeds(attach_volume(context, ADMIN, volume.name, AttachOrder(vm="web-1")))
         await call(bench, reset_tpm, order)
         await act(bench, VmAction.START)
         assert secret(bench) == b"never reported"
