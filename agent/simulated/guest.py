@@ -113,6 +113,7 @@ class SimulatedDomain:
         self.uuid = uuid
         self.vm_id = vm_id
         self.generation = generation
+        self.generation_id = ""
         self.spec = spec
         self.disks: dict[str, PoolFile] = {}  # by device name in the guest
         # Copies of running disks, with the time at which they are complete.

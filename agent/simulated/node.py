@@ -185,6 +185,7 @@ class SimulatedNodeState:
         domain.disks = {disk_target(i): file for i, file in enumerate(definition.volumes())}
         for file in definition.volumes():
             self.storage.blank.pop((file.pool, file.name), None)
+        domain.generation_id = definition.generation_id
         domain.virtualization = self.facts.virtualization
         domain.nics = tuple(
             DefinedNic(

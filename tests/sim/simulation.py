@@ -15,6 +15,7 @@ from controlplane.services.history.operations import find_operation
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.store.etcd_members import Limits
 from shared.model import SCHEMA_LEVEL, Operation
+from shared.parts.hardware import HardwareSpec
 from shared.runtime.tasks import until_one_ends
 from tests.sim.aim import Aim
 from tests.sim.cluster import ClusterSettings, SimCluster
@@ -51,6 +52,7 @@ from tests.sim.workloads.sign_ons import SignOns
 from tests.sim.workloads.standbys import Standbys
 from tests.sim.workloads.stopped_moves import StoppedMoves
 from tests.sim.workloads.teams import Teams, TeamSettings, recounts
+from tests.sim.workloads.tpms import Tpms
 from tests.sim.workloads.upgrade import EVERY, Upgrade, first_level
 from tests.sim.workloads.vms import Workload
 from tests.sim.workloads.webhooks import Webhooks
@@ -90,6 +92,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
     In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
     ``webhooks`` get the events, also days after all else has come to rest.
+    ``tpms``: guests keep secrets in TPMs; no seed has an upgrade then, and ``backups`` must be off.
     """
 
     operations: int = 60
@@ -108,6 +111,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     restarts: int = 3
     next_sizes_every: int = 0
     webhooks: bool = False
+    tpms: bool = False
     moves: bool = False
     crowded: bool = False
     duration_s: float = 600.0
@@ -175,11 +179,12 @@ class _Run:
         self._sign_ons: SignOns | None = None
         self._rebalances: Rebalances | None = None
         self._webhooks: Webhooks | None = None
+        self._tpms: Tpms | None = None
 
     async def main(self) -> Outcome:
         asyncio.get_running_loop().set_exception_handler(self._callback_failed)
         rng = random.Random(self._seed)
-        upgrades = self._seed % EVERY == EVERY - 1
+        upgrades = self._seed % EVERY == EVERY - 1 and not self._settings.tpms
         backups, every = self._settings.backups and not upgrades, self._settings.overlays_every
         ovn = backups and every > 0 and self._seed % every == 0
         balances = _has_rebalances(self._seed, self._settings.rebalances_every)
@@ -320,7 +325,7 @@ class _Run:
             if self._rebalances is not None:
                 tasks.create_task(self._rebalances.run(self._settings.duration_s))
             tasks.create_task(
-                self._ledger_and_sizes(cluster, workload, upgrades=upgrade is not None)
+                self._further_workloads(cluster, workload, upgrades=upgrade is not None)
             )
             if upgrade is not None:
                 tasks.create_task(upgrade.run(self._settings.duration_s))
@@ -331,10 +336,14 @@ class _Run:
         measuring.cancel()
         await self._come_to_rest(cluster, workload, losses)
 
-    async def _ledger_and_sizes(
+    async def _further_workloads(
         self, cluster: SimCluster, workload: Workload, *, upgrades: bool
     ) -> None:
         async with asyncio.TaskGroup() as tasks:
+            if self._settings.tpms:
+                workload.hardware = HardwareSpec(tpm=True)
+                self._tpms = Tpms(cluster, self._judge.replay, self._seed, workload.client.outcomes)
+                tasks.create_task(self._tpms.run(self._settings.duration_s))
             if self._has_midnight:
                 tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
             every = self._settings.next_sizes_every
@@ -371,6 +380,8 @@ class _Run:
                 self._stop(Violation("everything_settles", "; ".join(complaints)))
                 return
             await workload.delete_what_does_not_fit()
+            if self._tpms is not None:
+                await self._tpms.reset_missing_states()
             if self._imports is not None:
                 self._imports.end_watches()
             if self._overlays is not None:
@@ -392,6 +403,7 @@ class _Run:
                 *await self._forgotten(cluster),
                 *(() if self._imports is None else self._imports.witness.complaints()),
                 *(() if self._overlays is None else self._overlays.witness.complaints()),
+                *(() if self._tpms is None else self._tpms.witness.complaints()),
             ]
             if complaints:
                 return complaints
@@ -445,6 +457,8 @@ class _Run:
             self._overlays.witness.take(event)
         if self._webhooks is not None and self._violation is None:
             self._webhooks.witness.take(event)
+        if self._tpms is not None and self._violation is None:
+            self._tpms.witness.take(event)
         if self._aim is not None:
             self._aim.take(event)
         if self._faults is not None:

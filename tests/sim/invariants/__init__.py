@@ -47,6 +47,8 @@ I32 rebalancing           moving_vm_fits_on_both, reserved_room_is_kept, balance
                           one_run_at_a_time, queue_keeps_its_order; at rest: everything_settles
 I33 the ledger            at rest: ledger_is_what_was_committed, days_are_closed_alike
 I34 next sizes            record_has_the_size_of_the_guest, reboot_is_no_power_off
+I35 TPMs                  guest_finds_its_secret, recorded_tpm_never_goes_back,
+                          generation_id_follows_reverts; at rest: TpmWitness.complaints
 """
 
 from __future__ import annotations
@@ -68,6 +70,7 @@ from tests.sim.invariants import (
     sign_ons,
     standbys,
     teams,
+    tpms,
 )
 from tests.sim.invariants.settled import Found, everything_settles, replicas_agree
 from tests.sim.observers.events import Committed, SimEvent
@@ -157,6 +160,9 @@ INVARIANTS: tuple[Invariant, ...] = (
     sign_ons.sign_on_awaits_the_upgrade,
     next_sizes.record_has_the_size_of_the_guest,
     next_sizes.reboot_is_no_power_off,
+    tpms.guest_finds_its_secret,
+    tpms.recorded_tpm_never_goes_back,
+    tpms.generation_id_follows_reverts,
     records.within_capacity,
     rebalances.moving_vm_fits_on_both,
     rebalances.reserved_room_is_kept,

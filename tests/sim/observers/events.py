@@ -244,6 +244,25 @@ class WrongArrival(Struct, frozen=True):
     complaint: str
 
 
+class TpmStarted(Struct, frozen=True):
+    """What a guest finds when it starts or arrives; ``is_reverted`` is None if either may hold."""
+
+    vm_id: str
+    secret: int
+    acceptable: tuple[int, ...]
+    is_reverted: bool | None
+    has_new_id: bool
+
+
+class TpmRecorded(Struct, frozen=True):
+    """The recorded secret has changed without a revert; ``is_newest``: the guest has it now."""
+
+    vm_id: str
+    secret: int
+    replaced: int
+    is_newest: bool
+
+
 class Died(Struct, frozen=True):
     """A process ended, or a callback failed, by an error of its own."""
 
@@ -279,6 +298,8 @@ SimEvent = (
     | WrongCopy
     | ShownCurrent
     | WrongArrival
+    | TpmStarted
+    | TpmRecorded
     | ImportEvent
     | OverlayEvent
     | SignOnEvent

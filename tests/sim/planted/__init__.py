@@ -30,6 +30,7 @@ from tests.sim.invariants import (
     sign_ons,
     standbys,
     teams,
+    tpms,
 )
 from tests.sim.invariants.ledger import ledger_is_what_was_committed
 from tests.sim.planted import (
@@ -47,6 +48,7 @@ from tests.sim.planted import (
     signing_on,
     standby_starts,
     tenants,
+    tpm_states,
 )
 from tests.sim.planted.stopped_moves import copies_are_not_flushed, old_files_go_before_the_commit
 from tests.sim.simulation import SimulationSettings, simulate
@@ -129,6 +131,15 @@ RESTARTS = SimulationSettings(
 )
 CROWDED = replace(NO_LOSSES, crowded=True, faults=0, duration_s=200.0)
 REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=20.0)
+TPMS = replace(
+    NO_LOSSES,
+    tpms=True,
+    operations=20,
+    faults=10,
+    losses=LossSettings(),
+    next_sizes_every=2,
+    duration_s=300.0,
+)
 # Nodes that are lost around midnight.
 MIDNIGHTS = replace(SOUND_DEVICES, operations=16, midnights_every=1, duration_s=200.0)
 # Migrations, and what goes wrong while they switch.
@@ -313,6 +324,20 @@ PLANTED: tuple[PlantedBug, ...] = (
     ),
     PlantedBug(
         rebalancing.freed_room_is_for_anybody, rebalances.reserved_room_is_kept, among=REBALANCES
+    ),
+    PlantedBug(tpm_states.start_has_a_blank_tpm, tpms.guest_finds_its_secret, among=TPMS),
+    PlantedBug(
+        tpm_states.older_record_overwrites_the_file, tpms.guest_finds_its_secret, among=TPMS
+    ),
+    PlantedBug(
+        tpm_states.older_file_overwrites_the_record,
+        tpms.recorded_tpm_never_goes_back,
+        first=2,
+        among=TPMS,
+    ),
+    PlantedBug(tpm_states.revert_keeps_the_tpm, tpms.guest_finds_its_secret, among=TPMS),
+    PlantedBug(
+        tpm_states.revert_keeps_the_generation_id, tpms.generation_id_follows_reverts, among=TPMS
     ),
     PlantedBug(ledger.change_has_no_entry, ledger_is_what_was_committed, first=1, among=MIDNIGHTS),
     PlantedBug(ledger.day_is_closed_too_early, ledger_is_what_was_committed, among=MIDNIGHTS),

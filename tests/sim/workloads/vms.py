@@ -23,6 +23,7 @@ from shared.model import (
     Vm,
     VmSpec,
 )
+from shared.parts.hardware import HardwareSpec
 from shared.parts.node_power import ended_boot
 from shared.parts.spec_parts import MigrationSpec
 from tests.sim.client import Client
@@ -83,6 +84,7 @@ class Workload:
         self._duration_s = duration_s
         self._made = 0
         self.is_new = False
+        self.hardware = HardwareSpec()
         self.vms_max = VMS_MAX
         self.client = Client(cluster, replay, random.Random(rng.getrandbits(64)))
 
@@ -206,6 +208,7 @@ class Workload:
             memory_mib=CROWDING_MIB if self._crowded else self._rng.choice((512, 1024, 2048)),
             boot=BootSpec(kernel="tiny-kernel", initrd="tiny-initrd", cmdline=ends),
             disks=disks,
+            hardware=self.hardware,
             migration=MigrationSpec(strict=strict),
             power=self._rng.choice((Power.RUNNING,) * 8 + (Power.PAUSED,)),
         )
