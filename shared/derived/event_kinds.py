@@ -41,7 +41,7 @@ TENANT_EVENTS = _kinds(
         resize_postponed resized restarting restore_requested restored resume_requested
         revert_requested running shut_off shutdown_requested snapshot_requested
         standby_placed start_failed start_requested started_from_standby starting
-        stop_requested stopped tpm_reset unproven""",
+        stop_requested stopped tpm_rejected tpm_reset unproven""",
     "volume: created deleted files_kept released restore_requested restored salvaged",
     "webhook: created deleted replayed secret_rotated tested",
 )
