@@ -202,6 +202,13 @@ def put_vm(transaction: Transaction, vm: Vm) -> None:
             settle(transaction, operation, vm)
 
 
+def accept_earlier_start(transaction: Transaction, vm: Vm, generation: int) -> None:
+    """Let open starts succeed with a guest that was recorded as ended, and runs after all."""
+    for operation in transaction.operations_on(vm.id):
+        if operation.kind in STARTS and operation.generation_floor >= generation:
+            transaction.put(replace(operation, generation_floor=generation - 1))
+
+
 def settle(transaction: Transaction, operation: Operation, vm: Vm) -> None:
     reached = _mark_goals(transaction, operation, vm)
     if all(step.state is StepState.DONE for step in reached.steps):

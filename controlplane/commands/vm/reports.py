@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import (
+    accept_earlier_start,
     ignored_shutdown,
     note_retained_files,
     put_vm,
@@ -265,6 +266,8 @@ def _observe_running(transaction: Transaction, vm: Vm, report: VmReport, by: Aut
             node=vm.status.node,
             generation=report.generation,
         )
+    if before.attempt.state is AttemptState.ENDED:
+        accept_earlier_start(transaction, vm, report.generation)
     status = advance_attempt(before, AttemptEvent.SEEN_RUNNING)
     placed = condition(vm, PLACED)
     if placed is None or not placed.status:  # it had been pending, and runs after all

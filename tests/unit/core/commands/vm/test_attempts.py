@@ -246,6 +246,16 @@ def test_an_attempt_that_ended_may_be_seen_running_after_all() -> None:
     assert vm_phase(world.vm(vm_id)) is VmPhase.RUNNING
 
 
+def test_start_succeeds_if_the_ended_guest_runs_after_all() -> None:
+    world = CoreWorld()
+    vm_id = world.running()
+    world.report(vm_id, ObservedPower.SHUT_OFF)
+    start = world.act(vm_id, VmAction.START)
+    world.report(vm_id, ObservedPower.RUNNING)
+
+    assert world.ended(start).state is OperationState.SUCCEEDED
+
+
 def test_a_guest_that_powers_itself_off_stays_off() -> None:
     world = CoreWorld()
     vm_id = world.running()
