@@ -25,6 +25,8 @@ from shared.runtime.clock import Clock
 _FILE = "tpm2-00.permall"
 # Two changes within one tick of the file system's clock have the same time.
 _TICK_S = 1.0
+# Damage inside the file does not change its directory's time.
+_CACHED_FOR_S = 60.0
 
 
 class LibvirtTpms:
@@ -34,7 +36,8 @@ class LibvirtTpms:
         self._clock = clock
         # There can be only one pool of a directory.
         self._lock = asyncio.Lock()
-        self._cache: dict[str, tuple[float, bytes | None]] = {}
+        # The directory's time, the time of the read, and the content.
+        self._cache: dict[str, tuple[float, float, bytes | None]] = {}
 
     async def read(self, uuid: str, *, cached: bool = False) -> bytes | None:
         async with self._lock:
@@ -60,8 +63,8 @@ class LibvirtTpms:
         with suppress(OSError):
             changed_at = self._directory(uuid).stat().st_mtime
         known = self._cache.get(uuid)
-        if cached and known is not None and known[0] == changed_at:
-            return known[1]
+        if cached and known and known[0] == changed_at and now - known[1] < _CACHED_FOR_S:
+            return known[2]
         content = None
         with _unless_missing(), self._pool(connection, uuid) as pool:
             if (volume := volumes.find_volume(pool, _FILE)) is not None:
@@ -69,7 +72,7 @@ class LibvirtTpms:
                 download(connection, volume, 0, 0, pieces.append)
                 content = b"".join(pieces)
         if now - changed_at > _TICK_S:
-            self._cache[uuid] = (changed_at, content)
+            self._cache[uuid] = (changed_at, now, content)
         return content
 
     def _put(self, connection: libvirt.virConnect, uuid: str, content: bytes) -> None:
