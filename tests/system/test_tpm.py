@@ -22,7 +22,7 @@ from tests.lab.guests.tpm_guest import read_secret
 from tests.lab.observers.audit import virsh
 from tests.lab.observers.leaks import reveals
 from tests.lab.scenarios.tpm_cluster import TpmCluster, tpm_cluster, wait_for
-from tests.lab.state import agent_program
+from tests.lab.state import agent_program, libvirtd_program
 
 pytestmark = pytest.mark.lab
 
@@ -297,4 +297,31 @@ def test_damaged_state_file_is_replaced_by_the_last_good_one(cluster: TpmCluster
     file.write_bytes(b"")
     cluster.lab.plug_in("n1")
     wait_for(lambda: cluster.api.vm("pc").status.generation > generation, "the restart")
+    assert cluster.read("pc") == secret
+
+
+@pytest.mark.long
+def test_running_guest_keeps_its_secret_when_daemons_and_file_are_lost(cluster: TpmCluster) -> None:
+    cluster.create_on_n1("pc")
+    for program in (libvirtd_program("n1"), agent_program("n1")):
+        cluster.store("pc")
+        os.kill(cluster.lab.link.pid_of(program), signal.SIGKILL)
+        cluster.wait_until_saved("pc")
+    secret, file = cluster.store("pc"), cluster.state_file("pc")
+    cluster.wait_until_saved("pc")
+
+    file.write_bytes(b"")
+
+    wait_for(
+        lambda: "tpm_not_saved" in cluster.novacron("doctor -o json", check=False), "a finding"
+    )
+    assert "TPM" in cluster.novacron("vm migrate pc --to n2", check=False)
+    assert (cluster.guest("pc").node.name, cluster.read("pc")) == ("n1", secret)
+
+    # swtpm loads its file again at a reset, and would begin with an empty TPM without one.
+    file.unlink()
+    cluster.novacron("vm reset pc")
+    cluster.booted("pc")
+    cluster.novacron("vm stop pc")
+    cluster.novacron("vm start pc")
     assert cluster.read("pc") == secret

@@ -9,6 +9,7 @@ import zlib
 from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
+_ZEROS = bytes(65_536)
 _BASE64 = re.compile(rb"[A-Za-z0-9+/]{200,}")
 _ZLIB_HEADER = re.compile(rb"\x78[\x01\x5e\x9c\xda]")
 
@@ -24,10 +25,16 @@ def files_revealing(directories: Iterable[Path], secrets: Collection[str]) -> li
         assert directory.is_dir(), directory
         for path in directory.rglob("*"):
             with contextlib.suppress(FileNotFoundError):
-                # Most of etcd's log is preallocated.
-                if path.is_file() and reveals(path.read_bytes().rstrip(b"\0"), secrets):
+                if path.is_file() and reveals(_read_used(path), secrets):
                     found.append(path)
     return found
+
+
+def _read_used(path: Path) -> bytes:
+    """Return a file without its blocks of zeros: most of etcd's log is preallocated."""
+    with path.open("rb") as file:
+        blocks = iter(lambda: file.read(len(_ZEROS)), b"")
+        return b"".join(block for block in blocks if block != _ZEROS)
 
 
 def _decodings(data: bytes) -> Iterator[bytes]:

@@ -151,7 +151,7 @@ def tpm_cluster() -> Iterator[TpmCluster]:
 
 def wait_for(holds: Callable[[], bool], what: str) -> None:
     def holds_after_a_pause() -> bool:
-        time.sleep(0.2)
+        time.sleep(0.3)
         return holds()
 
     wait_until(holds_after_a_pause, what, limit_s=LIMIT_S)
