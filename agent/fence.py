@@ -71,6 +71,8 @@ class TpmFacts(Struct, frozen=True, kw_only=True):
     # The running guest's last states, oldest first. swtpm does not flush its file, so a power loss
     # can bring an earlier one back.
     history: tuple[str, ...] = ()
+    # The record's number when ``written`` was copied for a VM that came here stopped; else 0.
+    copied_number: int = 0
 
 
 class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):

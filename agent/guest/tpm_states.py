@@ -86,6 +86,12 @@ class TpmStates:
             return
         self._is_used.set()
         record = recorded_tpm(desired)
+        await self._notice_restore(desired)
+        if record.state and domain is None and not desired.permitted:
+            try:
+                await self._keep_copy(desired)
+            except HypervisorError as error:
+                log.warning("%s: cannot keep a copy of its TPM state: %s", desired.name, error)
         tracked = self._tracked.setdefault(desired.vm_id, _Tracked())
         ended = domain is None or domain.power not in _NOT_ENDED
         if domain is not None and domain.power is ObservedPower.RUNNING:
@@ -179,7 +185,9 @@ class TpmStates:
             if not await self._is_expendable(desired):
                 return False
             self._fence.check(desired.term, vm_id, desired.revision)
-            await self._fence.record_tpm(vm_id, written=record.digest)
+            if self._fence.facts(vm_id).tpm.copied_number and state == record.state:
+                await self._delete_outdated(desired)
+            await self._fence.record_tpm(vm_id, written=record.digest, copied_number=0)
             uuid = desired.domain_uuid
             await (tpm.put(uuid, state) if state else tpm.delete(uuid))
         await self._fence.record_tpm(
@@ -222,8 +230,41 @@ class TpmStates:
             return (FieldError("", "tpm_not_saved", message),)
         return ()
 
+    async def _keep_copy(self, desired: Desired) -> None:
+        """Write the recorded state of a VM that came here stopped, so that it outlives etcd."""
+        vm_id, record = desired.vm_id, recorded_tpm(desired)
+        if self._last_good(desired):
+            return
+        found = await read_tpm(self._hypervisor, self._fence, desired, None)
+        if found.state or not await self._is_expendable(desired):
+            return
+        self._fence.check(desired.term, vm_id, desired.revision)
+        await self._delete_outdated(desired)
+        await self._fence.record_tpm(
+            vm_id,
+            generation=record.generation,
+            written=record.digest,
+            copied_number=record.number,
+            identity=identity_of(record.state),
+        )
+        # A restored cluster then finds the VM here, even if all its disks are shared.
+        await self._fence.record_stopped(vm_id, record.generation)
+        await self._hypervisor.tpm.put(desired.domain_uuid, record.state)
+
+    async def _delete_outdated(self, desired: Desired) -> None:
+        """Delete a file that would pass for a guest's once ``written`` names another state."""
+        await self._hypervisor.tpm.delete(desired.domain_uuid)
+        self._tracked.pop(desired.vm_id, None)
+
+    async def _notice_restore(self, desired: Desired) -> None:
+        """Treat a copy as a guest's unconfirmed file if the record's number has gone back."""
+        if self._fence.facts(desired.vm_id).tpm.copied_number > recorded_tpm(desired).number:
+            await self._fence.record_tpm(desired.vm_id, written="", confirmed="", copied_number=0)
+            self._tracked.pop(desired.vm_id, None)
+
     async def _is_expendable(self, desired: Desired) -> bool:
         """Return whether the file has no state unknown to the leader; else reports offer it."""
+        await self._notice_restore(desired)
         record, facts = recorded_tpm(desired), self._fence.facts(desired.vm_id).tpm
         content = await self._hypervisor.tpm.read(desired.domain_uuid) or b""
         digest = tpm_digest(content)

@@ -27,7 +27,7 @@ def with_tpm(desired: Desired, state: ClusterState, encryptor: Encryptor | None)
         return desired
     record, content = tpm_of(state, desired.vm_id), b""
     current = record.current
-    is_needed = desired.permitted or desired.intent is Intent.RELEASE
+    is_needed = desired.permitted or desired.intent is Intent.RELEASE or _has_moved(desired, state)
     if is_needed and desired.spec.hardware.tpm and current.state is not None:
         try:
             content = decrypt_tpm(encryptor, current.state)
@@ -43,6 +43,18 @@ def with_tpm(desired: Desired, state: ClusterState, encryptor: Encryptor | None)
         retained=tuple(entry.digest for entry in record.retained),
     )
     return replace(desired, tpm=tpm)
+
+
+def _has_moved(desired: Desired, state: ClusterState) -> bool:
+    """Return whether a stopped VM's new node is to keep a copy, since no other node has a file.
+
+    A replacement is not copied while it can be rolled back, or its generation is still to be used.
+    """
+    status = state.vms[desired.vm_id].record.status
+    is_busy = status.attempt or status.leftovers or desired.migration or desired.disks_change
+    if is_busy or desired.intent not in (Intent.STOP, Intent.RUN, Intent.PAUSE):
+        return False
+    return tpm_of(state, desired.vm_id).current.generation <= status.generation
 
 
 def split_upload(report: VmReport, encryptor: Encryptor | None) -> tuple[VmReport, TpmUpload]:

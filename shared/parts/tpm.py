@@ -48,7 +48,8 @@ class EncryptedFirmware(Struct, frozen=True, kw_only=True, gc=False):
 class DesiredTpm(Struct, frozen=True, kw_only=True, gc=False):
     """The recorded state. A node's file counts if a guest of ``generation`` or later wrote it.
 
-    ``state`` comes only with a start permit or a release. Only ``is_new`` allows an empty TPM.
+    ``state`` comes only with a start permit, a release, or after a stopped VM has changed node.
+    Only ``is_new`` allows an empty TPM.
     ``retained`` are the digests of the earlier states that the control plane keeps.
     """
 

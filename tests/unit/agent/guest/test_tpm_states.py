@@ -205,6 +205,19 @@ async def test_an_earlier_file_that_a_power_loss_brings_back_does_not_count() ->
         assert there.state.tpms.read_secret(VM) == b"new"
 
 
+@pytest.mark.parametrize(("number", "expected"), [(3, b"old"), (5, b"other")])
+async def test_a_copy_wins_only_over_an_earlier_record(number: int, expected: bytes) -> None:
+    async with node() as there:
+        await order(there, intent=Intent.STOP, generation=0, permitted=False)
+        assert there.state.tpms.files == {UUID: OLD}
+        await there.stop_agent()
+        await there.start_agent()
+        other = make_state(b"other")
+        record = replace(RECORD, number=number, digest=tpm_digest(other), state=other)
+        await order(there, record, generation=2)
+        assert there.state.tpms.read_secret(VM) == expected
+
+
 def test_the_doctor_names_missing_programs(tmp_path: Path) -> None:
     (tmp_path / "swtpm").touch(0o755)
     assert swtpm(str(tmp_path)).detail.endswith("without swtpm_setup, swtpm_ioctl")
