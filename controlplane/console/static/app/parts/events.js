@@ -96,6 +96,8 @@ const VMS = {
   reboot_failed: (data) => `did not reboot${because(data.detail)}`,
   reset_failed: (data) => `was not reset${because(data.detail)}`,
   found_released: () => "was released after the cluster's backup, and is only watched",
+  tpm_reset: () => "had its TPM reset",
+  tpm_rejected: () => "has a TPM state that swtpm rejected; another saved state is tried",
   rebound: (data) =>
     `was assigned to ${nodeName(data.new_node_name, data.new_node)}${because(data.why)}`,
 };
