@@ -57,6 +57,8 @@ from tests.sim.observers.events import (
     Started,
     StillRuns,
     ToldGone,
+    TpmRecorded,
+    TpmStarted,
     Viewed,
     WrongArrival,
     WrongBackup,
@@ -261,6 +263,9 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
         commit(3, with_attempt(AttemptState.ENDED, Power.STOPPED)),
     ),
     "no_process_dies_by_itself": ((), Died("one", "KeyError()")),
+    "guest_finds_its_secret": ((), TpmStarted("vm-a", 0, (1,), False, False)),
+    "recorded_tpm_never_goes_back": ((), TpmRecorded("vm-a", 1, 2, False)),
+    "generation_id_follows_reverts": ((), TpmStarted("vm-a", 1, (1,), True, False)),
 }
 
 
