@@ -40,7 +40,7 @@ def _read_used(path: Path) -> bytes:
 def _decodings(data: bytes) -> Iterator[bytes]:
     yield data
     for text in _BASE64.findall(data):
-        yield from _decodings(base64.b64decode(text[: len(text) // 4 * 4]))
+        yield from _decodings(base64.b64decode(text + b"A" * (-len(text) % 4)))
     for header in _ZLIB_HEADER.finditer(data):
         with contextlib.suppress(zlib.error):
             yield zlib.decompressobj().decompress(memoryview(data)[header.start() :])
