@@ -16,6 +16,7 @@ import pytest
 
 from controlplane.cli.answers.standby import VmCopiesView
 from controlplane.cli.core.client import path_of
+from shared.firmware.tpm_state import identity_of
 from tests.lab import network
 from tests.lab.commands import run
 from tests.lab.guests.tpm_guest import read_secret
@@ -325,3 +326,26 @@ def test_running_guest_keeps_its_secret_when_daemons_and_file_are_lost(cluster: 
     cluster.novacron("vm stop pc")
     cluster.novacron("vm start pc")
     assert cluster.read("pc") == secret
+
+
+@pytest.mark.long
+def test_windows_hardware_keeps_its_tpm_and_secure_boot(cluster: TpmCluster) -> None:
+    """Only the firmware runs, so the TPM is recognized by its seed."""
+
+    def identity(name: str) -> str:
+        cluster.wait_running(name)
+        assert cluster.api.vm(name).status.secure_boot == "on"
+        return identity_of(cluster.state_file(name).read_bytes())
+
+    cluster.novacron(
+        "vm create pc --os windows --vcpus 1 --memory 256MiB --disk root=1 --cpu x86-64-v2 "
+        "--nic lan --boot net"
+    )
+    first = identity("pc")
+    assert first
+    cluster.novacron("vm migrate pc")
+    assert identity("pc") == first
+    backup = cluster.take_backup("pc")
+    cluster.novacron("vm rm pc --yes")
+    cluster.novacron(f"backup restore {backup} --name restored")
+    assert identity("restored") == first
