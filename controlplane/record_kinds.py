@@ -31,6 +31,8 @@ from shared.records.placement_rules import PlacementRule
 from shared.records.price_lists import PriceList
 from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
+from shared.records.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
+from shared.records.security_groups import SecurityGroup
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from shared.records.standbys import Standby, StandbySeries
 from shared.records.templates import Template
@@ -97,6 +99,10 @@ REGISTERED: dict[type[Record], Registration] = {
     PriceList: Registration("price-list", _VIEWERS, _CELL_ADMINS),
     Webhook: Registration("webhook", Access(Role.TENANT_ADMIN, Role.VIEWER), _TENANT_ADMINS),
     EventSink: Registration("event-sink", _CELL_ADMINS, _CELL_ADMINS),
+    SecurityGroup: Registration("security-group", _VIEWERS, _OPERATORS),
+    Router: Registration("router", _VIEWERS, _OPERATORS),
+    FloatingIp: Registration("floating-ip", _VIEWERS, _OPERATORS),
+    LoadBalancer: Registration("load-balancer", _VIEWERS, _OPERATORS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (
@@ -127,6 +133,7 @@ OTHERS: tuple[type[Record], ...] = (
     DeadLetters,
     Dismissals,
     PublicCertificate,
+    ProtectedHosts,
 )
 
 # The records for which the leader sends history.

@@ -40,6 +40,7 @@ from shared.parts.cluster_settings import (
 )
 from shared.parts.cpu_models import CpuModel, CpuSettings
 from shared.parts.failed_starts import FailedStarts
+from shared.parts.firewall import GroupNames
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.hardware import HardwareSpec, NicSlot
 from shared.parts.image_catalog import CatalogSettings
@@ -223,12 +224,17 @@ class NicSpec(Struct, frozen=True, kw_only=True, gc=False):
 
     ``mac`` is accepted in any usual notation, and normalized. Linux names a NIC after its ``slot``:
     192 makes it ens192.
+
+    ``groups`` are the tenant's security groups that filter its traffic. Without any, a new guarded
+    NIC in an overlay network gets the group ``default``, unless it is ``unfiltered``.
     """
 
     network: Name
     mac: MacText | None = None
     address: Annotated[str, Meta(max_length=45, pattern=r"^[0-9a-f.:]+$")] | None = None
     slot: NicSlot | None = None
+    groups: GroupNames = ()
+    unfiltered: bool = False
 
     def __post_init__(self) -> None:
         if self.mac is not None:
@@ -290,7 +296,8 @@ class Attempt(Struct, frozen=True, kw_only=True, gc=False):
     ``alone``: no earlier start on the node can still be carried out late. ``ran``: its guest was
     seen to run before it ended, at ``ended_at``. Records from before 0.5 prove none of these.
     ``uefi_saved``: the record has the UEFI variables that its guest left behind; ``tpm_saved``:
-    the node has no newer TPM state than the control plane.
+    the node has no newer TPM state than the control plane. ``arrived``: its guest started on
+    another node, or may have, so it can have connections that this node has not tracked.
     """
 
     generation: int
@@ -303,6 +310,7 @@ class Attempt(Struct, frozen=True, kw_only=True, gc=False):
     ended_at: datetime | None = None
     uefi_saved: bool = False
     tpm_saved: bool = False
+    arrived: bool = False
 
 
 class Problem(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):

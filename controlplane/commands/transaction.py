@@ -60,7 +60,7 @@ class Author(Struct, frozen=True):
 
 def word_of(kind: type[Record]) -> str:
     """Return the word for a kind of resource in messages."""
-    return RESOURCES[kind].replace("ssh-key", "SSH key").replace("-", " ")
+    return RESOURCES[kind].replace("ssh-key", "SSH key").replace("-ip", " IP").replace("-", " ")
 
 
 class Command(Protocol[Result_co]):

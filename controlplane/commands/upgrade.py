@@ -218,6 +218,8 @@ def check_spec(records: KnowsCluster, spec: VmSpec) -> None:
         require_level(records, TOPOLOGY_LEVEL, "Secure Boot")
     if boot.order:
         require_level(records, TOPOLOGY_LEVEL, "a boot order")
+    if any(nic.groups for nic in spec.nics):
+        require_level(records, TOPOLOGY_LEVEL, "security groups")
 
 
 def _behind(pointer: str, code: str, who: str, version: str) -> FieldError:

@@ -14,6 +14,7 @@ from shared.records.identity import LoginLink, Preferences, Session, Share, Sign
 from shared.records.ledger_head import LedgerHead
 from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
+from shared.records.routers import ProtectedHosts
 from shared.records.sign_on import Guesses, LogOut
 from shared.records.standbys import StandbySeries
 from shared.records.tpm import SavedFirmware, TpmState
@@ -59,6 +60,7 @@ _FOLDERS: dict[type[Record], str] = {
     StandbySeries: f"{LIBRARY}standby-series/",
     Dismissals: f"{LIBRARY}dismissals/",
     PublicCertificate: f"{LIBRARY}certificates/",
+    ProtectedHosts: f"{LIBRARY}protected-hosts/",
     LedgerHead: f"{LIBRARY}ledger/",
     Positions: f"{LIBRARY}positions/",
     Backlog: f"{LIBRARY}backlogs/",

@@ -5,8 +5,11 @@ from __future__ import annotations
 from shared.derived.vm_properties import fallback_size, is_deleted
 from shared.model import ApiKey, DiskSpec, Record, Vm
 from shared.parts.attachments import DiskState
+from shared.parts.firewall import DEFAULT_GROUP
 from shared.parts.quota_limits import Quota
 from shared.records.networks import Network
+from shared.records.routers import FloatingIp, LoadBalancer, Router
+from shared.records.security_groups import SecurityGroup
 from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
 
@@ -26,11 +29,36 @@ UNITS: dict[str, str] = {
     "addresses": "addresses",
     "api_keys": "API keys",
     "networks": "networks",
+    "security_groups": "security groups",
+    "routers": "routers",
+    "floating_ips": "floating IPs",
+    "load_balancers": "load balancers",
 }
 MEASURES: tuple[str, ...] = Quota.__struct_fields__
 NOTHING: Amounts = (0,) * len(MEASURES)
 # The records that count.
-COUNTED = (Vm, Volume, ApiKey, StandbySeries, Network)
+COUNTED = (
+    Vm,
+    Volume,
+    ApiKey,
+    StandbySeries,
+    Network,
+    SecurityGroup,
+    Router,
+    FloatingIp,
+    LoadBalancer,
+)
+# The kinds of which each record of a tenant counts as one.
+_MEASURE_OF: dict[type[Record], str] = {
+    ApiKey: "api_keys",
+    Network: "networks",
+    SecurityGroup: "security_groups",
+    Router: "routers",
+    FloatingIp: "floating_ips",
+    LoadBalancer: "load_balancers",
+}
+# A VM uses none of the measures after its addresses.
+_NOT_OF_VMS = NOTHING[MEASURES.index("addresses") + 1 :]
 
 
 def amounts_of(record: Record | None) -> Amounts:
@@ -47,16 +75,20 @@ def amounts_of(record: Record | None) -> Amounts:
         for size in (record.next_size, fallback_size(record)):
             if size is not None:
                 vcpus, memory_mib = max(vcpus, size.vcpus), max(memory_mib, size.memory_mib)
-        return 1, vcpus, memory_mib, disk_gib, 0, snapshots, addresses, 0, 0
+        return 1, vcpus, memory_mib, disk_gib, 0, snapshots, addresses, *_NOT_OF_VMS
     if isinstance(record, Volume):
-        return (0, 0, 0, record.size_gib, 1, 0, 0, 0, 0)
-    if isinstance(record, ApiKey) and record.tenant:
-        return (0, 0, 0, 0, 0, 0, 0, 1, 0)
-    if isinstance(record, Network) and record.tenant:
-        return (0, 0, 0, 0, 0, 0, 0, 0, 1)
+        return _amounts(disk_gib=record.size_gib, volumes=1)
     if isinstance(record, StandbySeries) and not (record.superseded or record.deleting):
-        return (0, 0, 0, sum(disk.size_gib for disk in record.disks), 0, 0, 0, 0, 0)
+        return _amounts(disk_gib=sum(disk.size_gib for disk in record.disks))
+    if isinstance(record, SecurityGroup) and record.name == DEFAULT_GROUP:
+        return NOTHING
+    if isinstance(record, COUNTED) and record.tenant and type(record) in _MEASURE_OF:
+        return _amounts(**{_MEASURE_OF[type(record)]: 1})
     return NOTHING
+
+
+def _amounts(**used: int) -> Amounts:
+    return tuple(used.get(measure, 0) for measure in MEASURES)
 
 
 def growth(before: Record | None, after: Record | None) -> Amounts:

@@ -309,6 +309,18 @@ def ovn_nics(vm: Vm | None) -> int:
     return 0 if vm is None else sum(port.ovn is not None for port in vm.ports)
 
 
+def has_moved(vm: Vm) -> bool:
+    """Return whether a guest has, or is about to have, connections that began on another node.
+
+    A firewall has to pass them until the guest's next start, since it has never seen them open.
+    """
+    attempt, claim = vm.status.attempt, vm.status.migration
+    if attempt is None or attempt.state is AttemptState.ENDED:
+        return vm.status.unproven is not None
+    is_migrating = claim is not None and claim.stage is not MigrationStage.REQUESTED
+    return attempt.arrived or is_migrating or vm.status.unproven is not None
+
+
 def held_addresses(vm: Vm) -> Iterator[tuple[str, str]]:
     """Yield the addresses that no other VM may get, each after its network's key.
 

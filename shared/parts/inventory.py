@@ -106,7 +106,9 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     explain why pools cannot be used now: ``pools`` then lacks them, or has them without free space.
     ``releases``: its agent can release VMs that NovaCron has created, and ``merges``: it can merge
     other tools' overlay files. ``ovn`` is set if it can carry overlay networks. ``tpm``: it has
-    swtpm. ``secure_boot``: it has UEFI firmware with Secure Boot.
+    swtpm. ``secure_boot``: it has UEFI firmware with Secure Boot. ``addresses`` are the machine's
+    own IPv4 addresses, which routers close to tenants. ``filters_bridges``: security groups work on
+    its bridges.
     """
 
     cpus: int
@@ -136,3 +138,5 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     ovn: OvnFacts | None = None
     tpm: bool = False
     secure_boot: bool = False
+    addresses: tuple[str, ...] = ()
+    filters_bridges: bool = False

@@ -40,6 +40,25 @@ class OvnPort(Struct, frozen=True, kw_only=True, gc=False):
     mtu: int
 
 
+class OutsideNetwork(Struct, frozen=True, kw_only=True, gc=False):
+    """The physical network behind the nodes' ``uplink`` of that name; ``key`` as in OvnNetwork."""
+
+    uplink: str
+    key: int
+
+
+class UplinkFacts(Struct, frozen=True, kw_only=True, gc=False):
+    """A node's connection from Open vSwitch to its Linux ``bridge``, which has the ``mtu``.
+
+    ``fault`` says why no packet can leave through it now, without the node's name.
+    """
+
+    name: str
+    bridge: str
+    mtu: int = 0
+    fault: str = ""
+
+
 class OvnFacts(Struct, frozen=True, kw_only=True, gc=False):
     """OVN on a node: its ``release``, such as 23.03.1, and the ``address`` of its tunnels.
 
@@ -53,6 +72,7 @@ class OvnFacts(Struct, frozen=True, kw_only=True, gc=False):
     mtu: int
     fault: str = ""
     switch_down: bool = False
+    uplinks: tuple[UplinkFacts, ...] = ()
 
 
 class OvnState(OpenEnum):

@@ -14,7 +14,7 @@ class Quota(Struct, frozen=True, kw_only=True, gc=False):
 
     ``disk_gib`` counts the disks of VMs, running or not, their standbys, and volumes. ``addresses``
     are those that the cluster's networks have assigned. ``networks`` are the tenant's overlay
-    networks, whose addresses do not count.
+    networks, whose addresses do not count. Neither does the security group ``default``.
     """
 
     vms: Limit | None = None
@@ -26,3 +26,7 @@ class Quota(Struct, frozen=True, kw_only=True, gc=False):
     addresses: Limit | None = None
     api_keys: Limit | None = None
     networks: Limit | None = None
+    security_groups: Limit | None = None
+    routers: Limit | None = None
+    floating_ips: Limit | None = None
+    load_balancers: Limit | None = None

@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from shared.model import Record
-from shared.parts.ovn import OvnNetwork
+from shared.parts.ovn import OutsideNetwork, OvnNetwork
 
 
 class Network(Record, frozen=True, kw_only=True):
@@ -19,6 +19,9 @@ class Network(Record, frozen=True, kw_only=True):
     router advertisements, and by DHCPv6 if ``dhcp6`` is set. ``guarded``: guests cannot use
     addresses of others (anti-spoofing). ``kept`` are the reserved addresses of domains that were
     released: a VM gets one of them only if it asks for it.
+
+    ``outside``: only routers attach to it, and they and floating IPs get its addresses. ``router``
+    is the id of an overlay network's router.
     """
 
     name: str
@@ -37,6 +40,8 @@ class Network(Record, frozen=True, kw_only=True):
     kept: tuple[str, ...] = ()
     tenant: str = ""
     ovn: OvnNetwork | None = None
+    outside: OutsideNetwork | None = None
+    router: str = ""
 
     @property
     def key(self) -> str:

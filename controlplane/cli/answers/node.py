@@ -86,12 +86,20 @@ class HugePageFacts(Struct, frozen=True):
     free: int = 0
 
 
+class UplinkFacts(Struct, frozen=True):
+    name: str = ""
+    bridge: str = ""
+    mtu: int = 0
+    fault: str = ""
+
+
 class OvnFacts(Struct, frozen=True):
     release: str = ""
     address: str = ""
     mtu: int = 0
     fault: str = ""
     switch_down: bool = False
+    uplinks: tuple[UplinkFacts, ...] = ()
 
 
 class Inventory(Struct, frozen=True):
@@ -122,6 +130,8 @@ class Inventory(Struct, frozen=True):
     ovn: OvnFacts | None = None
     tpm: bool = False
     secure_boot: bool = False
+    addresses: tuple[str, ...] = ()
+    filters_bridges: bool = False
 
 
 class NodeOff(Struct, frozen=True):

@@ -61,6 +61,8 @@ class NicSpec(Struct, frozen=True):
     mac: str | None = None
     address: str | None = None
     slot: int | None = None
+    groups: tuple[str, ...] = ()
+    unfiltered: bool = False
 
 
 class NodeRule(Struct, frozen=True):

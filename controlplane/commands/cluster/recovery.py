@@ -15,6 +15,7 @@ from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED, is_recovering, must_tell
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
 from controlplane.commands.vm.found_disks import follow_guest
 from controlplane.commands.vm.locate_vm import (
     Located,
@@ -191,6 +192,8 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             boot_id=seen.boot_id,
             state=state,
             permitted_at=transaction.now,
+            # The backup does not know whether the guest has migrated since.
+            arrived=state is AttemptState.RUNNING and has_level(transaction, TOPOLOGY_LEVEL),
         )
         status = _settled(
             vm,

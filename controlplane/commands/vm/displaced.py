@@ -83,6 +83,7 @@ class LocateVm(Struct, frozen=True, kw_only=True, tag="locate_vm"):
             boot_id=node.boot_id,
             state=AttemptState.PERMITTED if runs else AttemptState.ENDED,
             permitted_at=transaction.now,
+            arrived=runs,
         )
         status = replace(
             _moved_to(transaction, vm, node),

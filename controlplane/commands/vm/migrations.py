@@ -16,7 +16,7 @@ from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.operations import put_vm, vm_gone_from_node
 from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level
 from controlplane.commands.vm.balanced_guests import after_failed_move
 from shared.derived.standby_rules import same_node_notes
 from shared.derived.vm_properties import (
@@ -197,6 +197,7 @@ def _switch(transaction: Transaction, operation: Operation, power_seen: Observed
         state=AttemptState.RUNNING,
         permitted_at=transaction.now,
         alone=has_level(transaction, HARDWARE_LEVEL),
+        arrived=has_level(transaction, TOPOLOGY_LEVEL),
     )
     status = replace(
         with_log_on(without_condition(vm.status, LOCATED), claim.source, claim.destination),

@@ -2303,6 +2303,8 @@ export interface InsertCdOrderInput {
  * without free space. `releases`: its agent can release VMs that NovaCron has created, and
  * `merges`: it can merge other tools' overlay files. `ovn` is set if it can carry overlay
  * networks. `tpm`: it has swtpm. `secure_boot`: it has UEFI firmware with Secure Boot.
+ * `addresses` are the machine's own IPv4 addresses, which routers close to tenants.
+ * `filters_bridges`: security groups work on its bridges.
  */
 export interface Inventory {
   cpus: number;
@@ -2332,6 +2334,8 @@ export interface Inventory {
   ovn: OvnFacts | null;
   tpm: boolean;
   secure_boot: boolean;
+  addresses: string[];
+  filters_bridges: boolean;
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */
@@ -3346,25 +3350,33 @@ export type NicModelInput = "e1000" | "e1000e" | "virtio-net" | "vmxnet3";
 /**
  * `address`: one from the network's subnet; without it, one is assigned if the network has a
  * subnet. `mac` is accepted in any usual notation, and normalized. Linux names a NIC after its
- * `slot`: 192 makes it ens192.
+ * `slot`: 192 makes it ens192. `groups` are the tenant's security groups that filter its
+ * traffic. Without any, a new guarded NIC in an overlay network gets the group `default`, unless
+ * it is `unfiltered`.
  */
 export interface NicSpec {
   network: string;
   mac: string | null;
   address: string | null;
   slot: number | null;
+  groups: string[];
+  unfiltered: boolean;
 }
 
 /**
  * `address`: one from the network's subnet; without it, one is assigned if the network has a
  * subnet. `mac` is accepted in any usual notation, and normalized. Linux names a NIC after its
- * `slot`: 192 makes it ens192.
+ * `slot`: 192 makes it ens192. `groups` are the tenant's security groups that filter its
+ * traffic. Without any, a new guarded NIC in an overlay network gets the group `default`, unless
+ * it is `unfiltered`.
  */
 export interface NicSpecInput {
   network: string;
   mac?: string | null;
   address?: string | null;
   slot?: number | null;
+  groups?: string[];
+  unfiltered?: boolean;
 }
 
 /** A NIC of a VM. `address` is the assigned one; without one, the guest asks its network. */
@@ -3606,7 +3618,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "identity-provider" | "image" | "import" | "import-source" | "network" | "node" | "operation" | "placement-rule" | "price-list" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume" | "webhook";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "price-list" | "router" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -3692,6 +3704,7 @@ export interface OvnFacts {
   mtu: number;
   fault: string;
   switch_down: boolean;
+  uplinks: UplinkFacts[];
 }
 
 /**
@@ -4138,7 +4151,8 @@ export interface PublicKeys {
 /**
  * A tenant's resource limits; None for no limit. `disk_gib` counts the disks of VMs, running or
  * not, their standbys, and volumes. `addresses` are those that the cluster's networks have
- * assigned. `networks` are the tenant's overlay networks, whose addresses do not count.
+ * assigned. `networks` are the tenant's overlay networks, whose addresses do not count. Neither
+ * does the security group `default`.
  */
 export interface Quota {
   vms: number | null;
@@ -4150,12 +4164,17 @@ export interface Quota {
   addresses: number | null;
   api_keys: number | null;
   networks: number | null;
+  security_groups: number | null;
+  routers: number | null;
+  floating_ips: number | null;
+  load_balancers: number | null;
 }
 
 /**
  * A tenant's resource limits; None for no limit. `disk_gib` counts the disks of VMs, running or
  * not, their standbys, and volumes. `addresses` are those that the cluster's networks have
- * assigned. `networks` are the tenant's overlay networks, whose addresses do not count.
+ * assigned. `networks` are the tenant's overlay networks, whose addresses do not count. Neither
+ * does the security group `default`.
  */
 export interface QuotaInput {
   vms?: number | null;
@@ -4167,6 +4186,10 @@ export interface QuotaInput {
   addresses?: number | null;
   api_keys?: number | null;
   networks?: number | null;
+  security_groups?: number | null;
+  routers?: number | null;
+  floating_ips?: number | null;
+  load_balancers?: number | null;
 }
 
 /** The 80 % prediction interval for this day, from `low` to `high`. */
@@ -5363,6 +5386,17 @@ export interface UnusedRoomView {
   items: CostItemView[];
   cost: string | null;
   days_unknown: number;
+}
+
+/**
+ * A node's connection from Open vSwitch to its Linux `bridge`, which has the `mtu`. `fault` says
+ * why no packet can leave through it now, without the node's name.
+ */
+export interface UplinkFacts {
+  name: string;
+  bridge: string;
+  mtu: number;
+  fault: string;
 }
 
 /**
