@@ -60,6 +60,7 @@ async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
         releases=True,
         merges=True,
         ovn=facts.ovn,
+        addresses=facts.addresses,
         migration=MigrationFacts(
             over_images=True,
             address=node.address,

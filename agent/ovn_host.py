@@ -11,16 +11,15 @@ import ipaddress
 import logging
 import os
 import re
-import socket
 import struct
 import subprocess
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 from agent.config import OvnConfig
 from agent.hypervisor.ovn_faults import OvnFault, is_switch_down
 from shared.parts.ovn import INTEGRATION_BRIDGE
+from shared.runtime.local_addresses import device_with
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
@@ -35,15 +34,8 @@ _WATCH_PERIOD_S = 0.2
 # ovn-controller may sleep for long. The leader sees whether it follows the databases.
 _HANGS = {OvnFault.NO_DATABASE: OvnFault.DATABASE_HANGS, OvnFault.NO_SWITCH: OvnFault.SWITCH_HANGS}
 
-# Linux's struct flock, and the parts of rtnetlink(7) that list addresses.
+# Linux's struct flock.
 _FLOCK = struct.Struct("hhqqi4x")
-_MESSAGE, _ADDRESS, _ATTRIBUTE = (struct.Struct(each) for each in ("IHHII", "BBBBI", "HH"))
-_RTM_NEWADDR, _RTM_GETADDR = 20, 22
-_DUMP_REQUEST = 0x301
-_DONE = 3
-_DUMP_INTERRUPTED = 0x10
-_IFA_ADDRESS, _IFA_LOCAL = 1, 2
-_NETLINK_LIMIT_S = 1.0
 
 
 class OvnHost:
@@ -87,7 +79,7 @@ class OvnHost:
         if not is_switch_down(found) and _is_missing(self._network_dir / INTEGRATION_BRIDGE):
             found.add(OvnFault.NO_BRIDGE)
         try:
-            device = _device_with(self._address)
+            device = device_with(self._address)
             if device is None:
                 found.add(OvnFault.NO_ADDRESS)
             else:
@@ -195,43 +187,3 @@ def _release_of(program: Path) -> str:
     )
     found = re.search(rb"\d+\.\d+(\.\d+)?", answer.stdout.partition(b"\n")[0])
     return "" if found is None else found.group().decode()
-
-
-def _device_with(address: ipaddress.IPv4Address | ipaddress.IPv6Address) -> str | None:
-    """Return the name of the network device that has an address. Raises OSError."""
-    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
-    for message in _list_addresses(family):
-        attributes = dict(_attributes(message[_ADDRESS.size :]))
-        # On a point-to-point link, IFA_ADDRESS is that of the other end.
-        if attributes.get(_IFA_LOCAL, attributes.get(_IFA_ADDRESS)) == address.packed:
-            return socket.if_indextoname(_ADDRESS.unpack_from(message)[-1])
-    return None
-
-
-def _list_addresses(family: int) -> Iterator[bytes]:
-    """Yield the kernel's message about each address. Raises OSError if some may be missing."""
-    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
-        kernel.settimeout(_NETLINK_LIMIT_S)
-        head = _MESSAGE.pack(_MESSAGE.size + _ADDRESS.size, _RTM_GETADDR, _DUMP_REQUEST, 1, 0)
-        kernel.send(head + _ADDRESS.pack(family, 0, 0, 0, 0))
-        while True:
-            data = kernel.recv(65536)
-            while data:
-                size, kind, flags, _, _ = _MESSAGE.unpack_from(data)
-                if flags & _DUMP_INTERRUPTED or kind not in (_RTM_NEWADDR, _DONE):
-                    raise OSError("the kernel has not listed all addresses")
-                if kind == _DONE:
-                    return
-                yield data[_MESSAGE.size : size]
-                data = data[_aligned(size) :]
-
-
-def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
-    while data:
-        size, kind = _ATTRIBUTE.unpack_from(data)
-        yield kind, data[_ATTRIBUTE.size : size]
-        data = data[_aligned(size) :]
-
-
-def _aligned(size: int) -> int:
-    return (size + 3) & ~3

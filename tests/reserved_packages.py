@@ -78,7 +78,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "shared/relay/": "a relay is two sockets",
         "agent/libvirt/domains/consoles.py": "one end of a pair, whose other end QEMU has",
         "agent/doctor.py": "tries whether libvirt is there",
-        "agent/ovn_host.py": "asks the kernel which device has an address",
+        "shared/runtime/local_addresses.py": "asks the kernel for the machine's addresses",
         "vault/": "accepts connections, and passes them on to its engines",
         "shared/runtime/journal.py": "speaks to systemd's journal",
         "shared/runtime/systemd.py": "speaks to systemd",

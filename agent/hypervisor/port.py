@@ -137,6 +137,7 @@ class HypervisorFacts(Struct, frozen=True, kw_only=True):
     devices: tuple[DeviceFacts, ...] = ()
     hugepages: tuple[HugePageFacts, ...] = ()
     ovn: OvnFacts | None = None
+    addresses: tuple[str, ...] = ()
 
 
 class MigrationEnd(Struct, frozen=True, kw_only=True):

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from agent.enrolment.identity_files import QEMU_TLS_FILES
 from agent.hugepages import read_hugepages
+from agent.hypervisor.network_names import NAT_BRIDGE
 from agent.hypervisor.port import HypervisorFacts
 from agent.libvirt.domains.lifecycle import hugepages_of_guests
 from agent.libvirt.node.devices import NodeDevices
@@ -31,6 +32,7 @@ from shared.parts.cpu_models import EMULATED_LEVELS, levels_of
 from shared.parts.inventory import CpuFacts, HugePageFacts, NumaCell, PoolFacts
 from shared.parts.spec_parts import Firmware
 from shared.parts.virtualization import KVM, KvmFinding
+from shared.runtime.local_addresses import local_ipv4_addresses
 from shared.text.units import MIB
 
 log = logging.getLogger("agent.libvirt.facts")
@@ -62,6 +64,7 @@ class FactsReader:
     def __init__(self, settings: LibvirtSettings) -> None:
         self._settings = settings
         self._known: tuple[bytes, _Machine] | None = None
+        self._addresses: tuple[str, ...] = ()
 
     def read(
         self,
@@ -102,7 +105,19 @@ class FactsReader:
             secure_boot=machine.secure_boot,
             devices=devices.facts(connection),
             hugepages=hugepages,
+            addresses=self._read_addresses(),
         )
+
+    def _read_addresses(self) -> tuple[str, ...]:
+        """Return the machine's addresses, or the last known ones.
+
+        The bridges of NAT networks are left out, since they come and go with VMs.
+        """
+        try:
+            self._addresses = local_ipv4_addresses((NAT_BRIDGE,))
+        except OSError as error:
+            log.warning("the node's addresses cannot be read: %s", error)
+        return self._addresses
 
     def _machine(
         self, connection: libvirt.virConnect, virtualization: str, versions: tuple[int, int]

@@ -1,0 +1,76 @@
+"""Lists this machine's IP addresses by rtnetlink(7), which needs no privilege.
+
+Every function blocks, for less than a millisecond on an ordinary machine.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import socket
+import struct
+from collections.abc import Iterator
+
+_MESSAGE, _ADDRESS, _ATTRIBUTE = map(struct.Struct, ("IHHII", "BBBBI", "HH"))
+_RTM_NEWADDR, _RTM_GETADDR = 20, 22
+_DUMP_REQUEST = 0x301
+_DONE = 3
+_DUMP_INTERRUPTED = 0x10
+_IFA_ADDRESS, _IFA_LOCAL = 1, 2
+_NETLINK_LIMIT_S = 1.0
+
+IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
+
+
+def local_ipv4_addresses(skipped_prefixes: tuple[str, ...] = ()) -> tuple[str, ...]:
+    """Return the IPv4 addresses outside 127.0.0.0/8, sorted. Raises OSError.
+
+    Devices whose names begin with one of ``skipped_prefixes`` are left out.
+    """
+    found = {
+        address
+        for address, index in _list_addresses(socket.AF_INET)
+        if not (address.is_loopback or socket.if_indextoname(index).startswith(skipped_prefixes))
+    }
+    return tuple(map(str, sorted(found, key=int)))
+
+
+def device_with(address: IpAddress) -> str | None:
+    """Return the name of the network device that has an address. Raises OSError."""
+    family = socket.AF_INET if address.version == 4 else socket.AF_INET6
+    indexes = (index for found, index in _list_addresses(family) if found == address)
+    return next(map(socket.if_indextoname, indexes), None)
+
+
+def _list_addresses(family: int) -> Iterator[tuple[IpAddress, int]]:
+    """Yield each address with its device's index. Raises OSError if some may be missing."""
+    with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
+        kernel.settimeout(_NETLINK_LIMIT_S)
+        head = _MESSAGE.pack(_MESSAGE.size + _ADDRESS.size, _RTM_GETADDR, _DUMP_REQUEST, 1, 0)
+        kernel.send(head + _ADDRESS.pack(family, 0, 0, 0, 0))
+        while True:
+            data = kernel.recv(65536)
+            while data:
+                size, kind, flags, _, _ = _MESSAGE.unpack_from(data)
+                if flags & _DUMP_INTERRUPTED or kind not in (_RTM_NEWADDR, _DONE):
+                    raise OSError("the kernel has not listed all addresses")
+                if kind == _DONE:
+                    return
+                body, data = data[_MESSAGE.size : size], data[_aligned(size) :]
+                found, *_, index = _ADDRESS.unpack_from(body)
+                attributes = dict(_attributes(body[_ADDRESS.size :]))
+                # On a point-to-point link, IFA_ADDRESS is that of the other end.
+                packed = attributes.get(_IFA_LOCAL, attributes.get(_IFA_ADDRESS))
+                # A kernel without IPv6 answers a request for that family with all others.
+                if found == family and packed:
+                    yield ipaddress.ip_address(packed), index
+
+
+def _attributes(data: bytes) -> Iterator[tuple[int, bytes]]:
+    while data:
+        size, kind = _ATTRIBUTE.unpack_from(data)
+        yield kind, data[_ATTRIBUTE.size : size]
+        data = data[_aligned(size) :]
+
+
+def _aligned(size: int) -> int:
+    return (size + 3) & ~3

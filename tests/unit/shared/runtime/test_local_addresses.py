@@ -1,0 +1,26 @@
+"""Tests the list of the machine's addresses, in a network namespace of the test's own."""
+
+from __future__ import annotations
+
+import os
+from ipaddress import ip_address
+
+import pytest
+
+from shared.runtime.local_addresses import device_with, local_ipv4_addresses
+from tests.lab.commands import run
+from tests.lab.own_network import own_network
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="a network namespace needs root")
+def test_lists_own_addresses_except_loopback_and_skipped_devices() -> None:
+    with own_network():
+        run("ip", "link", "add", "eth0", "type", "veth", "peer", "name", "nc-0a1b")
+        run("ip", "address", "add", "192.0.2.10/24", "dev", "eth0")
+        run("ip", "address", "add", "192.0.2.9", "peer", "192.0.2.200", "dev", "eth0")
+        run("ip", "address", "add", "198.51.100.1/32", "dev", "lo")
+        run("ip", "address", "add", "10.7.0.1/24", "dev", "nc-0a1b")
+        assert local_ipv4_addresses(("nc-",)) == ("192.0.2.9", "192.0.2.10", "198.51.100.1")
+        assert "10.7.0.1" in local_ipv4_addresses()
+        assert device_with(ip_address("192.0.2.9")) == "eth0"
+        assert device_with(ip_address("192.0.2.200")) is None
