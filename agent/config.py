@@ -99,9 +99,11 @@ class OvnConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     ``address``: the IP address of this node's tunnels, the same as ``ovn-encap-ip``.
     ``switch_run_dir``: contains the pid files of Open vSwitch. ``controller_run_dir``: contains the
     pid file of ovn-controller. ``controller_program``: is run to read the OVN version.
+    ``uplinks``: maps each uplink's name to the Linux bridge through which routers reach it.
     """
 
     address: str
+    uplinks: dict[Name, str] = {}
     switch_run_dir: Path = Path("/run/openvswitch")
     controller_run_dir: Path = Path("/run/ovn")
     controller_program: Path = Path("/usr/bin/ovn-controller")

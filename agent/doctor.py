@@ -50,6 +50,7 @@ JOIN = (
 
 
 _RESTART_SWITCH = "systemctl restart openvswitch-switch; see journalctl -u {}"
+UPLINK_REMEDY = "ip link show master {}; systemctl status novacron-ovn-uplinks"
 OVN_REMEDIES = {
     OvnFault.NO_DATABASE: _RESTART_SWITCH.format("ovsdb-server"),
     OvnFault.DATABASE_HANGS: _RESTART_SWITCH.format("ovsdb-server"),
@@ -265,6 +266,11 @@ def ovn(config: OvnConfig, host: OvnHost) -> Iterator[Finding]:
         findings.append(warning(subject, detail, "apt install ovn-host"))
     detail = f"OVN {release} is running, with tunnels at {host.address} and MTU {host.mtu}"
     yield from findings or [well(subject, detail)]
+    for uplink in host.uplinks():
+        if uplink.fault:
+            yield failed(f"uplink {uplink.name}", uplink.fault, UPLINK_REMEDY.format(uplink.bridge))
+        else:
+            yield well(f"uplink {uplink.name}", f"bridge {uplink.bridge}, with MTU {uplink.mtu}")
 
 
 def vault_sockets(

@@ -67,6 +67,11 @@ class NodeHealth:
         if ovn is None or ovn == known:
             return ovn
         self.changed.set()
+        before = {uplink.name: uplink.fault for uplink in known.uplinks} if known else {}
+        for uplink in ovn.uplinks:
+            if uplink.fault != before.get(uplink.name, ""):
+                level = logging.ERROR if uplink.fault else logging.INFO
+                log.log(level, "uplink %s: %s", uplink.name, uplink.fault or "works again")
         if ovn.fault:
             log.error("this node cannot connect guests to overlay networks: %s", ovn.fault)
         elif known is not None and known.fault:

@@ -18,7 +18,8 @@ from pathlib import Path
 
 from agent.config import OvnConfig
 from agent.hypervisor.ovn_faults import OvnFault, is_switch_down
-from shared.parts.ovn import INTEGRATION_BRIDGE
+from agent.uplink_host import read_uplink
+from shared.parts.ovn import INTEGRATION_BRIDGE, UplinkFacts
 from shared.runtime.local_addresses import device_with
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -49,6 +50,7 @@ class OvnHost:
         self._progress = {fault: _Progress() for fault in _HANGS}
         self.address = str(self._address)
         self.mtu = 0
+        self._uplinks: dict[str, UplinkFacts] = {}
 
     def pid_files(self) -> dict[OvnFault, Path]:
         """Return the daemons' pid files, by the fault that it is if one does not run."""
@@ -88,6 +90,15 @@ class OvnHost:
         except OSError as error:
             log.debug("the tunnel device cannot be inspected: %s", error)
         return frozenset(found)
+
+    def uplinks(self) -> tuple[UplinkFacts, ...]:
+        """Return the uplinks by name. One that cannot be inspected keeps its last known state."""
+        for name, bridge in sorted(self._config.uplinks.items()):
+            try:
+                self._uplinks[name] = read_uplink(name, bridge, self._network_dir)
+            except OSError as error:
+                log.debug("uplink %s cannot be inspected: %s", name, error)
+        return tuple(facts for _, facts in sorted(self._uplinks.items()))
 
     def settled_faults(self) -> frozenset[OvnFault]:
         """Return the faults once it is known whether a daemon hangs, after up to HANGS_AFTER_S."""

@@ -14,6 +14,7 @@ NAT_BRIDGE = "nc-"
 _NAT_DIGITS = 8
 OVN_TAP = "nctap"
 _TAP_DIGITS = 10
+UPLINK_PORT = "ncup"
 
 
 def nat_bridge(network: str) -> str:
@@ -30,6 +31,11 @@ def ovn_tap(port: OvnPort) -> str:
     """
     digest = hashlib.sha256(port.port.encode()).hexdigest()
     return f"{OVN_TAP}{digest[:_TAP_DIGITS]}"
+
+
+def uplink_port(uplink: str) -> str:
+    """Return the veth that the role's ``ovn_uplinks.py`` adds to an uplink's Linux bridge."""
+    return f"{UPLINK_PORT}{hashlib.sha256(uplink.encode()).hexdigest()[:8]}"
 
 
 def recorded_bridge(port: Port) -> str:

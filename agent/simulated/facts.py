@@ -5,13 +5,16 @@ from __future__ import annotations
 from agent.hypervisor.port import HypervisorFacts
 from shared.parts.attachments import BridgeFacts
 from shared.parts.inventory import CpuFacts, NumaCell, PoolFacts
-from shared.parts.ovn import OvnFacts
+from shared.parts.ovn import OvnFacts, UplinkFacts
 from shared.parts.spec_parts import Firmware
+
+UPLINK = "wan"
 
 
 def simulated_ovn(address: str, *, release: str = "23.03.1", mtu: int = 1442) -> OvnFacts:
     """Return the facts of OVN on a node; by default those of Debian 12 on plain Ethernet."""
-    return OvnFacts(release=release, address=address, mtu=mtu)
+    uplink = UplinkFacts(name=UPLINK, bridge="br0", mtu=1500)
+    return OvnFacts(release=release, address=address, mtu=mtu, uplinks=(uplink,))
 
 
 def simulated_facts(
@@ -48,4 +51,5 @@ def simulated_facts(
         libvirt_version="9.0.0",
         qemu_version="7.2.0",
         ovn=ovn,
+        addresses=() if ovn is None else (ovn.address,),
     )

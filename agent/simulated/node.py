@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from agent.hypervisor.definitions import DefinedNic
 from agent.hypervisor.disk_names import disk_target
@@ -79,6 +80,7 @@ class SimulatedNodeState:
         self.nat_networks: set[str] = set()
         # Tests add and remove them. They count only if the facts have OVN.
         self.ovn_faults: set[OvnFault] = set()
+        self.uplink_fault = ""
         self.figures: dict[str, MigrationFigures] = {}
         self.libvirtd_runs = True
         # The guests that the connected agent has seen leave by another tool's migration.
@@ -141,6 +143,9 @@ class SimulatedNodeState:
 
     def ovn_facts(self) -> OvnFacts | None:
         ovn = self.facts.ovn
+        if ovn is not None and self.uplink_fault:
+            uplinks = tuple(replace(uplink, fault=self.uplink_fault) for uplink in ovn.uplinks)
+            ovn = replace(ovn, uplinks=uplinks)
         if ovn is None or not self.ovn_faults:
             return ovn
         return with_faults(ovn, self.ovn_faults)

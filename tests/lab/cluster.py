@@ -58,7 +58,7 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     ``webhook``: the ``host:port`` to which replicas may send alerts.
     ``vault``: a machine that keeps backups belongs to the cell. ``guest_agent``: the tiny guest has
     a qemu-guest-agent (`tests/contract/agent_guest.py`). ``ovn``: the nodes have Open vSwitch and
-    ovn-controller, for overlay networks.
+    ovn-controller, for overlay networks, and their bridge for guests is the uplink ``UPLINK``.
     """
 
     nodes: int = 3
@@ -284,6 +284,7 @@ class Lab:
                     cpus=self.plan.cpus,
                     memory_mib=self.plan.memory_mib,
                     ovn=self.plan.ovn,
+                    uplink=node.name not in self.plan.previous,
                 )
             for replica in self.replicas:
                 self._write_replica(replica)

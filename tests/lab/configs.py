@@ -26,6 +26,7 @@ from tests.lab.layout import (
     QEMU_USER,
     REPLICA_UID,
     STATE_DIR,
+    UPLINK,
     tunnel_address,
 )
 from tests.lab.nodes import LightNode
@@ -181,6 +182,7 @@ def write_agent(
     cpus: int,
     memory_mib: int,
     ovn: bool = False,
+    uplink: bool = False,
 ) -> None:
     """Write an agent's configuration and certificate where the node will find them."""
     issued = CELL_DIR / "nodes" / node.name
@@ -206,6 +208,7 @@ def write_agent(
             memory_mib=memory_mib,
         )
         + (OVN.format(address=_toml(tunnel_address(node.address))) if ovn else "")
+        + (f"uplinks.{UPLINK} = {_toml(GUEST_BRIDGE)}\n" if ovn and uplink else "")
     )
 
 

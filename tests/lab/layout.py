@@ -58,6 +58,8 @@ CGROUP_PREFIX = f"nclab{_NUMBER}-"
 # Guests have a network of their own: each node's bridge for them is joined with one of the machine,
 # so that a guest keeps its address wherever it runs, and tests reach it from the machine.
 GUEST_BRIDGE = "br-lan"
+# The name of that bridge as an uplink, on nodes with OVN.
+UPLINK = "wan"
 GUEST_LAN = f"nclab{_NUMBER}1"
 GUEST_SUBNET = f"10.89.{SLOT - 1}"
 MACHINE_ON_GUEST_LAN = f"{GUEST_SUBNET}.1"

@@ -121,6 +121,19 @@ def set_cable(name: str, *, up: bool) -> None:
     attempt("ip", "link", "set", _tunnel_port(name), "up" if up else "down")
 
 
+def set_uplink_cable(name: str, *, up: bool) -> None:
+    """Pull the cable of a node's bridge for guests, which is its uplink, or plug it in again."""
+    run("ip", "link", "set", _ports(name)[1], "up" if up else "down")
+
+
+def plug_outside_host(name: str, address: str, pid: int) -> None:
+    """Connect a network namespace to the guests' LAN. ``unplug_node`` takes the cable away."""
+    inside = ("nsenter", "--target", pid, "--net", "--")
+    _connect(_ports(name)[1], GUEST_LAN, "eth0", pid)
+    run(*inside, "ip", "address", "add", f"{address}/{PREFIX_LENGTH}", "dev", "eth0")
+    run(*inside, "ip", "link", "set", "eth0", "address", mac_of(address), "up")
+
+
 @contextmanager
 def throttled(name: str, *, mbit_per_s: int) -> Iterator[None]:
     """Limit the rate at which a node receives, for the length of the block."""

@@ -36,8 +36,7 @@ from tests.lab.own_etc import mount_etc, write_etc
 from tests.lab.processes import ProcessKey, find_by_mount, kill_all
 from tests.lab.runtime import Release
 from tests.lab.state import (
-    OVN_DAEMONS,
-    OVN_RECONNECT,
+    OVN_PROGRAMS,
     agent_program,
     anchor_program,
     libvirtd_program,
@@ -222,7 +221,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
         # First, since a killed process's connections are closed by the kernel, which others hear.
         network.unplug_node(self.name)
         kinds = (agent_program, libvirtd_program, virtlockd_program, anchor_program)
-        names = [ovn_program(self.name, daemon) for daemon in (*OVN_DAEMONS, OVN_RECONNECT)]
+        names = [ovn_program(self.name, daemon) for daemon in OVN_PROGRAMS]
         names += [program(self.name) for program in kinds]
         programs = [name for name in names if link.program(name) is not None]
         for program in programs:

@@ -11,25 +11,33 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
+from agent.hypervisor.network_names import uplink_port
 from shared.parts.ovn import INTEGRATION_BRIDGE
 from tests.lab import network, runtime
 from tests.lab.commands import attempt, run
 from tests.lab.configs import Replica
-from tests.lab.layout import LOG_DIR, NODE_CONFIG_DIR, PREFIX_LENGTH, REPOSITORY, tunnel_address
+from tests.lab.layout import (
+    GUEST_BRIDGE,
+    LOG_DIR,
+    NODE_CONFIG_DIR,
+    PREFIX_LENGTH,
+    REPOSITORY,
+    UPLINK,
+    tunnel_address,
+)
 from tests.lab.link import SupervisorLink
 from tests.lab.nodes import LightNode, entering
-from tests.lab.state import OVN_DAEMONS, OVN_RECONNECT, anchor_program, ovn_program
+from tests.lab.state import OVN_DAEMONS, OVN_RECONNECT, OVN_UPLINKS, anchor_program, ovn_program
 from tests.lab.supervisor import Program
 
 COMMANDS = (*OVN_DAEMONS, "ovsdb-tool", "ovs-vsctl", "ovn-northd")
 NODES_PORT = 6642
 TUNNEL_BRIDGE = "br-phy"
+ROLE_PROGRAMS = REPOSITORY / "ansible/roles/agent/files"
 
 # As in the role's module `ovn_node_info`.
 _PROBE_MS = 4000
 _DATABASE = Path("/var/lib/openvswitch/conf.db")
-_RECONNECT_SOURCE = REPOSITORY / "ansible/roles/agent/files/ovn_reconnect.py"
-_RECONNECT = NODE_CONFIG_DIR / _RECONNECT_SOURCE.name
 _RECORD = NODE_CONFIG_DIR / "ovn.json"
 _SOCKET = "/run/openvswitch/db.sock"
 _ARGUMENTS = {
@@ -77,9 +85,14 @@ def start(node: LightNode, replicas: Sequence[Replica], link: SupervisorLink) ->
         lambda: attempt(*inside, "ip", "link", "show", INTEGRATION_BRIDGE).returncode == 0,
         f"ovn-controller to make {node.name}'s {INTEGRATION_BRIDGE}",
     )
-    shutil.copyfile(_RECONNECT_SOURCE, node.inside(_RECONNECT))
     node.inside(_RECORD).write_text(json.dumps({"settings": settings}))
-    _start(node, OVN_RECONNECT, (runtime.python(), "-I", "-S", str(_RECONNECT), str(_RECORD)), link)
+    _start_role_program(node, OVN_RECONNECT, str(_RECORD), link)
+    _start_role_program(node, OVN_UPLINKS, f"{UPLINK}={GUEST_BRIDGE}", link)
+    link.wait_for(
+        ovn_program(node.name, OVN_UPLINKS),
+        lambda: "LOWER_UP" in attempt(*inside, "ip", "link", "show", uplink_port(UPLINK)).stdout,
+        f"{node.name}'s uplink",
+    )
 
 
 def vsctl(node: LightNode, *arguments: str) -> str:
@@ -120,6 +133,12 @@ def _start_daemon(node: LightNode, daemon: str, link: SupervisorLink) -> None:
     """Start one of Debian's daemons; its pid file is where Debian has it."""
     options = ("--pidfile", "-vconsole:info", "-vsyslog:off")
     _start(node, daemon, (daemon, *_ARGUMENTS[daemon], *options), link)
+
+
+def _start_role_program(node: LightNode, name: str, argument: str, link: SupervisorLink) -> None:
+    program = NODE_CONFIG_DIR / f"{name.replace('-', '_')}.py"
+    shutil.copyfile(ROLE_PROGRAMS / program.name, node.inside(program))
+    _start(node, name, (runtime.python(), "-I", "-S", str(program), argument), link)
 
 
 def _start(node: LightNode, name: str, command: Sequence[str], link: SupervisorLink) -> None:

@@ -14,7 +14,6 @@ from contextlib import contextmanager
 
 from agent.hypervisor.ovn_faults import OvnFault, cannot_connect, is_switch_down, with_faults
 from agent.libvirt.settings import LibvirtSettings
-from agent.ovn_host import OvnHost
 from shared.errors import HypervisorError
 from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts
 from shared.runtime.retry import backoff_delay
@@ -29,7 +28,11 @@ _REFUSAL = f"to OVS bridge {INTEGRATION_BRIDGE}"
 
 class OpenVswitch:
     def __init__(self, settings: LibvirtSettings) -> None:
-        self._host = None if settings.ovn is None else OvnHost(settings.ovn, settings.network_dir)
+        self._host = None
+        if settings.ovn is not None:
+            from agent.ovn_host import OvnHost  # other nodes save its memory
+
+            self._host = OvnHost(settings.ovn, settings.network_dir)
         self._checking = asyncio.Lock()
         self._refusals = 0
         self._refused_until_s = -math.inf
@@ -40,12 +43,15 @@ class OpenVswitch:
         if host is None:
             return None
         async with self._checking:
-            release, faults = await asyncio.to_thread(lambda: (host.release(), host.faults()))
+            release, faults, uplinks = await asyncio.to_thread(
+                lambda: (host.release(), host.faults(), host.uplinks())
+            )
         if is_switch_down(faults):
             self._refused_until_s = -math.inf  # the cause shows, and so will its end
         elif asyncio.get_running_loop().time() < self._refused_until_s:
             faults |= {OvnFault.PORT_REFUSED}
-        return with_faults(OvnFacts(release=release, address=host.address, mtu=host.mtu), faults)
+        facts = OvnFacts(release=release, address=host.address, mtu=host.mtu, uplinks=uplinks)
+        return with_faults(facts, faults)
 
     @contextmanager
     def plugging(self) -> Iterator[None]:

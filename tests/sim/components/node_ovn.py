@@ -24,7 +24,7 @@ class NodeOvn:
     def install(self, release: str = DEBIAN_12) -> None:
         """Install the packages, or upgrade them in place."""
         facts = simulated_ovn(self.chassis.address, release=release)
-        self._state.facts = replace(self._state.facts, ovn=facts)
+        self._state.facts = replace(self._state.facts, ovn=facts, addresses=(facts.address,))
         self.chassis.release = release
         self._update()
 
@@ -33,6 +33,10 @@ class NodeOvn:
         self._state.ovn_faults.add(fault)
         self._update()
 
+    def pull_uplink(self) -> None:
+        """Pull the uplink's cable, which the agent sees and OVN does not."""
+        self._state.uplink_fault = "bridge br0 has no link on eth0"
+
     def deafen(self) -> None:
         """Keep ``ovn-controller`` from all replicas, as a firewall does; the agent sees nothing."""
         self._is_deaf = True
@@ -40,6 +44,7 @@ class NodeOvn:
 
     def mend(self) -> None:
         self._state.ovn_faults.clear()
+        self._state.uplink_fault = ""
         self._is_deaf = False
         self._update()
 
