@@ -152,6 +152,7 @@ class ClusterState:
         self._vms_of: dict[str, dict[str, None]] = {}
         self._vm_index = VmIndex()
         self._ovn_networks: set[str] = set()
+        self._outside_networks: dict[str, Network] = {}
         self._unready_images: set[str] = set()
         self._operations_on: dict[str, set[str]] = {}
         self._sagas: set[str] = set()
@@ -192,6 +193,14 @@ class ClusterState:
     def ovn_network_ids(self) -> Collection[str]:
         """Return the overlay networks of all tenants, in no order."""
         return self._ovn_networks
+
+    def outside_networks(self) -> Collection[Network]:
+        """Return the networks with an uplink, in no order."""
+        return self._outside_networks.values()
+
+    def vm_ids_in_group(self, tenant: str, name: str) -> Collection[str]:
+        """Return the VMs that have a NIC with a security group, in no order."""
+        return self._vm_index.by_group.get((tenant, name), ())
 
     def ovn_nic_count(self) -> int:
         """Return the number of NICs in all overlay networks."""
@@ -477,6 +486,8 @@ class ClusterState:
         elif isinstance(record, Network):
             if record.ovn is not None:
                 self._ovn_networks.add(record.id)
+            elif record.outside is not None:
+                self._outside_networks[record.id] = record
         elif isinstance(record, Tenant):
             if record.quota != UNLIMITED:
                 self._limited.add(record.id)
@@ -499,6 +510,7 @@ class ClusterState:
             self._unready_images.discard(record.id)
         elif isinstance(record, Network):
             self._ovn_networks.discard(record.id)
+            self._outside_networks.pop(record.id, None)
         elif isinstance(record, Tenant):
             self._limited.discard(record.id)
             self._policies.pop(record.id, None)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from shared.derived.vm_properties import (
+    group_names,
     held_addresses,
     images_of,
     is_watched,
@@ -26,6 +27,7 @@ class VmIndex:
     def __init__(self) -> None:
         self.by_image: dict[str, set[str]] = {}
         self.by_network: dict[str, set[str]] = {}
+        self.by_group: dict[tuple[str, str], set[str]] = {}
         self.ovn_nics = 0
         self.by_address: dict[tuple[str, str], str] = {}
         self.by_mac: dict[str, str] = {}
@@ -95,6 +97,8 @@ class VmIndex:
         for port in ports_of(vm.id, vm.spec, vm.ports):
             self.by_network.setdefault(port.network_key, set()).add(vm.id)
             self.by_mac[port.mac] = vm.id
+        for name in group_names(vm):
+            self.by_group.setdefault((vm.tenant, name), set()).add(vm.id)
         self.ovn_nics += ovn_nics(vm)
         for held in held_addresses(vm):
             self.by_address.setdefault(held, vm.id)
@@ -108,6 +112,8 @@ class VmIndex:
             discard_member(self.by_network, port.network_key, vm.id)
             if self.by_mac.get(port.mac) == vm.id:
                 del self.by_mac[port.mac]
+        for name in group_names(vm):
+            discard_member(self.by_group, (vm.tenant, name), vm.id)
         self.ovn_nics -= ovn_nics(vm)
         for held in held_addresses(vm):
             if self.by_address.get(held) == vm.id:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from controlplane.api.route import BASE, Route, post
+from controlplane.api.route import BASE, Route, patch, post
 from controlplane.services.resource_kinds import CORE_KINDS
 from controlplane.services.resources.images import IMAGES
 from controlplane.services.resources.named_resources import (
@@ -14,6 +14,7 @@ from controlplane.services.resources.named_resources import (
     get_item,
     list_items,
 )
+from controlplane.services.resources.networks import NETWORKS, change_network
 from controlplane.services.resources.placement_rules import check_expression
 from controlplane.services.schemas.requests import PageQuery
 from controlplane.services.vm.volumes import VOLUMES
@@ -66,6 +67,12 @@ ROUTES: tuple[Route, ...] = (
         for kind in CORE_KINDS
         if kind not in (IMAGES, VOLUMES)
         for route in resource_routes(kind)
+    ),
+    patch(
+        "/networks/{network}",
+        change_network,
+        "Attach an overlay network to a router, or detach it",
+        or_permission=NETWORKS.writes_own,
     ),
     post(
         "/placement-rules/actions/check",

@@ -21,7 +21,14 @@ from controlplane.commands.object_names import name_in
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import ClusterState, name_of
 from shared.derived.quotas import COUNTED, Amounts, added, growth
-from shared.derived.vm_properties import held_addresses, images_of, nodes_of, ovn_nics, ports_of
+from shared.derived.vm_properties import (
+    group_names,
+    held_addresses,
+    images_of,
+    nodes_of,
+    ovn_nics,
+    ports_of,
+)
 from shared.errors import NotFound
 from shared.journals.migration import MigrationClaim
 from shared.model import DEFAULT_TENANT, Cluster, Node, Operation, Record, Term, Vm
@@ -31,6 +38,7 @@ from shared.records.identity import Share, Tenant
 from shared.records.images import Image
 from shared.records.ledger import LedgerEntry
 from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.networks import Network
 from shared.records.standbys import StandbySeries
 from shared.runtime.codec import pack
 from shared.runtime.tracing import derived_trace
@@ -200,6 +208,20 @@ class Transaction:
         for vm_id in self._state.vm_ids_in_network(network):
             if (Vm, vm_id) not in self._changes:
                 yield self._state.vms[vm_id].record
+
+    def vms_in_group(self, tenant: str, name: str) -> Iterator[Vm]:
+        """Yield the VMs that have a NIC with a security group."""
+        for vm in self._changed(Vm):
+            if vm.tenant == tenant and name in group_names(vm):
+                yield vm
+        for vm_id in self._state.vm_ids_in_group(tenant, name):
+            if (Vm, vm_id) not in self._changes:
+                yield self._state.vms[vm_id].record
+
+    def outside_networks(self) -> list[Network]:
+        """Return the networks with an uplink, with this transaction's changes."""
+        stored = (n for n in self._state.outside_networks() if (Network, n.id) not in self._changes)
+        return [*stored, *(network for network in self._changed(Network) if network.outside)]
 
     def ovn_nic_count(self) -> int:
         """Return the number of NICs in all overlay networks, with this transaction's changes."""

@@ -13,6 +13,8 @@ from controlplane.features.ledger.feature import FEATURE as LEDGER
 from controlplane.features.ovn.feature import FEATURE as OVN
 from controlplane.features.rebalance.feature import FEATURE as REBALANCE
 from controlplane.features.recommendations.feature import FEATURE as RECOMMENDATIONS
+from controlplane.features.routers.feature import FEATURE as ROUTERS
+from controlplane.features.security_groups.feature import FEATURE as SECURITY_GROUPS
 from controlplane.features.selftest.feature import FEATURE as SELFTEST
 from controlplane.features.sign_on.feature import FEATURE as SIGN_ON
 from controlplane.features.standbys.feature import FEATURE as STANDBYS
@@ -33,4 +35,6 @@ FEATURES: tuple[Feature, ...] = (
     SIGN_ON,
     SELFTEST,
     CERTIFICATE,
+    SECURITY_GROUPS,
+    ROUTERS,
 )

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
+from controlplane.commands.network.routing import is_serving
 from controlplane.commands.node.fencing import FENCE
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.vm_loads import loads_of
@@ -25,6 +26,8 @@ from shared.records.alerts import Alert, Silence, is_matched
 from shared.records.backups import BackupPlan
 from shared.records.identity import ServiceAccount, Share, Tenant, User
 from shared.records.networks import Network
+from shared.records.routers import FloatingIp, LoadBalancer, Router
+from shared.records.security_groups import SecurityGroup
 from shared.records.sign_on import IdentityProvider
 from shared.records.standbys import Standby
 
@@ -60,6 +63,10 @@ class ObjectChanges:
             ObjectKind("image"): self._images,
             ObjectKind("volume"): self._volumes,
             ObjectKind("network"): self._networks,
+            ObjectKind("security-group"): lambda: self._of_tenant_networks(SecurityGroup),
+            ObjectKind("router"): lambda: self._of_tenant_networks(Router),
+            ObjectKind("floating-ip"): lambda: self._of_tenant_networks(FloatingIp),
+            ObjectKind("load-balancer"): lambda: self._of_tenant_networks(LoadBalancer),
             ObjectKind("backup-plan"): self._plans,
             ObjectKind("standby"): self._standbys,
             ObjectKind("tenant"): self._tenants,
@@ -174,6 +181,29 @@ class ObjectChanges:
             for key in _set_of(_networks_of, before) ^ _set_of(_networks_of, now):
                 yield self._state.id_by_name(Network, key) or key
 
+    def _of_tenant_networks(
+        self, kind: type[SecurityGroup | Router | FloatingIp | LoadBalancer]
+    ) -> Iterator[str]:
+        """Yield the records of the tenants in which a NIC, a group or a route has changed.
+
+        Routers and balancers also show the state of nodes, and of OVN.
+        """
+        if not self._state.count(kind):
+            return
+        related: tuple[type[Any], ...] = (Network, SecurityGroup, LoadBalancer)
+        changes = [change for other in related for change in self._changes(other)]
+        changes += (
+            vms for vms in self._changes(Vm) if _connections(vms[0]) != _connections(vms[1])
+        )
+        tenants = {record.tenant for change in changes for record in change if record is not None}
+        clusters = self._state.clusters.values()
+        is_for_all = kind in (Router, LoadBalancer) and (
+            self.records(Node) or any(cluster.revision > self._revision for cluster in clusters)
+        )
+        for stored in self._state.all_of(kind):
+            if is_for_all or stored.record.tenant in tenants:
+                yield stored.record.id
+
     def _plans(self) -> Iterator[str]:
         """Yield the backup plans that cover more VMs since, or fewer."""
         for before, now in self._changes(Vm):
@@ -246,7 +276,11 @@ def _shown_by_networks(before: Node | None, now: Node | None) -> bool:
 
 
 def _offered(has: Inventory | None) -> object:
-    return has and (has.networks, has.bridges, has.ovn and has.ovn.mtu)
+    return has and (has.networks, has.bridges, has.ovn and (has.ovn.mtu, has.ovn.uplinks))
+
+
+def _connections(vm: Vm | None) -> object:
+    return vm and (vm.name, vm.labels, vm.spec.nics, vm.deleting, vm.status.node, is_serving(vm))
 
 
 def _shown_by_plans(vm: Vm | None) -> object:

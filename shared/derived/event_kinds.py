@@ -22,13 +22,17 @@ def _kinds(*groups: str) -> frozenset[str]:
 TENANT_EVENTS = _kinds(
     "api_key: created deleted ending stopping",
     "backup: check_failed damaged deleted verified",
+    "floating_ip: changed created deleted",
     "image: created deleted failed ready shared updated",
+    "load_balancer: backend_failing backend_healthy changed created deleted",
+    "router: changed created deleted gateway_moved",
+    "security_group: changed created deleted",
     "service_account: changed created deleted role_granted role_revoked trusted untrusted",
     "ssh_key: created deleted",
     "standby: changed created deleted",
     "template: created deleted shared",
     "tenant: changed",
-    "tenant_network: created deleted",
+    "tenant_network: changed created deleted",
     """vm:
         absent adopted as_recorded attach_volume_requested backed_up backup_failed changed
         changed_outside clone_requested cloned crashed created delete_requested
@@ -36,7 +40,7 @@ TENANT_EVENTS = _kinds(
         eject_cd_requested failed files_kept files_merged_outside found_released
         grow_disk_requested insert_cd_requested leftover located lost_with_node merge_failed
         migrate_requested migrated migrating migration_undone move_disk_requested nic_added
-        nic_removed node_lost not_found pause_requested paused placed reboot_failed
+        nic_changed nic_removed node_lost not_found pause_requested paused placed reboot_failed
         reboot_requested rebound released remove_disk_requested reset_failed reset_requested
         resize_postponed resized restarting restore_requested restored resume_requested
         revert_requested running shut_off shutdown_requested snapshot_requested
@@ -94,11 +98,13 @@ AUDIT_ACTIONS = _kinds(
     "cluster: remove_certificate renew_certificate set_certificate",
     "event_sink: create delete replay test",
     "flavor: create delete share",
+    "floating_ip: change create delete",
     "identity_provider: change create delete grant_role revoke_role unlock",
     "image: create delete import protect share unprotect upload",
     "import: back confirm_off copy create delete",
     "import_source: change create delete",
     "join_token: created withdrawn",
+    "load_balancer: change create delete",
     "login_link: create",
     "network: create delete share",
     """node:
@@ -108,6 +114,8 @@ AUDIT_ACTIONS = _kinds(
     "placement_rule: create delete",
     "pool: share",
     "price_list: backdate create delete",
+    "router: change create delete",
+    "security_group: change create delete",
     "service_account: change create delete grant_role revoke_role trust untrust",
     "session: end end_copied open",
     "silence: create delete",
@@ -115,7 +123,7 @@ AUDIT_ACTIONS = _kinds(
     "standby: change create delete",
     "template: create delete share",
     "tenant: change create delete",
-    "tenant_network: create delete",
+    "tenant_network: change create delete",
     """user:
         add_login begin_second_factor change create delete end_second_factor grant_role
         lock_second_factor log_out_at_provider lose_groups revoke_role set_password""",
@@ -126,7 +134,7 @@ AUDIT_ACTIONS = _kinds(
         console_screenshot console_serial console_vnc create delete delete_snapshot
         detach_volume dismiss_recommendation eject_cd grow_disk import insert_cd locate
         manage merge migrate move_disk pause reboot release remove_disk remove_nic reset
-        restore resume revert shutdown snapshot standby_start start stop
+        restore resume revert set_nic shutdown snapshot standby_start start stop
         undismiss_recommendation""",
     """volume:
         create delete dismiss_recommendation protect restore undismiss_recommendation

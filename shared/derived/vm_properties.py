@@ -309,6 +309,12 @@ def ovn_nics(vm: Vm | None) -> int:
     return 0 if vm is None else sum(port.ovn is not None for port in vm.ports)
 
 
+def group_names(vm: Vm) -> list[str]:
+    """Return the security groups of a VM's NICs; a deleted VM has none."""
+    names = [name for nic in vm.spec.nics for name in nic.groups]
+    return [] if names and is_deleted(vm) else names
+
+
 def has_moved(vm: Vm) -> bool:
     """Return whether a guest has, or is about to have, connections that began on another node.
 

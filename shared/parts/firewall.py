@@ -62,6 +62,20 @@ class FirewallRule(Struct, frozen=True, kw_only=True, gc=False):
         is_in_range = self.ports is None or self.ports[0] <= port <= self.ports[1]
         return self.protocol in (protocol, IpProtocol.ANY) and is_in_range
 
+    def covers(self, other: FirewallRule) -> bool:
+        """Return whether the rule allows all that another one does."""
+        is_ping = (self.protocol, other.protocol) == (IpProtocol.ICMP, IpProtocol.PING)
+        if self.protocol not in (other.protocol, IpProtocol.ANY) and not is_ping:
+            return False
+        (first, last), (lowest, highest) = (rule.ports or (1, PORT_MAX) for rule in (self, other))
+        return first <= lowest and highest <= last and self._covers_peer(other)
+
+    def _covers_peer(self, other: FirewallRule) -> bool:
+        if not (self.subnet and other.subnet):
+            return not self.subnet and self.group in ("", other.group)
+        ours, theirs = map(ipaddress.ip_network, (self.subnet, other.subnet))
+        return theirs[0] in ours and theirs[-1] in ours
+
 
 ALLOW_ALL = FirewallRule(protocol=IpProtocol.ANY)
 

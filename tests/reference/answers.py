@@ -15,6 +15,7 @@ from msgspec import Struct, inspect
 
 from controlplane.api.stream import Place
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
+from controlplane.features.security_groups.schemas import FirewallPlan
 from controlplane.features.selftest.schemas import SelftestPlanView
 from controlplane.registry import ROUTES
 from controlplane.services.schemas.plan_views import PlanView
@@ -68,6 +69,8 @@ MODULES: dict[str, tuple[str, ...]] = {
         *("FlavorView", "ImageView", "NetworkView", "SshKeyView", "TemplateView", "VolumeView"),
         *("PlacementRuleAnswers", "PlacementRuleView", "PriceListView", "ImageCatalogView"),
     ),
+    "security_group": ("SecurityGroupView", "FirewallPlan"),
+    "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
 }
 # Shown field by field, also those of a newer release.
 MAPPINGS = frozenset({"NodeCounts", "Quota", "VersionFacts"})
@@ -115,7 +118,16 @@ def places() -> dict[type[Struct], str]:
 
 def _answers() -> list[type[Struct]]:
     views = [view for route in ROUTES for view in (route.view, route.rows) if view is not None]
-    return [*views, PlanView, RebalancePlanView, RebalanceView, SelftestPlanView, Place, Problem]
+    return [
+        *views,
+        PlanView,
+        RebalancePlanView,
+        RebalanceView,
+        SelftestPlanView,
+        FirewallPlan,
+        Place,
+        Problem,
+    ]
 
 
 def _parts_of(kinds: list[type[Struct]]) -> dict[type[Struct], None]:

@@ -75,6 +75,8 @@ class NetworkView(Struct, frozen=True):
     mtu: int | None = None
     vms: int = 0
     nodes: tuple[str, ...] = ()
+    uplink: str | None = None
+    router: str | None = None
 
 
 class SshKeyView(Struct, frozen=True):

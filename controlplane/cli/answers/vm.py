@@ -302,6 +302,9 @@ class NicView(Struct, frozen=True):
     gateway: str | None = None
     dhcp: bool = False
     slot: int | None = None
+    groups: tuple[str, ...] = ()
+    allowed: tuple[str, ...] | None = None
+    floating_ip: str | None = None
 
 
 class NicList(Struct, frozen=True):

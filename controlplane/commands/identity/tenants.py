@@ -24,12 +24,15 @@ from shared.derived.problems import NAMED_MAX
 from shared.derived.vm_properties import is_deleted
 from shared.errors import InUse, StateConflict
 from shared.model import DEFAULT_TENANT, Vm
+from shared.parts.firewall import DEFAULT_GROUP
 from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.quota_limits import Quota
 from shared.records.identity import Tenant
 from shared.records.ledger_head import DELETED_TENANTS_MAX, LEDGER, LedgerHead
+from shared.records.security_groups import SecurityGroup
 
 _WHAT = "tenants"
+_NEW_IN_0_7 = ("security_groups", "routers", "floating_ips", "load_balancers")
 
 
 class CreateTenant(Struct, frozen=True, kw_only=True, tag="create_tenant"):
@@ -95,6 +98,9 @@ class DeleteTenant(Struct, frozen=True, kw_only=True, tag="delete_tenant"):
         tenant = transaction.resource(Tenant, self.tenant_id)
         if tenant.id == DEFAULT_TENANT:
             raise StateConflict("the tenant 'default' cannot be deleted")
+        # Nobody has created this one, and only VMs, which keep the tenant, can use it.
+        if (group := transaction.by_name(SecurityGroup, DEFAULT_GROUP, tenant.id)) is not None:
+            transaction.delete(SecurityGroup, group.id)
         owned = list(islice(_owned(transaction, tenant.id), NAMED_MAX + 1))
         if owned:
             more = ", …" if len(owned) > NAMED_MAX else ""
@@ -110,6 +116,8 @@ def check_quota_level(records: KnowsCluster, quota: Quota | None) -> None:
     """Raise UpgradeUnfinished for a limit that the previous release would drop."""
     if quota is not None and quota.networks is not None:
         require_level(records, STORAGE_LEVEL, "a network quota")
+    if quota is not None and any(getattr(quota, name) is not None for name in _NEW_IN_0_7):
+        require_level(records, TOPOLOGY_LEVEL, f"a quota of {', '.join(_NEW_IN_0_7)}")
 
 
 def check_budget_level(records: KnowsCluster, budget: str | UnsetType | None) -> None:

@@ -1,4 +1,4 @@
-"""Creates and deletes named resources: names are unique, and each change leaves an audit record."""
+"""Creates, changes and deletes named resources: names are unique, and changes are audited."""
 
 from __future__ import annotations
 
@@ -30,6 +30,15 @@ def make_named(transaction: Transaction, record: Record, by: Author) -> str:
     transaction.put(made)
     _record_change(transaction, made, by, "create", "created")
     return made.id
+
+
+def change_named(transaction: Transaction, record: Record, by: Author) -> str:
+    """Put a record that has ``updated_at``, unless it is unchanged, and return its id."""
+    if record != transaction.find(type(record), record.id):
+        moment = {"updated_at": transaction.now}
+        transaction.put(replace(record, **moment))
+        _record_change(transaction, record, by, "change", "changed")
+    return record.id
 
 
 def delete_named(transaction: Transaction, record: Record, by: Author) -> str:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+
 from msgspec import Struct
 
+from controlplane.commands.network.routing import outside_users, ranges_overlap
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
-from shared.errors import StateConflict
+from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
 from shared.records.networks import Network
 
 
 class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
-    """Returns the network's id. Raises NameTaken, UpgradeUnfinished.
+    """Returns the network's id. Raises NameTaken, UpgradeUnfinished, ValidationFailed.
 
     ``network`` is complete except for its id and its times, which the leader sets.
     """
@@ -24,11 +27,26 @@ class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
         require_level(transaction, IMAGES_LEVEL, "networks")
         if self.network.dhcp6:
             require_level(transaction, HARDWARE_LEVEL, "a network with DHCPv6")
+        if faults := tuple(reserved_range_faults(transaction.outside_networks(), self.network)):
+            raise ValidationFailed(faults)
         return make_named(transaction, self.network, self.by)
 
 
+def reserved_range_faults(outside: Iterable[Network], new: Network) -> Iterator[FieldError]:
+    """Yield a fault for each outside network whose addresses a new network would assign."""
+    for other in outside:
+        if ranges_overlap(new, other):
+            message = (
+                f"{new.first} to {new.last} includes addresses of network {other.name!r} "
+                f"({other.first} to {other.last}): choose another first and last address"
+            )
+            yield FieldError("/first", "duplicate", message)
+
+
 class DeleteNetwork(Struct, frozen=True, kw_only=True, tag="delete_network"):
-    """Returns the network's id. Raises NotFound; StateConflict while a VM has a NIC in it."""
+    """Returns the network's id. Raises NotFound; StateConflict while a VM has a NIC in it; InUse
+    while a router or a floating IP has an address in it.
+    """
 
     network_id: str
     by: Author
@@ -39,4 +57,9 @@ class DeleteNetwork(Struct, frozen=True, kw_only=True, tag="delete_network"):
         if users:
             others = f" and {len(users) - 1} more" if len(users) > 1 else ""
             raise StateConflict(f"network {network.name!r} is used by VM {users[0]}{others}")
+        if network.outside is not None and (used := outside_users(transaction, network)):
+            raise InUse(
+                f"routers or floating IPs have {len(used)} addresses of network {network.name!r}, "
+                f"such as {min(used)}: delete them first"
+            )
         return delete_named(transaction, network, self.by)

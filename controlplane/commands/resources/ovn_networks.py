@@ -1,4 +1,4 @@
-"""Creates the overlay networks of tenants, and chooses their subnets, MTUs and tunnel keys."""
+"""Creates the overlay networks of tenants, chooses their subnets and MTUs, and routes them."""
 
 from __future__ import annotations
 
@@ -6,12 +6,20 @@ from collections.abc import Iterable, Iterator
 from ipaddress import IPv4Network, ip_network
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from controlplane.commands.resources.library import make_named
-from controlplane.commands.resources.tunnel_keys import tunnel_key
+from controlplane.commands.network.nic_groups import ensure_default_group
+from controlplane.commands.network.routing import (
+    ROUTERS,
+    attachment_faults,
+    check_detachable,
+    unknown_router,
+)
+from controlplane.commands.resources.library import change_named, make_named
+from controlplane.commands.resources.tunnel_keys import free_tunnel_key
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import ovn_nics
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
@@ -19,6 +27,7 @@ from shared.model import DEFAULT_TENANT, Node, Vm
 from shared.parts.ovn import OvnNetwork
 from shared.records.identity import Tenant
 from shared.records.networks import Network
+from shared.records.routers import Router
 
 OVERLAY_NETWORKS = "overlay networks"
 NO_NODE_HAS_OVN = (
@@ -36,6 +45,8 @@ _DEFAULT_SIZE = 2 ** (32 - _DEFAULT_PREFIX)
 class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_network"):
     """Returns the network's id; a ``subnet`` or ``mtu`` that is None is chosen.
 
+    ``router`` is the name or id of the tenant's router, if any.
+
     Raises NameTaken, NotFound, UpgradeUnfinished, ValidationFailed; StateConflict if no node has
     OVN.
     """
@@ -46,6 +57,7 @@ class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_networ
     dns: tuple[str, ...] = ()
     guarded: bool = True
     mtu: int | None = None
+    router: str = ""
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -60,7 +72,7 @@ class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_networ
             raise ValidationFailed(faults)
         subnet = IPv4Network(self.subnet or _free_subnet(transaction, self.tenant))
         network_id = transaction.new_id("network")
-        used_keys = {each.ovn.key for each in transaction.all_of(Network) if each.ovn is not None}
+        key = free_tunnel_key(transaction, network_id)
         network = Network(
             id=network_id,
             name=self.name,
@@ -73,9 +85,52 @@ class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_networ
             first=str(subnet[3]),  # the second address is reserved for services of the network
             last=str(subnet[-2]),
             guarded=self.guarded,
-            ovn=OvnNetwork(key=tunnel_key(network_id, used_keys), mtu=self.mtu or largest),
+            ovn=OvnNetwork(key=key, mtu=self.mtu or largest),
         )
-        return make_named(transaction, network, self.by)
+        if self.router:
+            network = _with_router(transaction, network, self.router)
+        make_named(transaction, network, self.by)
+        if has_level(transaction, TOPOLOGY_LEVEL):
+            ensure_default_group(transaction, self.tenant, self.by)
+        return network_id
+
+
+class RouteNetwork(Struct, frozen=True, kw_only=True, tag="route_network"):
+    """Attaches an overlay network to a ``router`` (a name or id), or to none; returns its id.
+
+    Raises NotFound, UpgradeUnfinished, ValidationFailed; InUse while its present router is needed.
+    """
+
+    network_id: str
+    router: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, TOPOLOGY_LEVEL, ROUTERS)
+        network = transaction.resource(Network, self.network_id)
+        if network.ovn is None:
+            message = f"only overlay networks have a router, and {network.name!r} is not one"
+            raise ValidationFailed((FieldError("/router", "not_allowed", message),))
+        changed = replace(network, router="")
+        if self.router:
+            changed = _with_router(transaction, network, self.router)
+        if network.router and changed.router != network.router:
+            check_detachable(transaction, network)
+        return change_named(transaction, changed, self.by)
+
+
+def _with_router(transaction: Transaction, network: Network, reference: str) -> Network:
+    """Return a network at a router of its tenant. Raises UpgradeUnfinished, ValidationFailed."""
+    assert network.subnet is not None, "an overlay network has a subnet"
+    require_level(transaction, TOPOLOGY_LEVEL, ROUTERS)
+    router = transaction.named(Router, reference, network.tenant)
+    if router is None:
+        raise ValidationFailed((unknown_router(reference),))
+    if router.id == network.router:
+        return network
+    if faults := tuple(attachment_faults(transaction, router, network.subnet)):
+        raise ValidationFailed(faults)
+    return replace(network, router=router.id)
 
 
 def largest_mtu(nodes: Iterable[Node]) -> int | None:

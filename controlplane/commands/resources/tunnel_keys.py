@@ -1,12 +1,23 @@
-"""Chooses the number that marks an overlay network's packets in the tunnels between nodes."""
+"""Chooses the number that marks a network's or a router's packets in the tunnels between nodes."""
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Container
 
+from controlplane.commands.transaction import Transaction
+from shared.records.networks import Network
+from shared.records.routers import Router
+
 # Geneve has 24 bits, of which OVN keeps the highest 65,536 values for itself.
 TUNNEL_KEY_MAX = 16_711_679
+
+
+def free_tunnel_key(transaction: Transaction, record_id: str) -> int:
+    """Return a key that no network and no router has."""
+    parts = (network.ovn or network.outside for network in transaction.all_of(Network))
+    used_keys = {part.key for part in parts if part is not None}
+    return tunnel_key(record_id, used_keys | {router.key for router in transaction.all_of(Router)})
 
 
 def tunnel_key(network_id: str, used_keys: Container[int]) -> int:

@@ -1,4 +1,7 @@
-"""Adds NICs to stopped VMs, and removes them; the next start defines the domain with the change."""
+"""Adds and removes the NICs of stopped VMs, and sets the security groups of any NIC.
+
+The next start defines the domain with an added or removed NIC. Groups apply at once.
+"""
 
 from __future__ import annotations
 
@@ -7,9 +10,21 @@ from collections.abc import Iterator, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.network.nic_groups import (
+    SECURITY_GROUPS,
+    group_faults,
+    with_default_group,
+)
+from controlplane.commands.network.routing import check_floating_ip_kept
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
+from controlplane.commands.upgrade import (
+    HARDWARE_LEVEL,
+    STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
+    has_level,
+    require_level,
+)
 from controlplane.commands.vm.vm_allocation import (
     Library,
     free_mac,
@@ -41,6 +56,8 @@ class AddNic(Struct, frozen=True, kw_only=True, tag="add_nic"):
 
     def decide(self, transaction: Transaction) -> str:
         vm = _changeable(transaction, self.vm_id)
+        if self.nic.groups:
+            require_level(transaction, TOPOLOGY_LEVEL, SECURITY_GROUPS)
         # Not the MAC of its position: the guest may have settings for a removed NIC with that one.
         mac = self.nic.mac or free_mac(transaction, transaction.new_id("nic"), 0)
         faults: list[FieldError] = []
@@ -49,6 +66,9 @@ class AddNic(Struct, frozen=True, kw_only=True, tag="add_nic"):
             faults += _older_ovn(transaction, vm)
         if faults:
             raise ValidationFailed(tuple(faults))
+        check_floating_ip_kept(transaction, changed)
+        nic = with_default_group(transaction, vm.tenant, self.nic, changed.ports[-1], self.by)
+        changed = with_nic_spec(changed, len(vm.spec.nics), nic)
         changed = replace(changed, nic_places=with_added_nic(vm.nic_places, self.nic.slot))
         _record(transaction, changed, changed.ports[-1], self.by, "add_nic", "nic_added")
         return vm.id
@@ -71,10 +91,46 @@ class RemoveNic(Struct, frozen=True, kw_only=True, tag="remove_nic"):
         del nics[index]
         removed = ports.pop(index)
         changed = _with_nics(transaction, vm, nics, ports)
+        check_floating_ip_kept(transaction, changed)
         slots = [nic.slot for nic in vm.spec.nics]
         changed = replace(changed, nic_places=without_nic(vm.nic_places, slots, index))
         _record(transaction, changed, removed, self.by, "remove_nic", "nic_removed")
         return vm.id
+
+
+class SetNicGroups(Struct, frozen=True, kw_only=True, tag="set_nic_groups"):
+    """Replaces the security groups of the NIC that ``nic`` names, and returns the VM's id.
+
+    Raises NotFound, StateConflict, UpgradeUnfinished, ValidationFailed.
+    """
+
+    vm_id: str
+    nic: str
+    groups: tuple[str, ...]
+    unfiltered: bool
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, TOPOLOGY_LEVEL, SECURITY_GROUPS)
+        vm = transaction.vm(self.vm_id)
+        if vm.deleting:
+            raise StateConflict(f"{vm.name!r} is being deleted")
+        index = nic_index(vm, self.nic)
+        port = ports_of(vm.id, vm.spec, vm.ports)[index]
+        nic = replace(vm.spec.nics[index], groups=self.groups, unfiltered=self.unfiltered)
+        is_overlay = port.ovn is not None
+        if faults := tuple(group_faults(transaction, vm.tenant, nic, "", is_overlay=is_overlay)):
+            raise ValidationFailed(faults)
+        nic = with_default_group(transaction, vm.tenant, nic, port, self.by)
+        if nic != vm.spec.nics[index]:
+            changed = with_nic_spec(vm, index, nic)
+            _record(transaction, changed, port, self.by, "set_nic", "nic_changed")
+        return vm.id
+
+
+def with_nic_spec(vm: Vm, index: int, nic: NicSpec) -> Vm:
+    nics = (*vm.spec.nics[:index], nic, *vm.spec.nics[index + 1 :])
+    return replace(vm, spec=replace(vm.spec, nics=nics))
 
 
 def with_nic(library: Library, vm: Vm, nic: NicSpec, mac: str, faults: list[FieldError]) -> Vm:

@@ -7,12 +7,14 @@ decided, since addresses may be taken meanwhile.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.network.nic_groups import group_faults
+from controlplane.commands.network.routing import is_in_range
 from controlplane.commands.shared_objects import Records, usable
 from shared.errors import FieldError
 from shared.model import DiskSpec, NicSpec, Vm, VmSpec
@@ -41,6 +43,8 @@ class Library(Records, Protocol):
     def vm_id_by_address(self, network: str, address: str) -> str | None: ...
 
     def ovn_nic_count(self) -> int: ...
+
+    def outside_networks(self) -> Iterable[Network]: ...
 
 
 class VmAllocation(Struct, frozen=True):
@@ -112,6 +116,15 @@ def port_of(
     if network is None and library.named(Network, nic.network) is not None:
         # The network is restricted to other tenants, so it must appear not to exist.
         faults.append(unknown_network(nic.network, f"{pointer}/network"))
+    is_overlay = network is not None and network.ovn is not None
+    faults += group_faults(library, tenant, nic, pointer, is_overlay=is_overlay)
+    if network is not None and network.outside is not None:
+        message = (
+            f"only routers attach to network {network.name!r}: connect the VM to an overlay "
+            "network with a router, and give it a floating IP"
+        )
+        faults.append(FieldError(f"{pointer}/network", "not_allowed", message))
+        return Port(network=nic.network, mac=mac)
     if nic.mac is not None and (holder := library.vm_id_by_mac(mac)) is not None:
         faults.append(
             FieldError(
@@ -242,7 +255,8 @@ def _address(
         return f"{ipaddress.ip_address(nic.address)}/{subnet.prefixlen}"
     for candidate in given_out(network):
         mine = candidate in network.kept or (network.key, candidate) in in_use
-        if not mine and library.vm_id_by_address(network.key, candidate) is None:
+        is_free = not mine and library.vm_id_by_address(network.key, candidate) is None
+        if is_free and not _is_for_routers(library, network, candidate):
             return f"{candidate}/{subnet.prefixlen}"
     message = f"network {network.name!r} has no free address between {network.first} and "
     faults.append(FieldError(pointer, "no_address", f"{message}{network.last}"))
@@ -268,12 +282,21 @@ def _why_not(
         return "not_allowed", f"is the gateway of network {network.name!r}"
     if network.ovn is not None and address == subnet[2]:
         return "not_allowed", f"is reserved: network {network.name!r} begins at {network.first}"
+    if _is_for_routers(library, network, str(address)):
+        return "not_allowed", "is reserved for routers and floating IPs"
     holder = library.vm_id_by_address(network.key, str(address))
     if holder is not None:
         return "duplicate", f"{holder_name(library, tenant, holder)} already has it"
     if (network.key, str(address)) in in_use:
         return "duplicate", "another NIC of this VM already has it"
     return None
+
+
+def _is_for_routers(library: Library, network: Network, address: str) -> bool:
+    """Return whether an outside network has an address, which may be on the same physical one."""
+    if network.ovn is not None:
+        return False
+    return any(is_in_range(outside, address) for outside in library.outside_networks())
 
 
 def holder_name(records: Records, tenant: str, vm_id: str) -> str:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.generation_ids import first_generation_id
+from controlplane.commands.network.nic_groups import with_default_group
 from controlplane.commands.operations import (
     CREATE,
     DELETE,
@@ -111,6 +112,10 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
         if self.seed is not None:
             require_level(transaction, IMAGES_LEVEL, "cloud-init")
             transaction.put(replace(self.seed, created_at=transaction.now))
+        nics = tuple(
+            with_default_group(transaction, self.tenant, nic, port, self.by)
+            for nic, port in zip(self.spec.nics, parts.ports, strict=True)
+        )
         return Vm(
             id=vm_id,
             name=self.name,
@@ -119,7 +124,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             labels=self.labels,
             created_at=transaction.now,
             updated_at=transaction.now,
-            spec=replace(self.spec, cdroms=parts.cdroms),
+            spec=replace(self.spec, cdroms=parts.cdroms, nics=nics),
             domain_name=vm_id,
             domain_uuid=domain_uuid(vm_id),
             ports=parts.ports if has_level(transaction, IMAGES_LEVEL) else (),

@@ -4,26 +4,40 @@ from __future__ import annotations
 
 import ipaddress
 from collections.abc import Iterator
-from datetime import datetime
-from typing import Annotated
 
-from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from controlplane.commands.resources.networks import CreateNetwork, DeleteNetwork
+from controlplane.commands.network.routing import ROUTERS, unknown_router
+from controlplane.commands.resources.networks import (
+    CreateNetwork,
+    DeleteNetwork,
+    reserved_range_faults,
+)
+from controlplane.commands.resources.outside_networks import (
+    OUTSIDE_NETWORKS,
+)
 from controlplane.commands.resources.ovn_networks import (
     OVERLAY_NETWORKS,
     CreateOvnNetwork,
+    RouteNetwork,
     largest_mtu,
     mtu_faults,
 )
-from controlplane.commands.upgrade import IMAGES_LEVEL, STORAGE_LEVEL, require_level
+from controlplane.commands.upgrade import IMAGES_LEVEL, STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.commands.vm.vm_allocation import ADDRESSES_MAX
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.resources.named_resources import (
     ResourceKind,
+    find_item,
     item_after,
     own_vms,
+)
+from controlplane.services.resources.outside_networks import outside_command
+from controlplane.services.schemas.networks import (
+    NetworkList,
+    NetworkPatch,
+    NetworkView,
+    NewNetwork,
 )
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs_either
@@ -33,13 +47,10 @@ from shared.derived.problems import named
 from shared.errors import FieldError, Forbidden, ValidationFailed
 from shared.parts.attachments import UsedSubnet, clashing
 from shared.records.networks import Network
-from shared.text.names import Name
+from shared.records.routers import Router
 
 Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
-AddressText = Annotated[
-    str, Meta(max_length=49, pattern=r"^[0-9a-fA-F.:]+(/[0-9]{1,3})?$", description="an IP address")
-]
 
 # Default subnets of NAT networks; a new one gets the first that is free.
 NAT_SUBNETS = tuple(f"192.168.{third}.0/24" for third in range(150, 250))
@@ -57,76 +68,20 @@ _SPECIAL_SUBNETS = {
 }
 
 
-class NewNetwork(Struct, frozen=True, kw_only=True):
-    """A network to create.
-
-    ``bridge``: an existing bridge, on every node that has one of this name; by default each node's
-    configuration names the bridge. ``nat``: each node creates its own bridge, and translates
-    addresses to the outside. With ``subnet``, NovaCron assigns addresses from ``first`` to
-    ``last``, by default all but the gateway. Without it, guests get addresses by DHCP, and with
-    ``dhcp6`` also by DHCPv6. ``guarded``: guests cannot spoof addresses.
-
-    ``overlay``: a private network of the tenant across all nodes with OVN. It takes only ``subnet``
-    (IPv4; by default a free one), ``dns``, ``guarded`` and ``mtu`` (by default the largest that
-    fits through the tunnels of all nodes).
-    """
-
-    name: Name
-    bridge: Annotated[str, Meta(max_length=15, pattern=r"^[A-Za-z0-9._-]+$")] | None = None
-    vlan: Annotated[int, Meta(ge=1, le=4094)] | None = None
-    nat: bool = False
-    subnet: AddressText | None = None
-    gateway: AddressText | None = None
-    dns: Annotated[tuple[AddressText, ...], Meta(max_length=3)] = ()
-    first: AddressText | None = None
-    last: AddressText | None = None
-    guarded: bool = True
-    dhcp6: bool = False
-    overlay: bool = False
-    mtu: Annotated[int, Meta(ge=576, le=65535)] | None = None
-
-
-class NetworkView(Struct, frozen=True, kw_only=True):
-    """``vms`` counts the VMs with a NIC in the network; ``nodes`` are the names of the nodes that
-    have it. Only an ``overlay`` network has a ``tenant`` and an ``mtu``.
-    """
-
-    id: str
-    name: str
-    created_at: datetime
-    updated_at: datetime
-    bridge: str
-    vlan: int | None
-    nat: bool
-    subnet: str | None
-    gateway: str | None
-    dns: tuple[str, ...]
-    first: str | None
-    last: str | None
-    guarded: bool
-    dhcp6: bool
-    overlay: bool
-    tenant: str
-    mtu: int | None
-    vms: int
-    nodes: tuple[str, ...]
-
-
-class NetworkList(Struct, frozen=True, kw_only=True):
-    items: tuple[NetworkView, ...]
-    next_cursor: str | None
-    revision: str
-
-
 @needs_either(write_permission(Network), Permission.TENANT_NETWORKS_WRITE)
 async def create_network(context: Context, principal: Principal, new: NewNetwork) -> NetworkView:
     """Create a network and return it.
 
     Raises Forbidden, ValidationFailed, NameTaken, UpgradeUnfinished, and what committing raises.
     """
+    if new.router is not None:
+        require_level(context.state, TOPOLOGY_LEVEL, ROUTERS)
     if new.overlay:
         require_level(context.state, STORAGE_LEVEL, OVERLAY_NETWORKS)
         network_id = await context.execute(_overlay(context.state, principal, new))
+    elif new.uplink is not None and NETWORKS.writes in principal.permissions:
+        require_level(context.state, TOPOLOGY_LEVEL, OUTSIDE_NETWORKS)
+        network_id = await context.execute(outside_command(context, principal, new, new.uplink))
     elif NETWORKS.writes in principal.permissions:
         require_level(context.state, IMAGES_LEVEL, "networks")
         network = _checked(context, new)
@@ -139,12 +94,30 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
     return _narrowed(context, principal, item_after(context, NETWORKS, network_id))
 
 
+@needs_either(write_permission(Network), Permission.TENANT_NETWORKS_WRITE)
+async def change_network(
+    context: Context, principal: Principal, reference: str, patch: NetworkPatch
+) -> NetworkView:
+    """Attach an overlay network to a router or detach it, and return the network.
+
+    Raises Forbidden, NotFound, ValidationFailed, InUse, UpgradeUnfinished, and what committing
+    raises.
+    """
+    require_level(context.state, TOPOLOGY_LEVEL, ROUTERS)
+    network = find_item(context, principal, NETWORKS, reference).record
+    command = RouteNetwork(network_id=network.id, router=patch.router or "", by=principal.author)
+    view = item_after(context, NETWORKS, await context.execute(command))
+    return _narrowed(context, principal, view)
+
+
 def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> CreateOvnNetwork:
     """Return the command for a new overlay network. Raises ValidationFailed."""
     largest = largest_mtu(node.record for node in state.nodes.values())
-    faults = (*name_faults(new.name), *_overlay_faults(new), *mtu_faults(new.mtu, largest))
+    faults = [*name_faults(new.name), *_overlay_faults(new), *mtu_faults(new.mtu, largest)]
+    if new.router and state.named(Router, new.router, principal.scope.tenant) is None:
+        faults.append(unknown_router(new.router))
     if faults:
-        raise ValidationFailed(faults)
+        raise ValidationFailed(tuple(faults))
     return CreateOvnNetwork(
         name=new.name,
         tenant=principal.scope.tenant,
@@ -152,12 +125,13 @@ def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> Crea
         dns=new.dns,
         guarded=new.guarded,
         mtu=new.mtu,
+        router=new.router or "",
         by=principal.author,
     )
 
 
 def _overlay_faults(new: NewNetwork) -> Iterator[FieldError]:
-    for name in ("bridge", "vlan", "nat", "dhcp6"):
+    for name in ("bridge", "vlan", "nat", "dhcp6", "uplink"):
         if getattr(new, name):
             yield FieldError(f"/{name}", "not_allowed", "cannot be combined with overlay")
     for name in ("gateway", "first", "last"):
@@ -209,10 +183,8 @@ def _checked(context: Context, new: NewNetwork) -> Network:
             addresses = _addresses(new, subnet, faults)
             faults += _overlaps(context.state, new, subnet)
             faults += _used_by_nodes(context.state, new, subnet)
-    if faults:
-        raise ValidationFailed(tuple(faults))
     now = context.clock.now()
-    return Network(
+    network = Network(
         id="",
         name=new.name,
         created_at=now,
@@ -228,6 +200,10 @@ def _checked(context: Context, new: NewNetwork) -> Network:
         guarded=new.guarded,
         dhcp6=new.dhcp6,
     )
+    faults += reserved_range_faults(context.state.outside_networks(), network)
+    if faults:
+        raise ValidationFailed(tuple(faults))
+    return network
 
 
 def _kind(new: NewNetwork) -> Iterator[FieldError]:
@@ -235,10 +211,11 @@ def _kind(new: NewNetwork) -> Iterator[FieldError]:
         yield FieldError(
             "/bridge", "not_allowed", "cannot be combined with nat, which creates its own bridge"
         )
-    if new.mtu is not None:
-        yield FieldError("/mtu", "not_allowed", "requires overlay")
+    for name in ("mtu", "router"):
+        if getattr(new, name) is not None:
+            yield FieldError(f"/{name}", "not_allowed", "requires overlay")
     if new.vlan is not None and new.bridge is None:
-        yield FieldError("/vlan", "not_allowed", "requires a bridge")
+        yield FieldError("/vlan", "not_allowed", "requires a bridge or an uplink")
     if new.dhcp6 and (new.nat or new.subnet is not None):
         message = "cannot be combined with nat or a subnet: NovaCron assigns those addresses itself"
         yield FieldError("/dhcp6", "not_allowed", message)
@@ -357,6 +334,7 @@ def _address(text: str) -> Address | None:
 
 def _view(context: Context, versioned: Versioned[Network]) -> NetworkView:
     state, network = context.state, versioned.record
+    router = state.find(Router, network.router)
     return view_from(
         NetworkView,
         network,
@@ -364,6 +342,8 @@ def _view(context: Context, versioned: Versioned[Network]) -> NetworkView:
         mtu=None if network.ovn is None else network.ovn.mtu,
         vms=len(tuple(state.vm_ids_in_network(network.key))),
         nodes=tuple(sorted(_nodes(state, network))),
+        uplink=None if network.outside is None else network.outside.uplink,
+        router=None if router is None else router.name,
     )
 
 
@@ -383,6 +363,9 @@ def _nodes(state: ClusterState, network: Network) -> Iterator[str]:
         bridges = {bridge.name: bridge.vlans for bridge in inventory.bridges}
         if network.ovn is not None:
             there = inventory.ovn is not None and inventory.ovn.mtu >= network.ovn.mtu
+        elif network.outside is not None:
+            uplinks = () if inventory.ovn is None else inventory.ovn.uplinks
+            there = any(uplink.name == network.outside.uplink for uplink in uplinks)
         elif network.bridge:
             there = bridges.get(network.bridge, False) or (
                 network.vlan is None and network.bridge in bridges
@@ -401,7 +384,7 @@ NETWORKS = ResourceKind(
     delete=lambda network_id, by: DeleteNetwork(network_id=network_id, by=by),
     deletes="Delete a network without VMs",
     create=create_network,
-    creates="Create a network: an existing bridge, NAT on each node, or a tenant's overlay",
+    creates="Create a network: a bridge, NAT on each node, a tenant's overlay, or an outside one",
     is_shared=True,
     narrowed=_narrowed,
     writes_own=Permission.TENANT_NETWORKS_WRITE,

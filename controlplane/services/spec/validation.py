@@ -187,7 +187,7 @@ def _network_faults(
             yield FieldError(pointer, "not_found", NO_NODE_HAS_OVN)
     elif network.bridge:
         yield from _missing(pointer, network.bridge, offered.bridges, "bridge")
-    elif not network.nat and network.name not in offered.networks:
+    elif not (network.nat or network.outside) and network.name not in offered.networks:
         yield FieldError(pointer, "not_found", _in_no_configuration(network.name))
 
 

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterator
 
 from msgspec.structs import replace
 
+from controlplane.commands.network.nic_groups import effective_groups
 from controlplane.commands.shared_objects import usable
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import ports_of
@@ -33,6 +34,8 @@ def copied_spec(vm: Vm, names: Collection[str], *, keep_addresses: bool = False)
             nic,
             mac=port.mac if keep_addresses else None,
             address=bare_address(port.address) if keep_addresses and port.address else None,
+            # The copy of a NIC from before 0.7 does not get the default group, either.
+            unfiltered=bool(effective_groups(nic, port)) != bool(nic.groups) or nic.unfiltered,
         )
         for nic, port in zip(vm.spec.nics, ports, strict=True)
     )

@@ -6,6 +6,8 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
+from controlplane.commands.network.nic_groups import rules_of
+from controlplane.commands.network.routing import default_route_port
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.nics import NIC_CHANGES, AddNic, RemoveNic, with_nic
 from controlplane.scheduler.place import reasons_against
@@ -16,11 +18,13 @@ from controlplane.services.schemas.views import VmView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import network_faults
 from controlplane.services.vm import vms
+from controlplane.state import ClusterState
 from shared.derived.unpinned_vms import tie_to_node
 from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, ValidationFailed
 from shared.model import NicSpec, Node, Vm
 from shared.parts.attachments import Port
+from shared.records.routers import FloatingIp
 
 
 class NicView(Struct, frozen=True, kw_only=True):
@@ -28,6 +32,9 @@ class NicView(Struct, frozen=True, kw_only=True):
 
     ``gateway`` is set if the NIC is to have a default route. ``dhcp``: the guest can ask for these
     settings; otherwise it has them from cloud-init, or from its administrator.
+
+    ``allowed`` are the inbound rules of its security ``groups``; without a group, the NIC is
+    unfiltered and this is null. ``floating_ip`` leads to the NIC from outside.
     """
 
     network: str
@@ -37,6 +44,9 @@ class NicView(Struct, frozen=True, kw_only=True):
     gateway: str | None
     dhcp: bool
     slot: int | None
+    groups: tuple[str, ...] = ()
+    allowed: tuple[str, ...] | None = None
+    floating_ip: str | None = None
 
 
 class NicList(Struct, frozen=True, kw_only=True):
@@ -47,7 +57,8 @@ class NicList(Struct, frozen=True, kw_only=True):
 async def list_nics(context: Context, principal: Principal, reference: str) -> NicList:
     """Return a VM's NICs in the guest's order. Raises Forbidden, NotFound."""
     vm = find_vm(context, principal, reference).record
-    return NicList(items=tuple(map(_view, vm.spec.nics, ports_of(vm.id, vm.spec, vm.ports))))
+    nics = zip(vm.spec.nics, ports_of(vm.id, vm.spec, vm.ports), strict=True)
+    return NicList(items=tuple(_view(context.state, vm, nic, port) for nic, port in nics))
 
 
 @needs(Permission.VMS_WRITE)
@@ -107,7 +118,14 @@ def _node_faults(
     yield FieldError("/network", "not_allowed", message if principal.sees_cell else hidden)
 
 
-def _view(nic: NicSpec, port: Port) -> NicView:
+def allowed_inbound(state: ClusterState, tenant: str, nic: NicSpec) -> tuple[str, ...] | None:
+    """Return the inbound rules of a NIC's groups as text; None if it is unfiltered."""
+    rules = rules_of(state, tenant, nic.groups, inbound=True)
+    return tuple(map(str, rules)) if nic.groups else None
+
+
+def _view(state: ClusterState, vm: Vm, nic: NicSpec, port: Port) -> NicView:
+    floating_ips = state.all_of(FloatingIp) if port == default_route_port(vm) else ()
     return NicView(
         network=port.network,
         overlay=port.ovn is not None,
@@ -116,4 +134,7 @@ def _view(nic: NicSpec, port: Port) -> NicView:
         gateway=port.gateway,
         dhcp=port.address is None or port.nat is not None or port.ovn is not None,
         slot=nic.slot,
+        groups=nic.groups,
+        allowed=allowed_inbound(state, vm.tenant, nic),
+        floating_ip=next((ip.record.name for ip in floating_ips if ip.record.vm == vm.id), None),
     )

@@ -11,6 +11,7 @@ export interface Answers {
   "GET /vms/{}/nics": NicList;
   "POST /vms/{}/nics": VmView;
   "DELETE /vms/{}/nics/{}": VmView;
+  "PATCH /vms/{}/nics/{}": VmView | FirewallPlan;
   "GET /vms/{}/placement": PlacementView;
   "GET /vms/{}/metrics": SeriesView;
   "POST /vms/{}/actions/console": ConsoleTicketView;
@@ -85,6 +86,7 @@ export interface Answers {
   "POST /networks": NetworkView;
   "GET /networks/{}": NetworkView;
   "DELETE /networks/{}": NetworkView;
+  "PATCH /networks/{}": NetworkView;
   "GET /flavors": FlavorList;
   "POST /flavors": FlavorView;
   "GET /flavors/{}": FlavorView;
@@ -217,6 +219,26 @@ export interface Answers {
   "GET /identity-providers/{}": IdentityProviderView;
   "DELETE /identity-providers/{}": IdentityProviderView;
   "PATCH /identity-providers/{}": IdentityProviderView;
+  "GET /security-groups": SecurityGroupList;
+  "POST /security-groups": SecurityGroupView;
+  "GET /security-groups/{}": SecurityGroupView;
+  "DELETE /security-groups/{}": SecurityGroupView;
+  "PATCH /security-groups/{}": SecurityGroupView | FirewallPlan;
+  "GET /routers": RouterList;
+  "POST /routers": RouterView;
+  "GET /routers/{}": RouterView;
+  "DELETE /routers/{}": RouterView;
+  "PATCH /routers/{}": RouterView;
+  "GET /floating-ips": FloatingIpList;
+  "POST /floating-ips": FloatingIpView;
+  "GET /floating-ips/{}": FloatingIpView;
+  "DELETE /floating-ips/{}": FloatingIpView;
+  "PATCH /floating-ips/{}": FloatingIpView;
+  "GET /load-balancers": LoadBalancerList;
+  "POST /load-balancers": LoadBalancerView;
+  "GET /load-balancers/{}": LoadBalancerView;
+  "DELETE /load-balancers/{}": LoadBalancerView;
+  "PATCH /load-balancers/{}": LoadBalancerView;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
@@ -279,6 +301,7 @@ export interface Bodies {
   "POST /vms": VmOrderInput;
   "PATCH /vms/{}": VmPatchInput;
   "POST /vms/{}/nics": NicSpecInput;
+  "PATCH /vms/{}/nics/{}": NicPatchInput;
   "POST /vms/{}/actions/console": NewConsoleInput;
   "POST /vms/{}/actions/reset-tpm": TpmResetOrderInput;
   "POST /vms/{}/actions/shutdown": ShutdownOrderInput;
@@ -306,6 +329,7 @@ export interface Bodies {
   "POST /vms/{}/cdroms/actions/eject": EjectCdOrderInput;
   "POST /vms/{}/snapshots": NewSnapshotInput;
   "POST /networks": NewNetworkInput;
+  "PATCH /networks/{}": NetworkPatchInput;
   "POST /flavors": NewFlavorInput;
   "POST /templates": NewTemplateInput;
   "POST /ssh-keys": NewSshKeyInput;
@@ -351,6 +375,14 @@ export interface Bodies {
   "POST /price-lists": NewPriceListInput;
   "POST /identity-providers": NewProviderInput;
   "PATCH /identity-providers/{}": ProviderPatchInput;
+  "POST /security-groups": NewSecurityGroupInput;
+  "PATCH /security-groups/{}": SecurityGroupPatchInput;
+  "POST /routers": NewRouterInput;
+  "PATCH /routers/{}": RouterPatchInput;
+  "POST /floating-ips": NewFloatingIpInput;
+  "PATCH /floating-ips/{}": FloatingIpPatchInput;
+  "POST /load-balancers": NewLoadBalancerInput;
+  "PATCH /load-balancers/{}": LoadBalancerPatchInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
@@ -649,6 +681,25 @@ export interface AuditView {
   refused: string;
   count: number;
   link: string;
+}
+
+/**
+ * HEALTHY and UNCHECKED backends get connections, and so do UNKNOWN ones, whose health check has
+ * no result. UNREACHABLE: its node does not report, and other backends serve instead.
+ */
+export type BackendState = "failing" | "healthy" | "not_running" | "over_limit" | "unchecked" | "unknown" | "unreachable";
+
+/**
+ * `blocked`: no rule of its security `groups` opens the port to outside clients. Health checks
+ * pass security groups, so a blocked backend can be healthy.
+ */
+export interface BackendView {
+  vm: string;
+  vm_name: string;
+  address: string;
+  state: BackendState;
+  groups: string[];
+  blocked: boolean;
 }
 
 /** Consecutive failed attempts; `detail` is the reason for the last failure. */
@@ -1307,6 +1358,20 @@ export interface CpuUseOfNodes {
   busiest: BusyQuarter[];
 }
 
+/**
+ * A `rule` that would no longer apply to `vm_count` VMs, and that no other one includes. `vms`
+ * are the names of the first 100. `floating_ips` and `load_balancers` lead to ports of these VMs
+ * that would close.
+ */
+export interface CutOffView {
+  inbound: boolean;
+  rule: string;
+  vm_count: number;
+  vms: string[];
+  floating_ips: string[];
+  load_balancers: string[];
+}
+
 /** Dead letters of the last 30 days, oldest first; at most the newest 1,000. */
 export interface DeadLetterList {
   items: DeadLetterView[];
@@ -1692,6 +1757,16 @@ export interface FindingView {
   since: string | null;
 }
 
+/**
+ * The rules that the group or the NIC would have, and the traffic that would be cut off. An
+ * unfiltered NIC has the rule `any` in both directions.
+ */
+export interface FirewallPlan {
+  allow: string[];
+  allow_out: string[];
+  cut_off: CutOffView[];
+}
+
 export type Firmware = "bios" | "uefi" | "unknown";
 
 export type FirmwareInput = "bios" | "uefi";
@@ -1744,6 +1819,37 @@ export interface FlavorView {
   vcpus: number;
   memory_mib: number;
   root_gib: number | null;
+}
+
+export interface FloatingIpList {
+  items: FloatingIpView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/** `vm`: the VM to lead to; null detaches the address. */
+export interface FloatingIpPatchInput {
+  vm: string | null;
+}
+
+/**
+ * `name` is the address. `vm`, `vm_name` and `vm_address` are null without a VM. `allowed` are
+ * the inbound rules of the VM's security groups that apply to outside clients; null without a
+ * VM, or if its NIC is unfiltered.
+ */
+export interface FloatingIpView {
+  id: string;
+  name: string;
+  tenant: string;
+  created_at: string;
+  updated_at: string;
+  address: string;
+  network: string;
+  vm: string | null;
+  vm_name: string | null;
+  vm_address: string | null;
+  allowed: string[] | null;
+  load_balancers: string[];
 }
 
 export interface ForecastPatchInput {
@@ -2528,6 +2634,36 @@ export interface LimitView {
 /** `row`: object summaries, for tables. */
 export type ListViewInput = "full" | "row";
 
+export interface LoadBalancerList {
+  items: LoadBalancerView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+export interface LoadBalancerPatchInput {
+  selector?: Record<string, string>;
+  target_port?: number;
+  check_s?: number;
+}
+
+/** `backends` are the first 128 VMs with the labels behind the router, those in use first. */
+export interface LoadBalancerView {
+  id: string;
+  name: string;
+  tenant: string;
+  created_at: string;
+  updated_at: string;
+  floating_ip: string;
+  router: string;
+  protocol: string;
+  port: number;
+  target_port: number;
+  selector: Record<string, string>;
+  check_s: number;
+  backends: BackendView[];
+  warnings: string[];
+}
+
 /** `node`: the id or name of the node that has the VM's guest, or else its newest data. */
 export interface LocateOrderInput {
   node: string;
@@ -2818,9 +2954,15 @@ export interface NetworkList {
   revision: string;
 }
 
+/** `router`: the router of an overlay network; null detaches it. */
+export interface NetworkPatchInput {
+  router: string | null;
+}
+
 /**
  * `vms` counts the VMs with a NIC in the network; `nodes` are the names of the nodes that have
- * it. Only an `overlay` network has a `tenant` and an `mtu`.
+ * it. Only an `overlay` network has a `tenant`, an `mtu` and a `router`, and only an outside
+ * network an `uplink`.
  */
 export interface NetworkView {
   id: string;
@@ -2842,6 +2984,8 @@ export interface NetworkView {
   mtu: number | null;
   vms: number;
   nodes: string[];
+  uplink: string | null;
+  router: string | null;
 }
 
 /**
@@ -2987,6 +3131,13 @@ export interface NewFlavorInput {
   description?: string;
 }
 
+/** An `address` of an outside `network`, by default a free one, and the VM to lead to. */
+export interface NewFloatingIpInput {
+  network: string;
+  address?: string | null;
+  vm?: string | null;
+}
+
 /**
  * An image to create; without `source` or `catalog` it waits for an upload of its content.
  * `catalog` is the name of an entry of the image catalog.
@@ -3052,6 +3203,22 @@ export interface NewJoinTokenView {
 }
 
 /**
+ * Spreads connections to a `port` of a floating IP over the VMs with all labels of `selector`,
+ * at their `target_port` (by default the same). `router` is needed only if the tenant has
+ * several at the floating IP's network.
+ */
+export interface NewLoadBalancerInput {
+  name: string;
+  floating_ip: string;
+  port: number;
+  selector: Record<string, string>;
+  protocol?: "tcp" | "udp";
+  target_port?: number | null;
+  check_s?: number;
+  router?: string | null;
+}
+
+/**
  * A sign-on that links a provider's login to the caller's account. `password` is the current
  * password, if the account has one. It is removed, unless `keep_password`.
  */
@@ -3071,7 +3238,9 @@ export interface NewLoginInput {
  * and with `dhcp6` also by DHCPv6. `guarded`: guests cannot spoof addresses. `overlay`: a
  * private network of the tenant across all nodes with OVN. It takes only `subnet` (IPv4; by
  * default a free one), `dns`, `guarded` and `mtu` (by default the largest that fits through the
- * tunnels of all nodes).
+ * tunnels of all nodes), and a `router`. `uplink`: an outside network, to which only routers
+ * attach, behind the nodes' uplink of this name. It needs `subnet` (IPv4), `first` and `last`,
+ * and takes `vlan` and `gateway` (by default the subnet's first address).
  */
 export interface NewNetworkInput {
   name: string;
@@ -3087,6 +3256,8 @@ export interface NewNetworkInput {
   dhcp6?: boolean;
   overlay?: boolean;
   mtu?: number | null;
+  uplink?: string | null;
+  router?: string | null;
 }
 
 export interface NewPasswordInput {
@@ -3177,6 +3348,21 @@ export interface NewRebalanceInput {
   copy_disks?: boolean;
   for_vm?: string | null;
   use_spare_capacity?: boolean;
+}
+
+/** With an `outside` network, VMs get out by SNAT at `address`; by default a free one. */
+export interface NewRouterInput {
+  name: string;
+  outside?: string | null;
+  address?: string | null;
+}
+
+/** `allow` are the inbound rules, and `allow_out` the outbound ones; replies always pass. */
+export interface NewSecurityGroupInput {
+  name: string;
+  description?: string;
+  allow?: string[];
+  allow_out?: string[];
 }
 
 /**
@@ -3347,6 +3533,12 @@ export type NicModel = "e1000" | "e1000e" | "unknown" | "virtio-net" | "vmxnet3"
 
 export type NicModelInput = "e1000" | "e1000e" | "virtio-net" | "vmxnet3";
 
+/** Without `groups`, a guarded overlay NIC gets `default`, unless it is `unfiltered`. */
+export interface NicPatchInput {
+  groups?: string[];
+  unfiltered?: boolean;
+}
+
 /**
  * `address`: one from the network's subnet; without it, one is assigned if the network has a
  * subnet. `mac` is accepted in any usual notation, and normalized. Linux names a NIC after its
@@ -3389,7 +3581,9 @@ export interface NicStatusView {
 /**
  * `address` is the assigned one with its prefix length, such as 10.0.4.17/24. `gateway` is set
  * if the NIC is to have a default route. `dhcp`: the guest can ask for these settings; otherwise
- * it has them from cloud-init, or from its administrator.
+ * it has them from cloud-init, or from its administrator. `allowed` are the inbound rules of its
+ * security `groups`; without a group, the NIC is unfiltered and this is null. `floating_ip`
+ * leads to the NIC from outside.
  */
 export interface NicView {
   network: string;
@@ -3399,6 +3593,9 @@ export interface NicView {
   gateway: string | null;
   dhcp: boolean;
   slot: number | null;
+  groups: string[];
+  allowed: string[] | null;
+  floating_ip: string | null;
 }
 
 /** The empty body of an action without parameters. */
@@ -4540,6 +4737,38 @@ export interface RoomView {
   pools: PoolRoom[];
 }
 
+export interface RouterList {
+  items: RouterView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * `outside`: another outside network, or null for none. `gateway`: the node that is to carry its
+ * outside traffic now; it needs `nodes:write`.
+ */
+export interface RouterPatchInput {
+  outside?: string | null;
+  gateway?: string;
+}
+
+/**
+ * `gateways` are the names of its nodes, the active one first, for callers who see nodes.
+ * `problem` says why its outside traffic or its changes do not work; empty if none is known.
+ */
+export interface RouterView {
+  id: string;
+  name: string;
+  tenant: string;
+  created_at: string;
+  updated_at: string;
+  outside: string | null;
+  address: string | null;
+  networks: string[];
+  gateways: string[];
+  problem: string;
+}
+
 /**
  * A volume was the disk `disk` of a VM until that started from a standby. `waits`: its node has
  * not returned yet. `vm_name` is null once the VM is deleted.
@@ -4612,6 +4841,41 @@ export interface SecondFactorSecret {
 export interface SecretRotationInput {
   secret?: string | null;
   keep?: KeptSecretInput | null;
+}
+
+export interface SecurityGroupList {
+  items: SecurityGroupView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * `allow` and `allow_out` replace all rules of their direction. Then the rules in `remove` and
+ * `remove_out` are removed, and those in `add` and `add_out` are added; so concurrent changes of
+ * different rules do not undo each other.
+ */
+export interface SecurityGroupPatchInput {
+  description?: string;
+  allow?: string[];
+  allow_out?: string[];
+  add?: string[];
+  add_out?: string[];
+  remove?: string[];
+  remove_out?: string[];
+}
+
+/** `vms` counts the VMs with a NIC in the group. `warnings` name rules without effect. */
+export interface SecurityGroupView {
+  id: string;
+  name: string;
+  tenant: string;
+  created_at: string;
+  updated_at: string;
+  description: string;
+  allow: string[];
+  allow_out: string[];
+  vms: number;
+  warnings: string[];
 }
 
 /**

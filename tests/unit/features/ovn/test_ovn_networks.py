@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.api import stream
 from controlplane.commands.node.nodes import ReportInventory
-from controlplane.commands.resources import ovn_networks
+from controlplane.commands.resources import tunnel_keys
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.resources.tunnel_keys import TUNNEL_KEY_MAX, tunnel_key
@@ -332,7 +332,7 @@ async def test_new_network_gets_neither_the_key_of_a_deleted_nor_of_a_present_on
     present = await world.overlay()
     assert present.ovn != deleted.ovn
 
-    monkeypatch.setattr(ovn_networks, "tunnel_key", lambda _, taken: tunnel_key(present.id, taken))
+    monkeypatch.setattr(tunnel_keys, "tunnel_key", lambda _, taken: tunnel_key(present.id, taken))
     assert (await world.overlay(by="blue")).ovn != present.ovn
 
 

@@ -1,0 +1,1 @@
+"""Rules for security groups and routers that commands, services and OVN's projection share."""

@@ -1,0 +1,71 @@
+"""Chooses the nodes that carry a router's outside traffic. Pure.
+
+A router keeps its active gateway for as long as that works: each move ends the connections through
+SNAT in which the outside speaks next. So a node that returns joins at the end of the list.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Collection, Iterable, Sequence
+
+from shared.model import Node, NodeState
+from shared.parts.ovn import UplinkFacts
+from shared.records.routers import Router
+
+# Each gateway has a BFD session with every node that has a VM behind the router.
+GATEWAYS_MAX = 3
+
+
+def uplink_of(node: Node, name: str) -> UplinkFacts | None:
+    facts = None if node.inventory is None else node.inventory.ovn
+    uplinks = () if facts is None else facts.uplinks
+    return next((uplink for uplink in uplinks if uplink.name == name), None)
+
+
+def gateway_fault(node: Node, uplink_name: str) -> str:
+    """Return why a node is known not to forward packets through an uplink; empty if it may."""
+    uplink = uplink_of(node, uplink_name)
+    facts = None if node.inventory is None else node.inventory.ovn
+    if node.is_off or node.lost:
+        return "it is off"
+    if facts is None or uplink is None:
+        return f"it has no uplink {uplink_name!r}"
+    if facts.switch_down:
+        return facts.fault
+    if node.ovn_behind_since is not None:
+        return "it does not apply overlay network changes"
+    return uplink.fault
+
+
+def is_doubtful(node: Node) -> bool:
+    """Return whether a node may be unable to follow changes, although it may still forward."""
+    facts = None if node.inventory is None else node.inventory.ovn
+    return node.state is not NodeState.READY or (facts is not None and bool(facts.fault))
+
+
+def gateway_loads(routers: Iterable[Router]) -> Counter[str]:
+    """Return a weight for each node: active gateways count more than those that stand by."""
+    loads: Counter[str] = Counter()
+    for router in routers:
+        loads.update({node: GATEWAYS_MAX - rank for rank, node in enumerate(router.gateways)})
+    return loads
+
+
+def choose_gateways(
+    present: Sequence[str], working: Sequence[Node], draining: Collection[str], loads: Counter[str]
+) -> tuple[str, ...]:
+    """Return the ids of a router's gateways, the active one first; none if no node is ``working``.
+
+    A node that is cordoned or being drained serves only if no other can.
+    """
+    staying = [node for node in working if node.id not in draining]
+    staying_ids = {node.id for node in staying}
+    kept = [node_id for node_id in present if node_id in staying_ids]
+    others = [node for node in staying if node.id not in kept and not is_doubtful(node)]
+    others.sort(key=lambda node: (node.cordoned, loads[node.id], node.id))
+    chosen = [*kept, *(node.id for node in others if not node.cordoned)][:GATEWAYS_MAX]
+    working_ids = [node.id for node in working]
+    leaving = [node_id for node_id in present if node_id in working_ids]
+    last_resort = [*(node.id for node in others), *leaving, *sorted(working_ids)]
+    return tuple(chosen or last_resort[:1])

@@ -1,0 +1,1 @@
+"""Routers, floating IPs and load balancers for overlay networks."""

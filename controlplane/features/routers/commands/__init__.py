@@ -1,0 +1,1 @@
+"""The commands of routers, floating IPs and load balancers."""

@@ -1,0 +1,175 @@
+"""Creates, changes and deletes load balancers, and records the health of their backends."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.network.routing import (
+    BACKENDS_MAX,
+    floating_target,
+    selects,
+    unknown_router,
+)
+from controlplane.commands.resources.library import change_named, delete_named, make_named
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.features.routers.commands.floating_ips import leads_to
+from shared.errors import FieldError, ValidationFailed
+from shared.model import Vm
+from shared.records.networks import Network
+from shared.records.routers import FloatingIp, LoadBalancer, Router
+
+# OVN computes the flows of each one for each network of its router.
+BALANCERS_PER_ROUTER_MAX = 100
+_LEADER = Author("leader")
+
+
+class CreateLoadBalancer(Struct, frozen=True, kw_only=True, tag="create_load_balancer"):
+    """Returns the balancer's id. Raises NameTaken, UpgradeUnfinished, ValidationFailed.
+
+    In ``balancer``, the floating IP and the router are names or ids, and the router may be empty.
+    """
+
+    balancer: LoadBalancer
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, TOPOLOGY_LEVEL, "load balancers")
+        new = self.balancer
+        floating_ip = transaction.named(FloatingIp, new.floating_ip, new.tenant)
+        if floating_ip is None:
+            message = f"there is no floating IP {new.floating_ip!r}: see novacron floating-ip ls"
+            raise ValidationFailed((FieldError("/floating_ip", "not_found", message),))
+        others = list(transaction.all_of(LoadBalancer))
+        siblings = [other for other in others if other.floating_ip == floating_ip.id]
+        faults = list(_address_faults(transaction, new, floating_ip, siblings))
+        router = _router_for(transaction, new, floating_ip, siblings, faults)
+        if router is not None:
+            new = replace(new, floating_ip=floating_ip.id, router=router.id)
+            faults += _backend_faults(transaction, new)
+            if sum(other.router == router.id for other in others) >= BALANCERS_PER_ROUTER_MAX:
+                message = f"{router.name!r} has {BALANCERS_PER_ROUTER_MAX} balancers, the maximum"
+                faults.append(FieldError("/router", "too_many", message))
+        if faults:
+            raise ValidationFailed(tuple(faults))
+        return make_named(transaction, new, self.by)
+
+
+class ChangeLoadBalancer(Struct, frozen=True, kw_only=True, tag="change_load_balancer"):
+    """Returns the balancer's id; None keeps a value. Raises NotFound, ValidationFailed."""
+
+    balancer_id: str
+    selector: dict[str, str] | None = None
+    target_port: int | None = None
+    check_s: int | None = None
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        balancer = transaction.resource(LoadBalancer, self.balancer_id)
+        changed = replace(
+            balancer,
+            selector=self.selector or balancer.selector,
+            target_port=self.target_port or balancer.target_port,
+            check_s=balancer.check_s if self.check_s is None else self.check_s,
+        )
+        if self.selector and (faults := tuple(_backend_faults(transaction, changed))):
+            raise ValidationFailed(faults)
+        if changed.target_port != balancer.target_port or not changed.check_s:
+            changed = replace(changed, health={})
+        return change_named(transaction, changed, self.by)
+
+
+class DeleteLoadBalancer(Struct, frozen=True, kw_only=True, tag="delete_load_balancer"):
+    """Returns the balancer's id; its floating IP stays. Raises NotFound."""
+
+    balancer_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        balancer = transaction.resource(LoadBalancer, self.balancer_id)
+        return delete_named(transaction, balancer, self.by)
+
+
+class NoteBackendHealth(Struct, frozen=True, kw_only=True):
+    """Records the results of a balancer's health checks at ``target_port``, by VM id."""
+
+    balancer_id: str
+    target_port: int
+    health: dict[str, bool]
+
+    def decide(self, transaction: Transaction) -> None:
+        balancer = transaction.find(LoadBalancer, self.balancer_id)
+        if balancer is None or not balancer.check_s or balancer.target_port != self.target_port:
+            return
+        transaction.put(replace(balancer, health=self.health))
+        names: dict[bool, list[str]] = {True: [], False: []}
+        for vm_id, is_healthy in self.health.items():
+            vm = transaction.find(Vm, vm_id)
+            if vm is not None and is_healthy != balancer.health.get(vm_id, True):
+                names[is_healthy].append(vm.name)
+        subject, tenant = balancer.id, balancer.tenant
+        if vms := names[False]:
+            kind = "load_balancer.backend_failing"
+            transaction.event(kind, subject, _LEADER, tenant=tenant, vms=vms)
+        if vms := names[True]:
+            kind = "load_balancer.backend_healthy"
+            transaction.event(kind, subject, _LEADER, tenant=tenant, vms=vms)
+
+
+def _address_faults(
+    transaction: Transaction,
+    new: LoadBalancer,
+    floating_ip: FloatingIp,
+    siblings: list[LoadBalancer],
+) -> Iterator[FieldError]:
+    if (target := floating_target(transaction, floating_ip)) is not None:
+        yield FieldError("/floating_ip", "in_use", leads_to(floating_ip, target[0]))
+    for other in siblings:
+        if (other.protocol, other.port) == (new.protocol, new.port):
+            message = f"load balancer {other.name!r} has this port of {floating_ip.name}"
+            yield FieldError("/port", "duplicate", message)
+
+
+def _router_for(
+    transaction: Transaction,
+    new: LoadBalancer,
+    floating_ip: FloatingIp,
+    siblings: list[LoadBalancer],
+    faults: list[FieldError],
+) -> Router | None:
+    """Return the named router or the only possible one; None with a fault added."""
+    outside = transaction.resource(Network, floating_ip.network)
+    possible = [
+        router
+        for router in transaction.all_of(Router)
+        if (router.tenant, router.outside) == (new.tenant, outside.id)
+        if all(sibling.router == router.id for sibling in siblings)
+    ]
+    names = ", ".join(sorted(router.name for router in possible))
+    chosen = transaction.named(Router, new.router, new.tenant) if new.router else None
+    if chosen in possible or (not new.router and len(possible) == 1):
+        return chosen or possible[0]
+    if new.router and chosen is None:
+        faults.append(unknown_router(new.router))
+    elif possible:
+        message = f"must be a router that can have {floating_ip.name}: {names}"
+        faults.append(FieldError("/router", "not_allowed" if chosen else "missing", message))
+    else:
+        message = (
+            f"no router is attached to network {outside.name!r}: create one (novacron router "
+            f"create NAME --outside {outside.name})"
+        )
+        faults.append(FieldError("/router", "not_found", message))
+    return None
+
+
+def _backend_faults(transaction: Transaction, balancer: LoadBalancer) -> Iterator[FieldError]:
+    networks = (net for net in transaction.all_of(Network) if net.router == balancer.router)
+    vms = (vm for network in networks for vm in transaction.vms_in_network(network.id))
+    count = len({vm.id for vm in vms if selects(balancer, vm) and not vm.deleting})
+    if count > BACKENDS_MAX:
+        message = f"matches {count} VMs, but a balancer has at most {BACKENDS_MAX}: add a label"
+        yield FieldError("/selector", "too_many", message)

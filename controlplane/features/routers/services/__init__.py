@@ -1,0 +1,1 @@
+"""The use cases of routers, floating IPs and load balancers."""

@@ -1,0 +1,1 @@
+"""Security groups: firewall rules for the NICs of VMs."""

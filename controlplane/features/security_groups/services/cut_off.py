@@ -1,0 +1,106 @@
+"""Finds the traffic that a change of security groups would cut off."""
+
+from __future__ import annotations
+
+import functools
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from controlplane.commands.network.nic_groups import default_group, group_named
+from controlplane.commands.network.routing import default_route_port, router_of, selects
+from controlplane.features.security_groups.commands import Rules
+from controlplane.features.security_groups.schemas import CutOffView, FirewallPlan
+from controlplane.state import ClusterState
+from shared.model import Vm
+from shared.parts.firewall import ALLOW_ALL, FirewallRule
+from shared.records.routers import FloatingIp, LoadBalancer
+from shared.records.security_groups import SecurityGroup
+
+NAMES_MAX = 100
+
+
+class NicChange(NamedTuple):
+    """The NIC at a ``position`` of a VM, and the ``groups`` that it would have."""
+
+    vm: Vm
+    position: int
+    groups: tuple[str, ...]
+
+
+def plan_of(
+    state: ClusterState,
+    tenant: str,
+    shown: tuple[str, ...],
+    changes: Sequence[NicChange],
+    changed: SecurityGroup | None = None,
+) -> FirewallPlan:
+    """Return the rules of the groups ``shown``, and what NICs lose, also by a ``changed`` group."""
+
+    @functools.cache
+    def rules(names: tuple[str, ...], inbound: bool, is_after: bool) -> Rules:
+        found: dict[FirewallRule, None] = {} if names else {ALLOW_ALL: None}
+        for name in names:
+            group = changed if is_after and changed and changed.name == name else None
+            group = group or group_named(state, tenant, name) or _unstored_default(state, tenant)
+            found |= dict.fromkeys(group.inbound if inbound else group.outbound)
+        return tuple(found)
+
+    @functools.cache
+    def lost(before: tuple[str, ...], after: tuple[str, ...], inbound: bool) -> Rules:
+        kept = rules(after, inbound, True)
+        removed = (rule for rule in rules(before, inbound, False) if rule not in kept)
+        return tuple(rule for rule in removed if not any(other.covers(rule) for other in kept))
+
+    affected: dict[tuple[bool, FirewallRule], list[NicChange]] = {}
+    for inbound in (True, False):
+        for change in changes:
+            for rule in lost(change.vm.spec.nics[change.position].groups, change.groups, inbound):
+                affected.setdefault((inbound, rule), []).append(change)
+    cut_off = []
+    for (inbound, rule), nics in affected.items():
+        names = sorted({nic.vm.name for nic in nics})
+        exposed = [nic for nic in nics if inbound and not rule.group and nic.vm.ports]
+        balancers = {
+            balancer.name
+            for nic in exposed
+            for balancer in _balancers_of(state, nic)
+            if _opens((rule,), balancer) and not _opens(rules(nic.groups, True, True), balancer)
+        }
+        view = CutOffView(
+            inbound=inbound,
+            rule=str(rule),
+            vm_count=len(names),
+            vms=tuple(names[:NAMES_MAX]),
+            floating_ips=_floating_ips_of(state, exposed),
+            load_balancers=tuple(sorted(balancers)),
+        )
+        cut_off.append(view)
+    return FirewallPlan(
+        allow=tuple(map(str, rules(shown, True, True))),
+        allow_out=tuple(map(str, rules(shown, False, True))),
+        cut_off=tuple(cut_off),
+    )
+
+
+def _unstored_default(state: ClusterState, tenant: str) -> SecurityGroup:
+    """Return the only group that a NIC can get before it has a record."""
+    cluster = state.cluster()
+    assert cluster is not None, "a command has just been decided"
+    return default_group(tenant, cluster.created_at)
+
+
+def _opens(rules: Rules, balancer: LoadBalancer) -> bool:
+    for_clients = (rule for rule in rules if not rule.group)
+    return any(rule.covers_port(balancer.protocol, balancer.target_port) for rule in for_clients)
+
+
+def _balancers_of(state: ClusterState, nic: NicChange) -> list[LoadBalancer]:
+    router = router_of(state, nic.vm.ports[nic.position])
+    balancers = (stored.record for stored in state.all_of(LoadBalancer)) if router else ()
+    return [lb for lb in balancers if router and lb.router == router.id and selects(lb, nic.vm)]
+
+
+def _floating_ips_of(state: ClusterState, nics: Sequence[NicChange]) -> tuple[str, ...]:
+    vm_ids = {nic.vm.id for nic in nics if nic.vm.ports[nic.position] == default_route_port(nic.vm)}
+    floating_ips = (stored.record for stored in state.all_of(FloatingIp))
+    return tuple(sorted(ip.name for ip in floating_ips if ip.vm in vm_ids))

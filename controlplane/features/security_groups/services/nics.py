@@ -1,0 +1,94 @@
+"""Sets the security groups of a NIC."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from controlplane.commands.network.nic_groups import (
+    SECURITY_GROUPS,
+    effective_groups,
+    group_faults,
+)
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.commands.vm.nics import SetNicGroups, nic_index, with_nic_spec
+from controlplane.features.security_groups.schemas import FirewallPlan, NicPatch
+from controlplane.features.security_groups.services.cut_off import NicChange, plan_of
+from controlplane.scheduler.place import reasons_against
+from controlplane.scheduler.request import request_of
+from controlplane.scheduler.snapshot import build_snapshot
+from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.dry_run import dry_run
+from controlplane.services.schemas.views import VmView
+from controlplane.services.scope import find_vm, needs
+from controlplane.services.vm import vms
+from shared.derived.unpinned_vms import tie_to_node
+from shared.derived.vm_properties import ports_of
+from shared.errors import FieldError, ValidationFailed
+from shared.model import AttemptState, Node, Vm
+
+
+@needs(Permission.VMS_WRITE)
+async def set_nic_groups(
+    context: Context, principal: Principal, reference: str, nic: str, patch: NicPatch
+) -> VmView:
+    """Replace a NIC's security groups, and return the VM.
+
+    Raises Forbidden, NotFound, ValidationFailed, StateConflict, UpgradeUnfinished, and what
+    committing raises.
+    """
+    _, command = _change(context, principal, reference, nic, patch)
+    return vms.changed(context, await context.execute(command))
+
+
+@needs(Permission.VMS_WRITE)
+async def plan_nic_groups(
+    context: Context, principal: Principal, reference: str, nic: str, patch: NicPatch
+) -> FirewallPlan:
+    """Return what other groups would cut off at a NIC. Raises what the change raises."""
+    change, command = _change(context, principal, reference, nic, patch)
+    await dry_run(context, command)
+    return plan_of(context.state, change.vm.tenant, change.groups, (change,))
+
+
+def _change(
+    context: Context, principal: Principal, reference: str, nic: str, patch: NicPatch
+) -> tuple[NicChange, SetNicGroups]:
+    vm = find_vm(context, principal, reference).record
+    require_level(context.state, TOPOLOGY_LEVEL, SECURITY_GROUPS)
+    index = nic_index(vm, nic)
+    port = ports_of(vm.id, vm.spec, vm.ports)[index]
+    wanted = replace(vm.spec.nics[index], groups=patch.groups, unfiltered=patch.unfiltered)
+    faults = (
+        *group_faults(context.state, vm.tenant, wanted, "", is_overlay=port.ovn is not None),
+        *_node_faults(context, principal, vm, with_nic_spec(vm, index, wanted)),
+    )
+    if faults:
+        raise ValidationFailed(faults)
+    command = SetNicGroups(
+        vm_id=vm.id, nic=nic, groups=patch.groups, unfiltered=patch.unfiltered, by=principal.author
+    )
+    return NicChange(vm, index, effective_groups(wanted, port)), command
+
+
+def _node_faults(
+    context: Context, principal: Principal, vm: Vm, changed: Vm
+) -> Iterator[FieldError]:
+    """Yield a fault for each node that has the guest, or must start it, and cannot filter it."""
+    attempt, claim = vm.status.attempt, vm.status.migration
+    has_guest = attempt is not None and attempt.state is not AttemptState.ENDED
+    for node_id in filter(None, (vm.status.node, None if claim is None else claim.destination)):
+        node = context.state.find(Node, node_id)
+        if node is None or not (has_guest or tie_to_node(vm, node, context.clock.now())):
+            continue
+        snapshot = build_snapshot((node,), (), context.scheduler)
+        before = reasons_against(snapshot, request_of(vm), node.id)
+        after = reasons_against(snapshot, request_of(changed), node.id)
+        if reasons := "; ".join(reason.message for reason in after if reason not in before):
+            hidden = (
+                f"the node of {vm.name!r} cannot filter this network: an administrator can set "
+                "`agent_bridge_firewall: true` for it, or migrate the VM"
+            )
+            message = f"{vm.name!r} is on node {node.name}, and {reasons}"
+            yield FieldError("/groups", "not_allowed", message if principal.sees_cell else hidden)
