@@ -41,7 +41,7 @@ from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
 from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.config import load_config
-from shared.runtime.daemon import Verb, VerbFunctions, run_daemon
+from shared.runtime.daemon import Command, CommandFunctions, Verb, VerbFunctions, run_daemon
 from shared.runtime.executor import Offload, ThreadOffload
 from shared.runtime.log import set_log_level, set_up_logging
 from shared.runtime.reload import Reload
@@ -76,6 +76,12 @@ def _after_stop() -> VerbFunctions[AgentConfig]:
     return after_stop.add_arguments, after_stop.disarm_all
 
 
+def _filter_bridges() -> CommandFunctions:
+    from agent import bridge_firewall
+
+    return bridge_firewall.add_arguments, bridge_firewall.filter_bridges
+
+
 VERBS = (
     Verb(name="join", about="join this node to a cluster, with a join token", load=_join),
     Verb(
@@ -89,10 +95,17 @@ VERBS = (
         load=_after_stop,
     ),
 )
+COMMANDS = (
+    Command(
+        name="filter-bridges",
+        about="let security groups filter guests on bridges until the next boot; needs root",
+        load=_filter_bridges,
+    ),
+)
 
 
 def main() -> None:
-    run_daemon("novacron-agent", __doc__, DEFAULT_CONFIG, _load, _run, VERBS)
+    run_daemon("novacron-agent", __doc__, DEFAULT_CONFIG, _load, _run, VERBS, COMMANDS)
 
 
 def _load(path: Path) -> AgentConfig:

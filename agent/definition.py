@@ -28,6 +28,7 @@ def definition_of(desired: Desired, generation: int) -> DomainDefinition:
         seeded=desired.seeded,
         adopted=desired.adopted,
         cpu=desired.cpu,
+        firewalls=desired.firewalls,
     )
 
 

@@ -48,6 +48,7 @@ async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
         firmwares=facts.firmwares,
         tpm=facts.tpm,
         secure_boot=facts.secure_boot,
+        filters_bridges=hypervisor.firewalls.filters_bridges(),
         virtualization=facts.virtualization,
         kvm=facts.kvm,
         versions=VersionFacts(

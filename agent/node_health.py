@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 
 from agent.hypervisor.port import Hypervisor
 from shared.errors import HypervisorError, SwitchUnavailable
@@ -30,7 +31,8 @@ TEST_PERIOD_S = 30.0
 class NodeHealth:
     """``faults`` keep this node from running guests.
 
-    ``changed`` is set whenever they change, or the state of OVN, which concerns only some guests.
+    ``changed`` is set whenever they change, or the state of OVN or of the bridge firewall, which
+    concern only some guests. ``bridges_changed`` is called for the latter.
     """
 
     def __init__(self, hypervisor: Hypervisor) -> None:
@@ -40,6 +42,8 @@ class NodeHealth:
         self._is_unresponsive = False
         self._refusal = ""
         self._ovn: OvnFacts | None = None
+        self._filters_bridges = hypervisor.firewalls.filters_bridges()
+        self.bridges_changed: Callable[[], None] = lambda: None
         self._needs_test = asyncio.Event()
 
     def note_refused_start(self, error: HypervisorError) -> None:
@@ -90,7 +94,16 @@ class NodeHealth:
                 answered_s = loop.time()
             self._is_unresponsive = loop.time() - answered_s >= UNRESPONSIVE_AFTER_S
             self._update()
+            self._check_bridges()
             await asyncio.sleep(POLL_PERIOD_S)
+
+    def _check_bridges(self) -> None:
+        filters = self._hypervisor.firewalls.filters_bridges()
+        if filters != self._filters_bridges:
+            log.warning("the bridge firewall of this node is now %s", "on" if filters else "off")
+            self._filters_bridges = filters
+            self.changed.set()
+            self.bridges_changed()
 
     async def _test(self) -> None:
         while True:

@@ -19,6 +19,8 @@ MEMBER, REPLICA, AGENT = SERVICES
 CURRENT = PLACE.parents[1] / "current"
 # Creates the directory for QEMU's sockets at each boot.
 TMPFILES = Path(f"/etc/tmpfiles.d/{AGENT}.conf")
+# Installed with the agent; only an administrator enables it.
+BRIDGE_FIREWALL = "novacron-bridge-firewall"
 # As in the units.
 START_LIMIT_S = 300
 
@@ -30,6 +32,10 @@ def place(service: str, environment: Path) -> None:
     set_timeout_factor(unit_file(service), timeouts.TIMEOUT_FACTOR)
     if service == AGENT:
         _write(TMPFILES, (units / f"{service}.tmpfiles").read_text(encoding="utf-8"))
+        if (helper := units / f"{BRIDGE_FIREWALL}.service").exists():
+            _write(unit_file(BRIDGE_FIREWALL), helper.read_text(encoding="utf-8"))
+        else:
+            remove(BRIDGE_FIREWALL)  # a rollback to a version without its command
     if service == VAULT_SERVICE:
         _write(_vault_drop_in(), f"[Service]\nReadWritePaths=-{SYSTEM.target_dir.parent}\n")
     if service != MEMBER:
@@ -47,6 +53,7 @@ def remove(service: str) -> None:
     set_timeout_factor(unit_file(service), 1)
     if service == AGENT:
         TMPFILES.unlink(missing_ok=True)
+        remove(BRIDGE_FIREWALL)
     if service == VAULT_SERVICE:
         _vault_drop_in().unlink(missing_ok=True)
     unit_file(service).unlink()

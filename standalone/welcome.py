@@ -22,7 +22,7 @@ from controlplane.cli.core.login_link import browser_step
 from controlplane.cli.core.terminal import Terminal
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from standalone.cell import Record
-from standalone.layout import Layout
+from standalone.layout import SYSTEM, Layout
 from standalone.login import log_in
 from standalone.ports import LOOPBACK
 
@@ -39,6 +39,9 @@ To create a VM with SSH access (`novacron image catalog` lists other distributio
   novacron vm create web-1 --vcpus 1 --memory 1GiB --image debian-13 --nic nat \
 --ssh-key ~/.ssh/id_ed25519.pub
   ssh debian@ADDRESS    # `vm create` prints this command"""
+BRIDGE_FIREWALL = """\
+Security groups need the bridge firewall, which sends all bridged traffic through iptables:
+  {command}"""
 FIRST_BACKUP = """\
 To back it up to {directory}:
   novacron backup run web-1
@@ -74,6 +77,10 @@ def greet(
             f"`novacron node adopt {record.name} --dry-run` shows how to adopt them"
         )
     terminal.print(FIRST_STEPS)
+    if node.inventory is not None and not node.inventory.filters_bridges:
+        once = f"sudo {python} -m agent filter-bridges    # again after each boot"
+        always = "sudo systemctl enable --now novacron-bridge-firewall"
+        terminal.print(BRIDGE_FIREWALL.format(command=always if layout == SYSTEM else once))
     if any(decode(target, BackupTargetView).url == str(layout.target_dir) for target in targets):
         terminal.print(
             FIRST_BACKUP.format(directory=layout.target_dir, passphrase=layout.passphrase_file)

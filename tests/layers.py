@@ -15,6 +15,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.parts.cluster_settings",
         "shared.parts.cpu_models",
         "shared.derived.unpinned_vms",
+        "shared.parts.firewall",
         "shared.records.identity",
         "shared.parts.inventory",
         "shared.model",

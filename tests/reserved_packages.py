@@ -108,6 +108,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "shared/transport/joining.py": "trusts the CA that a token names, and nobody before",
     },
     "subprocess": {
+        "agent/bridge_firewall.py": "a command for root, which runs iptables",
         "controlplane/features/ovn/parent.py": "runs OVN's programs",
         "standalone/": "runs the programs of a cell, as systemd does elsewhere",
         "vault/engines.py": "Debian's borg needs other libraries than the vault",

@@ -23,6 +23,7 @@ from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
 from shared.model import ObservedPower, VmSpec
 from shared.parts.attachments import BridgeFacts, DiskState, PoolFile, Port, UsedSubnet
+from shared.parts.firewall import NicFirewall
 from shared.parts.inventory import (
     CpuFacts,
     DeviceFacts,
@@ -82,7 +83,8 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
     ``ports`` has one entry for each NIC of the spec; ``disks`` names the files of its disks.
     ``seeded``: the domain has a cloud-init disk. ``adopted``: the domain was created by another
     tool and keeps its definition. ``cpu`` is the name of its CPU model; empty for qemu64.
-    ``elsewhere`` are disks whose latest data is in files of other tools.
+    ``elsewhere`` are disks whose latest data is in files of other tools. ``firewalls`` are those of
+    its NICs with security groups.
     """
 
     vm_id: str
@@ -100,6 +102,10 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
     adopted: bool = False
     cpu: str = ""
     elsewhere: Mapping[str, PoolFile] = {}
+    firewalls: tuple[NicFirewall, ...] = ()
+
+    def firewall_of(self, port: Port) -> NicFirewall | None:
+        return next((firewall for firewall in self.firewalls if firewall.mac == port.mac), None)
 
     def volumes(self) -> tuple[PoolFile, ...]:
         """Return the volume that the guest writes to, for each disk."""
@@ -202,11 +208,40 @@ def deletion_order(files: Collection[PoolFile]) -> list[PoolFile]:
 DomainListener = Callable[[str], None]
 
 
+class GuestFirewalls(Protocol):
+    """Enforces security groups on bridges, with a filter for each NIC.
+
+    ``define`` and ``layout`` of the hypervisor store a definition's filters too. Both raise
+    HypervisorError if the node cannot enforce them.
+    """
+
+    def filters_bridges(self) -> bool:
+        """Return whether the kernel applies filters to bridged traffic; needs no libvirt."""
+        ...
+
+    def has_filters(self, vm_id: str) -> bool: ...
+
+    async def apply(self, definition: DomainDefinition, *, migrating: bool) -> None:
+        """Make a VM's filters those of its definition, also in its running guest; takes seconds.
+
+        Raises HypervisorError unless they are enforced then. While the guest is ``migrating``, its
+        filters can change, but a NIC cannot get its first one.
+        """
+        ...
+
+    async def remove_unused(self, vm_ids: Collection[str]) -> None:
+        """Remove the filters that belong to none of these VMs, and that no domain refers to."""
+        ...
+
+
 class Hypervisor(Protocol):
     """``name`` is a domain name (``DomainInfo.name``). All methods raise HypervisorUnavailable."""
 
     @property
     def tpm(self) -> GuestTpms: ...
+
+    @property
+    def firewalls(self) -> GuestFirewalls: ...
 
     def answers(self) -> bool:
         """Return whether the connection to libvirt is up; it is given up after 20 s of silence."""

@@ -54,6 +54,7 @@ from agent.libvirt.migration.migrated_domains import MigratedDomains
 from agent.libvirt.node import networks
 from agent.libvirt.node.devices import NodeDevices
 from agent.libvirt.node.facts import FactsReader
+from agent.libvirt.node.firewalls import LibvirtFirewalls
 from agent.libvirt.node.open_vswitch import OpenVswitch
 from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.settings import LibvirtSettings
@@ -111,6 +112,7 @@ class LibvirtDriver:
             self._link, settings.pool_targets(), PoolMounts(settings.mounts_file)
         )
         self._networks = networks.NodeNetworks(settings)
+        self.firewalls = LibvirtFirewalls(self._link, settings)
         self._switch = OpenVswitch(settings)
         self._layouts = DomainLayouts(settings, self._pools, self._networks)
         self._devices = NodeDevices(settings)
@@ -181,6 +183,7 @@ class LibvirtDriver:
         return self._departed.take(name)
 
     async def define(self, definition: DomainDefinition) -> None:
+        await self.firewalls.prepare(definition)
         if definition.adopted:
             await self._adopted.renumber(definition)
             self._states.forget(definition.name)
@@ -343,6 +346,7 @@ class LibvirtDriver:
         self._adopted.forget(name)
 
     async def release(self, definition: DomainDefinition, *, autostart: bool) -> None:
+        await self.firewalls.store(definition)
         await self._releases.release(definition, autostart=autostart)
         self._states.forget(definition.name)
 
@@ -366,6 +370,7 @@ class LibvirtDriver:
         return await destination.find_blockers(self._link, self._pools, name, question, facts)
 
     async def layout(self, definition: DomainDefinition) -> DestinationLayout:
+        await self.firewalls.prepare(definition)
         lay_out = await self._layouts.plan(definition, EMULATION)
         return await self._link.read(functools.partial(destination.read_layout, lay_out=lay_out))
 
@@ -406,6 +411,7 @@ class LibvirtDriver:
 
     def _prepare(self, connection: libvirt.virConnect) -> None:
         networks.ensure_filters(connection)
+        self.firewalls.read_names(connection)
         self._pools.ensure()
 
     def _events_lost(self) -> None:

@@ -14,6 +14,13 @@ from shared.parts.virtualization import KvmFinding
 
 _DEFAULT_POOL = "default"
 _LIBVIRT_DIR = Path("/var/lib/libvirt")
+BRIDGE_SYSCTL_DIR = Path("/proc/sys/net/bridge")
+# Without the last one, frames from a VLAN trunk bypass every rule.
+BRIDGE_SYSCTLS = (
+    "bridge-nf-call-iptables",
+    "bridge-nf-call-ip6tables",
+    "bridge-nf-filter-vlan-tagged",
+)
 
 
 class LibvirtSettings(Struct, frozen=True, kw_only=True):
@@ -43,6 +50,7 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     network_dir: Path = Path("/sys/class/net")
     ovn: OvnConfig | None = None
     route_file: Path = Path("/proc/net/route")
+    bridge_sysctl_dir: Path = BRIDGE_SYSCTL_DIR
     cpus: int | None = None
     memory_mib: int | None = None
     qemu_tls_dir: Path = Path("/etc/pki/qemu")

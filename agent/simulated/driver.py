@@ -28,6 +28,7 @@ from agent.simulated import foreign, lifecycle, migration_checks
 from agent.simulated.backups import SimulatedBackups
 from agent.simulated.disks import SimulatedDisks
 from agent.simulated.facts import simulated_facts as simulated_facts
+from agent.simulated.firewalls import SimulatedFirewalls
 from agent.simulated.guest import SimulatedDomain, active, check_generation
 from agent.simulated.images import SimulatedImages
 from agent.simulated.migration import SimulatedMigration
@@ -93,6 +94,7 @@ class SimulatedDriver:
             state.domains, state.storage, state.fabric, state.address, self._call
         )
         self.tpm = SimulatedTpms(state.tpms, self._call)
+        self.firewalls = SimulatedFirewalls(state, self._call)
         self.backups = SimulatedBackups(state, self._call)
         self.standbys = SimulatedStandbys(state, self._call)
         self.restores = SimulatedRestores(state, self._call)
@@ -143,6 +145,7 @@ class SimulatedDriver:
         return self._state.migrated_away.pop(name, False)
 
     async def define(self, definition: DomainDefinition) -> None:
+        await self.firewalls.prepare(definition)
         await self._call(
             "define", definition.name, lambda: lifecycle.define(self._state, definition)
         )
@@ -311,6 +314,7 @@ class SimulatedDriver:
                 lifecycle.define(self._state, definition)
             foreign.released(domains[name], definition, autostart=autostart)
 
+        await self.firewalls.store(definition)
         await self._call("release", definition.name, release)
 
     async def migration_end(self, name: str) -> MigrationEnd | None:
@@ -337,6 +341,7 @@ class SimulatedDriver:
         return await self._call("check_destination", name, check)
 
     async def layout(self, definition: DomainDefinition) -> DestinationLayout:
+        await self.firewalls.prepare(definition)
         lay_out = partial(migration_checks.layout, self._state, definition)
         return await self._call("layout", definition.name, lay_out)
 

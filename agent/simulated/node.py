@@ -24,6 +24,7 @@ from shared.errors import HypervisorError
 from shared.journals.migration import MigrationFigures
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
+from shared.parts.firewall import NicFirewall
 from shared.parts.ovn import OvnFacts
 from shared.parts.spec_parts import DEVICE
 from shared.text.units import GIB
@@ -78,6 +79,9 @@ class SimulatedNodeState:
         self.tpms = NodeTpms(self.domains)
         # NAT networks that were created for VMs.
         self.nat_networks: set[str] = set()
+        self.filters_bridges = True
+        # libvirt's filters for security groups, by VM.
+        self.filters: dict[str, tuple[NicFirewall, ...]] = {}
         # Tests add and remove them. They count only if the facts have OVN.
         self.ovn_faults: set[OvnFault] = set()
         self.uplink_fault = ""
@@ -169,6 +173,12 @@ class SimulatedNodeState:
             if nic.ovn_port
         }
 
+    def firewalls_of(self, name: str) -> tuple[NicFirewall, ...]:
+        """Return the firewalls that a domain's packets pass; its other NICs are open."""
+        domain = self.domains[name]
+        stored = self.filters.get(name, ()) if self.filters_bridges else ()
+        return tuple(firewall for firewall in stored if firewall.mac in domain.filtered)
+
     def console(self, name: str) -> bytes:
         """Return the console log of a domain, or of an earlier one of that name."""
         domain, log = self.domains.get(name), self.storage.consoles.get(name)
@@ -191,6 +201,7 @@ class SimulatedNodeState:
         for file in definition.volumes():
             self.storage.blank.pop((file.pool, file.name), None)
         domain.generation_id = definition.generation_id
+        domain.filtered = {firewall.mac for firewall in definition.firewalls}
         domain.virtualization = self.facts.virtualization
         domain.nics = tuple(
             DefinedNic(
@@ -217,6 +228,8 @@ class SimulatedNodeState:
         """Create the target domain of a migration. Raises SwitchUnavailable."""
         if any(port.ovn is not None for port in definition.ports):
             self.check_switch()
+        if definition.firewalls and definition.vm_id not in self.filters:
+            raise HypervisorError(f"a filter of domain {definition.name!r} is missing")
         domain = self.make(definition)
         domain.incoming = domain.never_ran = True
         domain.power = ObservedPower.PAUSED

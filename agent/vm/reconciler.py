@@ -19,6 +19,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -66,6 +67,9 @@ from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.runtime.ids import looks_like_id
 from shared.runtime.timeouts import TIMEOUT_FACTOR
+
+if TYPE_CHECKING:
+    from agent.vm.firewalls import FirewallSync
 
 log = logging.getLogger(__name__)
 
@@ -121,12 +125,14 @@ class VmReconciler:
             self._starts,
             self._restarts,
             self._reports,
-            lambda outgoing: report(tpms.add_to(outgoing)),
+            lambda outgoing: report(self._with_firewall_fault(tpms.add_to(outgoing))),
         )
         self._actions = VmActions(
             hypervisor, fence, disks, self._starts, self._power_requests, self._reporter, tpms
         )
         self._queue = queue
+        self._firewalls: FirewallSync | None = None
+        health.bridges_changed = self._queue_filtered_vms
         self._vm_of_domain: dict[str, str] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
         self._operations: dict[str, dict[str, str]] = {}
@@ -156,6 +162,8 @@ class VmReconciler:
                 tasks.create_task(self._tpms.run())
         finally:
             self._queue.close()
+            if self._firewalls is not None:
+                self._firewalls.close()
 
     def take(self, desired: Desired) -> None:
         """Store a desired state and queue its VM, unless a newer desired state is known."""
@@ -281,6 +289,7 @@ class VmReconciler:
 
     async def _reconcile(self, desired: Desired) -> None:
         await self._fence.accept_revision(desired.term, desired.vm_id, desired.revision)
+        self._sync_firewalls(desired)
         await self._disks.changes.precedence.interrupt_conflicting(desired)
         self._outside.ignore_own(desired)
         if desired.migration is not None or desired.intent is Intent.RELEASE:
@@ -302,6 +311,27 @@ class VmReconciler:
         except HypervisorError as error:
             await self._reporter.report_refusal(desired, error)
             raise
+
+    def _sync_firewalls(self, desired: Desired) -> None:
+        firewalls = self._hypervisor.firewalls
+        is_known = self._firewalls is not None and desired.vm_id in self._firewalls
+        if not (desired.firewalls or is_known or firewalls.has_filters(desired.vm_id)):
+            return
+        if self._firewalls is None:
+            from agent.vm.firewalls import FirewallSync
+
+            self._firewalls = FirewallSync(firewalls, self._queue)
+        self._firewalls.request(desired)
+
+    def _queue_filtered_vms(self) -> None:
+        for vm_id, desired in self._desired.items():
+            if desired.firewalls:
+                self._queue.add(vm_id)
+
+    def _with_firewall_fault(self, report: VmReport) -> VmReport:
+        if self._firewalls is None:
+            return report
+        return replace(report, firewall_fault=self._firewalls.fault(report.vm_id))
 
     async def _adopt(self, desired: Desired) -> None:
         if not await self._adoption_reports.reconcile(desired):
@@ -457,6 +487,8 @@ class VmReconciler:
         self._restarts.forget(vm_id)
         self._actions.forget(vm_id)
         self._tpms.forget(vm_id)
+        if self._firewalls is not None:
+            self._firewalls.forget(vm_id)
         for known in (self._starts.faults, self._reporter.powers, self._operations):
             known.pop(vm_id, None)
         self._adoption_reports.forget(vm_id)

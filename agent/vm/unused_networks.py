@@ -1,4 +1,4 @@
-"""Removes the networks with NAT on this node that no VM here needs.
+"""Removes the NAT networks and NIC filters of this node that no VM here needs.
 
 It waits until the leader has sent every VM of this node: until then any network may be needed.
 """
@@ -44,6 +44,8 @@ class UnusedNetworks:
             self._due.clear()
             try:
                 await self._hypervisor.remove_networks(self._wanted())
+                vm_ids = {desired.vm_id for desired in self._desired()}
+                await self._hypervisor.firewalls.remove_unused(vm_ids)
             except HypervisorError as error:
                 log.warning("cannot remove unused networks yet, and will retry: %s", error)
                 await asyncio.sleep(TRY_AGAIN_S)

@@ -117,6 +117,7 @@ _FILTERS: tuple[Filter, ...] = (
     Filter(facilities.bridges, lambda request: bool(request.bridges)),
     Filter(facilities.subnets, lambda request: bool(request.nat_subnets)),
     Filter(facilities.overlay_networks, lambda request: bool(request.ovn_mtu)),
+    Filter(facilities.bridge_firewall, lambda request: request.filters_bridges),
     Filter(facilities.artefacts, lambda request: bool(request.artefacts)),
     Filter(facilities.tpm, lambda request: request.tpm),
     Filter(facilities.secure_boot, lambda request: request.secure_boot),

@@ -87,6 +87,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     artefacts: frozenset[str] = frozenset()
     tpm: bool = False
     secure_boot: bool = False
+    filters_bridges: bool = False
     pools: dict[str, PoolView] = {}
     groups: dict[GroupKey, GroupCount] = {}
     devices: dict[str, DeviceView] = {}
@@ -169,6 +170,7 @@ def empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         artefacts=frozenset(inventory.artefacts),
         tpm=inventory.tpm,
         secure_boot=inventory.secure_boot,
+        filters_bridges=inventory.filters_bridges,
         pools={
             pool.name: _pool_view(pool, node, inventory.pool_faults) for pool in inventory.pools
         },

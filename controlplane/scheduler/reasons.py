@@ -36,6 +36,7 @@ class ReasonCode(enum.StrEnum):
     MISSING_ARTEFACT = "missing_artefact"
     MISSING_POOL = "missing_pool"
     MISSING_SWTPM = "missing_swtpm"
+    MISSING_BRIDGE_FIREWALL = "missing_bridge_firewall"
     MISSING_FIRMWARE = "missing_firmware"
     INSUFFICIENT_DISK = "insufficient_disk"
     INSUFFICIENT_DEVICES = "insufficient_devices"

@@ -15,6 +15,7 @@ from controlplane.scheduler.busy_nodes import BusyNodes
 from controlplane.scheduler.vm_mix import VmMix
 from shared.derived.vm_properties import (
     devices_by_name,
+    filtered_nics,
     keeps_reservation,
     may_have_disks,
     ports_of,
@@ -140,6 +141,7 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     ``disks_gib`` is the additional space by pool: none for existing disks. ``networks`` must be in
     a node's own configuration; ``bridges`` must exist on it for the others; ``nat_subnets`` are
     those that each node creates. ``ovn_mtu`` is the largest of its overlay networks, 0 without one.
+    ``filters_bridges``: it has security groups outside overlay networks.
     ``bound_to`` is the id of the VM's node, the only one on which it can start, and ``disks_in``
     are the pools of its disks there. ``keeps_reservation``: its capacity there is still allocated,
     and it only restarts. ``from_copies``: ``bound_to`` has only its standby copies. ``left_behind``
@@ -163,6 +165,7 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     bridges: tuple[BridgeNeed, ...] = ()
     nat_subnets: tuple[NatNeed, ...] = ()
     ovn_mtu: int = 0
+    filters_bridges: bool = False
     disks_gib: dict[str, int] = {}
     node_labels: Labels = {}
     node_rules: tuple[NodeRule, ...] = ()
@@ -250,6 +253,7 @@ def request_of(vm: Vm) -> PlacementRequest:
         bridges=bridges,
         nat_subnets=nat_subnets,
         ovn_mtu=ovn_mtu,
+        filters_bridges=bool(filtered_nics(vm)),
         disks_gib=disks_by_pool(vm) if bound_to is None else {},
         node_labels=spec.placement.node_labels,
         node_rules=spec.placement.node_rules,

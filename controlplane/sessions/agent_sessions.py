@@ -29,7 +29,7 @@ from controlplane.sessions.revocation import check_admitted
 from controlplane.sessions.session import AgentChannel, AgentSession
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
-from shared.derived.vm_properties import nodes_of
+from shared.derived.vm_properties import filtered_nics, nodes_of
 from shared.errors import (
     Conflict,
     Disconnected,
@@ -57,6 +57,7 @@ from shared.messages.queries import Answer, Query
 from shared.model import Node, NodeState, Record, Term, Vm
 from shared.records.admission import Admission
 from shared.records.images import Image
+from shared.records.security_groups import SecurityGroup
 from shared.records.tpm import TpmState
 from shared.runtime.ids import IdSource
 from shared.runtime.tasks import until_one_ends
@@ -437,6 +438,10 @@ class AgentSessions:
         for record in (before, after):
             if isinstance(record, Vm):
                 self.mark(record)
+        if isinstance(group := after or before, SecurityGroup):
+            for vm_id in self._state.vm_ids_in_group(group.tenant, group.name):
+                if filtered_nics(member := self._state.vms[vm_id].record):
+                    self.mark(member)
 
     def mark(self, vm: Vm) -> None:
         """Mark a VM as changed for each node that it concerns."""

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from controlplane.encryption import Encryptor
 from controlplane.sessions.cloud_init import with_seed
 from controlplane.sessions.desired import desired_of, is_repeated, task_in
+from controlplane.sessions.firewalls import with_firewalls
 from controlplane.sessions.image_orders import image_orders
 from controlplane.sessions.migration_secrets import with_secrets
 from controlplane.sessions.session import AgentSession
@@ -98,6 +99,7 @@ class DesiredSender:
             desired = replace(desired, images=orders)
         if desired is not None:
             desired = with_tpm(desired, self._state, self._encryptor)
+            desired = with_firewalls(desired, stored.record, node.record.id, self._state)
         if desired is not None and desired.seeded:
             desired = with_seed(desired, stored.record, self._state, self._encryptor)
         if desired is not None and desired.intent is Intent.RUN and stored.record.next_size:

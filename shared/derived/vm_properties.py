@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable, Iterator
 from shared.derived.adoption_ties import data_ties
 from shared.errors import DiskElsewhere
 from shared.journals.migration import Leftover, MigrationStage
-from shared.model import AttemptState, Condition, DiskSpec, Power, Vm, VmSpec
+from shared.model import AttemptState, Condition, DiskSpec, NicSpec, Power, Vm, VmSpec
 from shared.parts.adoption import AdoptionStage
 from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile, Port, bare_address
 from shared.parts.next_size import NextSize
@@ -33,6 +33,8 @@ TPM_RUNNING = "TpmRunning"
 ON_ITS_NODE = "OnItsNode"
 # This one exists, and is False, while a guest's NICs in overlay networks are not connected.
 CONNECTED = "Connected"
+# This one exists, and is False, while a guest's security groups on bridges are not enforced.
+FILTERED = "Filtered"
 
 
 def attempt_generation(vm: Vm) -> int:
@@ -313,6 +315,14 @@ def group_names(vm: Vm) -> list[str]:
     """Return the security groups of a VM's NICs; a deleted VM has none."""
     names = [name for nic in vm.spec.nics for name in nic.groups]
     return [] if names and is_deleted(vm) else names
+
+
+def filtered_nics(vm: Vm) -> tuple[tuple[NicSpec, Port], ...]:
+    """Return the NICs with security groups that the VM's node enforces: those outside overlays."""
+    if not any(nic.groups for nic in vm.spec.nics):
+        return ()
+    nics = zip(vm.spec.nics, ports_of(vm.id, vm.spec, vm.ports), strict=True)
+    return tuple((nic, port) for nic, port in nics if nic.groups and port.ovn is None)
 
 
 def has_moved(vm: Vm) -> bool:

@@ -16,6 +16,7 @@ from shared.messages.queries import Answer, Query
 from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.parts.attachments import DiskOrigin, DiskState, PoolFile, Port
 from shared.parts.disk_moves import DiskMove
+from shared.parts.firewall import NicFirewall
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.inventory import Inventory
 from shared.parts.nic_places import NicPlaces
@@ -219,6 +220,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     tpm: TpmReport | None = None
     # Read when the snapshot of ``disk_change`` was taken.
     snapshot_firmware: FirmwareState | None = None
+    # Why the guest's security groups are not enforced; empty if they are, None if unknown.
+    firewall_fault: str | None = None
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
@@ -365,6 +368,9 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
 
     ``may_merge``: its disks have files to merge, also while it is stopped. No operation holds them,
     and the VM goes to no other node before this one has let it go.
+
+    ``firewalls`` are those of its NICs on bridges that have security groups. They change without a
+    new ``revision`` when a group's rules do.
     """
 
     term: Term
@@ -405,6 +411,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     ends_at_reboot: bool = False
     may_merge: bool = False
     tpm: DesiredTpm | None = None
+    firewalls: tuple[NicFirewall, ...] = ()
 
 
 class InSync(Struct, frozen=True, kw_only=True, tag="in_sync"):

@@ -17,6 +17,12 @@ DEFAULT_GROUP = "default"
 RULES_MAX = 100
 GROUPS_PER_NIC_MAX = 8
 PORT_MAX = 65535
+NO_BRIDGE_FIREWALL = (
+    "the node does not filter bridged traffic, which security groups need: set "
+    "agent_bridge_firewall, or run systemctl enable --now novacron-bridge-firewall on it"
+)
+ADOPTED_IS_UNFILTERED = "an adopted domain keeps its own definition, which cannot have groups"
+FIRST_GROUP_WAITS = "a NIC gets its first group only when the migration has ended"
 
 GroupNames = Annotated[tuple[Name, ...], Meta(max_length=GROUPS_PER_NIC_MAX)]
 

@@ -37,6 +37,7 @@ from tests.release.parts import (
 DIST_DIR = REPOSITORY / "dist"
 # What the wheel of the whole project is made of.
 WHOLE = ("agent", "controlplane", "shared", "standalone", "vault")
+HELPER_UNITS = {"novacron-agent": ("novacron-bridge-firewall",)}
 
 
 def archive_name(part: Part, version: str = VERSION) -> str:
@@ -101,8 +102,9 @@ def _gather(part: Part, version: str, own: Path, root: Path, unit_dir: Path) -> 
     (root / "requirements.txt").write_text("".join(map(pinned, sorted(wheels.iterdir()))))
     units = root / "systemd"
     units.mkdir()
-    for file in unit_dir.glob(f"{part.distribution}.*"):
-        shutil.copy(file, units / file.name)
+    for unit in (part.distribution, *HELPER_UNITS.get(part.distribution, ())):
+        for file in unit_dir.glob(f"{unit}.*"):
+            shutil.copy(file, units / file.name)
 
 
 def pinned(wheel: Path) -> str:

@@ -136,7 +136,8 @@ def test_archive_of_a_part_holds_its_systemd_files(part: Part, archives: Path) -
     with tarfile.open(archives / archive_name(part)) as archive:
         units = {name for name in archive.getnames() if name.startswith("systemd/")}
     kinds = ("service", "sysusers", "tmpfiles")
-    assert units == {f"systemd/{part.distribution}.{kind}" for kind in kinds}
+    helpers = {"systemd/novacron-bridge-firewall.service"} if part.name == "agent" else set()
+    assert units == {f"systemd/{part.distribution}.{kind}" for kind in kinds} | helpers
 
 
 def test_repeated_build_of_one_tree_is_identical(archives: Path, tmp_path: Path) -> None:

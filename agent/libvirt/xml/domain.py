@@ -24,9 +24,8 @@ from agent.libvirt.xml.hardware import (
     nic_model,
     put_in_slots,
 )
-from agent.libvirt.xml.nwfilter import add_filters
+from agent.libvirt.xml.nwfilter import set_filter
 from shared.errors import HypervisorError
-from shared.model import VmSpec
 from shared.parts.attachments import Port
 from shared.parts.cpu_models import LEVELS, PASSTHROUGH, QEMU64
 from shared.parts.spec_parts import Firmware, IoLimits, Watchdog
@@ -360,7 +359,7 @@ def _devices(root: etree._Element, definition: DomainDefinition, layout: DomainL
     if layout.seed_path is not None:
         _seed(devices, layout.seed_path)
     nics = [
-        _nic(devices, port, bridge, spec)
+        _nic(devices, port, bridge, definition)
         for port, bridge in zip(definition.ports, layout.bridges, strict=True)
     ]
     if has_boot_order(spec):
@@ -428,7 +427,10 @@ def _seed(devices: etree._Element, path: str) -> None:
     etree.SubElement(disk, "readonly")
 
 
-def _nic(devices: etree._Element, port: Port, bridge: str, spec: VmSpec) -> etree._Element:
+def _nic(
+    devices: etree._Element, port: Port, bridge: str, definition: DomainDefinition
+) -> etree._Element:
+    spec = definition.spec
     interface = etree.SubElement(devices, "interface", type="bridge")
     etree.SubElement(interface, "mac", address=port.mac)
     etree.SubElement(interface, "source", bridge=bridge)
@@ -438,7 +440,7 @@ def _nic(devices: etree._Element, port: Port, bridge: str, spec: VmSpec) -> etre
     if nic_model(spec) == "virtio" and spec.vcpus > 1:
         etree.SubElement(interface, "driver", queues=str(min(spec.vcpus, _NIC_QUEUES_MAX)))
     if port.ovn is None:
-        add_filters(interface, port)
+        set_filter(interface, definition, port)
         return interface
     # libvirt refuses filters on a port of Open vSwitch; OVN guards the NIC instead.
     switched = etree.SubElement(interface, "virtualport", type="openvswitch")

@@ -14,6 +14,7 @@ from msgspec import Struct
 from agent.hypervisor.disk_names import SEED_TARGET
 from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.xml.domain import METADATA_TAG, parse_xml, set_cache_mode
+from agent.libvirt.xml.nwfilter import update_filters
 from shared.errors import HypervisorError
 from shared.messages.protocol import DestinationLayout
 from shared.model import VmSpec
@@ -35,7 +36,7 @@ class MigrationNeeds(Struct, frozen=True, kw_only=True):
 
 
 def destination_xml(xml: str, definition: DomainDefinition, layout: DestinationLayout) -> str:
-    """Return a domain's XML with the generation, paths and bridges of its new node.
+    """Return a domain's XML with the generation, paths, bridges and filters of its new node.
 
     Raises HypervisorError when its disks or NICs are not those of the definition.
     """
@@ -65,6 +66,7 @@ def destination_xml(xml: str, definition: DomainDefinition, layout: DestinationL
             )
         source.set("file", path)
     if not definition.adopted:
+        update_filters(root, definition)
         # The guest does not see the cache mode, so each node has the one that suits its pools.
         modes = layout.direct_disks or (False,) * len(disks)
         for source, is_direct in zip(disks, modes, strict=True):

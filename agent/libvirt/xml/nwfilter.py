@@ -2,7 +2,7 @@
 
 Each node has three filters: one for rules about the MAC, and one for each address family, which
 includes the first, because a NIC can name only one filter. Incoming traffic is not filtered; that
-is the task of security groups.
+is the task of security groups (``nic_filter.py``).
 """
 
 from __future__ import annotations
@@ -11,11 +11,13 @@ import ipaddress
 
 from lxml import etree
 
+from agent.hypervisor.port import DomainDefinition
 from shared.parts.attachments import Port, bare_address
 
 BY_MAC = "novacron-mac"
 BY_IPV4 = "novacron-ipv4"
 BY_IPV6 = "novacron-ipv6"
+NIC_PREFIX = "novacron-nic-"
 
 # DHCP ports: a guest may send requests, but no answers.
 _BOOTP_CLIENT, _BOOTP_SERVER = "68", "67"
@@ -93,3 +95,37 @@ def add_filters(interface: etree._Element, port: Port) -> None:
     name = BY_IPV4 if ipaddress.ip_address(address).version == 4 else BY_IPV6
     reference = etree.SubElement(interface, "filterref", filter=name)
     etree.SubElement(reference, "parameter", name="IP", value=address)
+
+
+def nic_filter_name(vm_id: str, mac: str) -> str:
+    return f"{NIC_PREFIX}{vm_id}-{mac.lower().replace(':', '')}"
+
+
+def filter_of(interface: etree._Element) -> str:
+    """Return the name of the filter that a NIC refers to; empty for none."""
+    reference = interface.find("filterref")
+    return "" if reference is None else str(reference.get("filter"))
+
+
+def set_filter(interface: etree._Element, definition: DomainDefinition, port: Port) -> None:
+    """Make a NIC refer to its own filter if it has security groups, or else to the shared one."""
+    for reference in interface.findall("filterref"):
+        interface.remove(reference)
+    if definition.firewall_of(port) is None:
+        add_filters(interface, port)
+    else:
+        name = nic_filter_name(definition.vm_id, port.mac)
+        etree.SubElement(interface, "filterref", filter=name)
+
+
+def update_filters(root: etree._Element, definition: DomainDefinition) -> list[etree._Element]:
+    """Update a domain's NICs that have got their first group or lost their last; return them."""
+    changed = []
+    for port in definition.ports:
+        name = nic_filter_name(definition.vm_id, port.mac)
+        interface = root.find(f"./devices/interface/mac[@address='{port.mac.lower()}']/..")
+        is_wanted = definition.firewall_of(port) is not None
+        if interface is not None and is_wanted != (filter_of(interface) == name):
+            set_filter(interface, definition, port)
+            changed.append(interface)
+    return changed

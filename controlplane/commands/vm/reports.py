@@ -32,6 +32,7 @@ from controlplane.commands.vm.attempts import advance_attempt, end_lost_attempt,
 from controlplane.commands.vm.crash_backoff import after_crash
 from controlplane.commands.vm.disks import files_merged, with_disk_report
 from controlplane.commands.vm.displaced import observe_displacement
+from controlplane.commands.vm.firewall_reports import observe_firewall
 from controlplane.commands.vm.next_size import (
     failed_by_size,
     sized_at_end,
@@ -107,6 +108,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             before, vm = vm, observe_tpm(transaction, vm, self.report, self.upload, self.by)
             if vm != before:
                 transaction.put(vm)
+        vm = observe_firewall(transaction, vm, self.report)
         if is_moving(vm):
             # While two nodes may own the VM, neither report alone says what became of it: its saga
             # asks both. But its new node has to know which files its disks consist of.

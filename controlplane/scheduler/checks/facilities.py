@@ -7,6 +7,7 @@ from controlplane.scheduler.reasons import PlacementContext, Reason, ReasonCode,
 from controlplane.scheduler.request import PlacementRequest
 from shared.parts.attachments import clashing
 from shared.parts.cpu_models import offers
+from shared.parts.firewall import NO_BRIDGE_FIREWALL
 
 
 def networks(request: PlacementRequest, node: NodeView, context: PlacementContext) -> Reason | None:
@@ -65,6 +66,14 @@ def overlay_networks(
     else:
         return None
     return Reason(ReasonCode.MISSING_NETWORK, message)
+
+
+def bridge_firewall(
+    request: PlacementRequest, node: NodeView, context: PlacementContext
+) -> Reason | None:
+    if not request.filters_bridges or node.filters_bridges or not node.known:
+        return None
+    return Reason(ReasonCode.MISSING_BRIDGE_FIREWALL, NO_BRIDGE_FIREWALL)
 
 
 def artefacts(

@@ -14,6 +14,7 @@ from shared.derived.states import vm_phase
 from shared.derived.vm_properties import (
     AS_RECORDED,
     CONNECTED,
+    FILTERED,
     HELD_BACK,
     HELD_UP,
     LOCATED,
@@ -40,6 +41,7 @@ _CODES = {
     TPM_RUNNING: FindingCode.TPM_EMULATOR_DEAD,
     TPM_SAVED: FindingCode.TPM_NOT_SAVED,
     CONNECTED: FindingCode.VM_NOT_CONNECTED,
+    FILTERED: FindingCode.VM_NOT_FILTERED,
     PLACED: FindingCode.VM_UNPLACED,
     LOCATED: FindingCode.VM_DATA_UNREACHABLE,
     RECOVERED: FindingCode.VM_UNPROVEN,
@@ -52,6 +54,7 @@ _REMEDIES = {
     TPM_RUNNING: f"novacron vm shutdown {NAME}, then start it: its TPM keeps its keys",
     TPM_SAVED: "a damaged state is replaced by the last saved one at the VM's next start",
     CONNECTED: "it is connected automatically once the cause is fixed; see docs/networks.md",
+    FILTERED: "the node retries by itself; see docs/bridge-firewall.md",
     PLACED: f"novacron vm explain {NAME} shows what each node lacks",
     LOCATED: f"novacron vm show {NAME}",
     RECOVERED: f"novacron vm show {NAME}; see docs/disaster-recovery.md",
@@ -80,6 +83,8 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _of_condition(vm, TPM_SAVED, FindingVerdict.WARNING)
     if condition(vm, TPM_RUNNING) is not None and not _is_stopped(vm):
         yield _of_condition(vm, TPM_RUNNING, FindingVerdict.FAILED)
+    if condition(vm, FILTERED) is not None and not _is_stopped(vm):
+        yield _of_condition(vm, FILTERED, FindingVerdict.FAILED)
     if is_displaced(vm):
         yield _of_condition(vm, ON_ITS_NODE, FindingVerdict.FAILED)
     if vm.deleting or is_watched(vm) or is_displaced(vm):

@@ -96,6 +96,7 @@ class FindingCode(enum.StrEnum):
     TPM_EMULATOR_DEAD = "tpm_emulator_dead"
     TPM_NOT_SAVED = "tpm_not_saved"
     TPM_STATE_MISSING = "tpm_state_missing"
+    VM_NOT_FILTERED = "vm_not_filtered"
     VM_NOT_CONNECTED = "vm_not_connected"
     VM_FAULT = "vm_fault"
     VM_WINDOWS_SOCKETS = "vm_windows_sockets"

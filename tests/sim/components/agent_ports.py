@@ -122,6 +122,28 @@ class ProcessTpms:
         return await self._calls.quick(lambda driver: driver.tpm.is_dead(uuid))
 
 
+class ProcessFirewalls:
+    """The port ``GuestFirewalls`` as one agent's process has it."""
+
+    def __init__(self, calls: LibvirtdCalls, libvirtd: Libvirtd) -> None:
+        self._calls = calls
+        self._firewalls = libvirtd.firewalls
+
+    def filters_bridges(self) -> bool:
+        return self._firewalls.filters_bridges()
+
+    def has_filters(self, vm_id: str) -> bool:
+        return self._firewalls.has_filters(vm_id)
+
+    async def apply(self, definition: DomainDefinition, *, migrating: bool) -> None:
+        await self._calls.act_in_turn(
+            self, lambda driver: driver.firewalls.apply(definition, migrating=migrating)
+        )
+
+    async def remove_unused(self, vm_ids: Collection[str]) -> None:
+        await self._firewalls.remove_unused(vm_ids)
+
+
 class ProcessHypervisor:
     """The port ``Hypervisor`` as one agent's process has it."""
 
@@ -130,6 +152,7 @@ class ProcessHypervisor:
         self._libvirtd = libvirtd
         self._calls = LibvirtdCalls(process, libvirtd)
         self.tpm = ProcessTpms(self._calls)
+        self.firewalls = ProcessFirewalls(self._calls, libvirtd)
 
     def answers(self) -> bool:
         return self._libvirtd.answers()

@@ -88,6 +88,7 @@ class Libvirtd:
         self._tells = True
         self._unheard_until_s = 0.0
         self._driver = driver
+        self.firewalls = driver.firewalls
         self._state = state
         self._rng = rng
         self._observe = observe

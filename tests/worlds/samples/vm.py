@@ -17,6 +17,7 @@ from shared.parts import (
     ovn,
     restores,
 )
+from shared.parts.firewall import NicFirewall, parse_rule
 from shared.parts.next_size import EarlierSize, NextSize, Postponed
 from shared.records import cloud_init, images
 from tests.worlds.samples.disk_moves import DISK_MOVE
@@ -232,6 +233,7 @@ REPORT = protocol.VmReport(
     departed=True,
     tpm=TPM_REPORT,
     snapshot_firmware=FIRMWARE,
+    firewall_fault="iptables has failed",
 )
 
 DESIRED = protocol.Desired(
@@ -294,5 +296,13 @@ DESIRED = protocol.Desired(
     ends_at_reboot=True,
     may_merge=True,
     tpm=DESIRED_TPM,
+    firewalls=(
+        NicFirewall(
+            mac="52:54:00:00:00:01",
+            inbound=(parse_rule("tcp:22@10.0.0.0/8"), parse_rule("ping@web")),
+            outbound=(parse_rule("any"),),
+            moved=True,
+        ),
+    ),
     uefi_restored=True,
 )

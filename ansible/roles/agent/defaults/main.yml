@@ -31,6 +31,8 @@ agent_virtualization: auto
 agent_guests_shutdown_s: 300
 # Opens the migration and OVN ports only to nodes of this cluster, and the metrics only to agent_monitors.
 agent_firewall: true
+# Sends bridged traffic through iptables, which security groups need on bridges and NAT networks.
+agent_bridge_firewall: false
 # The addresses from which Prometheus may read the agent's metrics, on port 9177. Without any, or without the
 # firewall, only the node itself can read them.
 agent_monitors: "{{ groups['novacron_monitoring'] | default([]) | map('extract', hostvars, 'novacron_address') | list }}"

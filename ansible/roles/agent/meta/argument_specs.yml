@@ -74,6 +74,12 @@ argument_specs:
         type: str
         choices: [auto, kvm, emulated]
         default: auto
+      agent_bridge_firewall:
+        description: >-
+          Whether bridged traffic passes iptables, which security groups need on bridges and NAT networks. false
+          takes effect at the node's next boot.
+        type: bool
+        default: false
       agent_firewall:
         description: >-
           Whether the migration and OVN ports are open only to nodes of this cluster, and the metrics only to

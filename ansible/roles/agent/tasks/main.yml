@@ -80,6 +80,9 @@
       ansible.builtin.include_tasks: firewall.yml
       when: agent_firewall
 
+    - name: Configure the bridge firewall
+      ansible.builtin.include_tasks: bridge_firewall.yml
+
     # After the node has its certificate and its firewall, and before its agent asks for VMs with overlay networks.
     - name: Set up OVN
       ansible.builtin.include_tasks: ovn.yml

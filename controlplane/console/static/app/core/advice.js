@@ -126,6 +126,10 @@ export const REASONS = {
   },
   missing_artefact: { name: "a kernel or initrd is missing", helps: "Copy it to the node." },
   missing_pool: { name: "a storage pool is missing", helps: "Create the pool on the node." },
+  missing_bridge_firewall: {
+    name: "Bridge firewall is off",
+    helps: "Set agent_bridge_firewall for the node, or enable novacron-bridge-firewall on it.",
+  },
   missing_swtpm: { name: "swtpm is missing", helps: "Install swtpm and swtpm-tools on the node." },
   missing_firmware: { name: "Secure Boot firmware is missing", helps: "Install ovmf on the node." },
   pool_not_shared: {

@@ -306,7 +306,7 @@ const LISTS = /** @type {Record<string, string>} */ ({
  * @type {[RegExp, string, string, string][]}
  */
 const PAGES = [
-  [/^vm_not_connected/, "Open VMs", "/vms", "vms:read"],
+  [/^vm_not_(connected|filtered)/, "Open VMs", "/vms", "vms:read"],
   [/^(vm_backup|backup|vault)_/, "Open backups", "/backups", "vms:read"],
   [/^standby_/, "Open replication", "/standbys", "standbys:read"],
   [/^rebalance_(recommended|failed|cannot)/, "Review plan", "/balance", "nodes:read"],

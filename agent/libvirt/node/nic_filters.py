@@ -1,0 +1,119 @@
+"""Defines the filters of NICs with security groups, and attaches them to domains.
+
+libvirt swaps the rules of a redefined filter without a gap, also during a migration. Changing a
+running NIC's reference does leave a gap, so that happens only for its first group: after its last
+group, it keeps an empty filter until the guest stops or migrates.
+
+Every method blocks and runs in the driver's one thread for filters.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+import libvirt
+from lxml import etree
+
+from agent.hypervisor.port import DomainDefinition
+from agent.libvirt.domains.hung import xml_of
+from agent.libvirt.domains.lifecycle import find_domain, metadata_of
+from agent.libvirt.xml.nic_filter import nic_filter_xml
+from agent.libvirt.xml.nwfilter import NIC_PREFIX, filter_of, nic_filter_name, update_filters
+from shared.errors import HypervisorError
+from shared.parts.firewall import ADOPTED_IS_UNFILTERED, FIRST_GROUP_WAITS
+
+_STARTING = [libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP]
+
+
+class NicFilters:
+    def __init__(self) -> None:
+        # By filter: a hash of the XML that libvirt was given, with the XML that it then returned.
+        self._defined: dict[str, int] = {}
+
+    def store(self, connection: libvirt.virConnect, definition: DomainDefinition) -> None:
+        """Define the filters of the NICs with groups, and empty those of the other NICs."""
+        if definition.adopted:
+            raise HypervisorError(ADOPTED_IS_UNFILTERED)
+        existing = _names(connection, [definition.vm_id])
+        for port in definition.ports:
+            name = nic_filter_name(definition.vm_id, port.mac)
+            firewall = definition.firewall_of(port)
+            if firewall is None and name not in existing:
+                continue
+            xml = nic_filter_xml(name, port, firewall)
+            known = connection.nwfilterLookupByName(name).XMLDesc(0) if name in existing else ""
+            if self._defined.get(name) != hash((xml, known)):
+                self._defined[name] = hash((xml, connection.nwfilterDefineXML(xml).XMLDesc(0)))
+
+    def apply(
+        self, connection: libvirt.virConnect, definition: DomainDefinition, *, migrating: bool
+    ) -> None:
+        """Do as ``agent.hypervisor.port.GuestFirewalls.apply`` says."""
+        self.store(connection, definition)
+        domain = find_domain(connection, definition.name)
+        metadata = None if domain is None else metadata_of(domain)
+        if domain is None or metadata is None or metadata.vm_id != definition.vm_id:
+            return
+        if domain.state() == _STARTING:
+            return  # its definition has the filters, and the event of its start brings a check
+        wanted = {nic_filter_name(definition.vm_id, rules.mac) for rules in definition.firewalls}
+        if not migrating:
+            self._attach(domain, definition, wanted)
+        bound = _bound(connection)
+        if not migrating:
+            self._undefine(connection, _names(connection, [definition.vm_id]) - wanted - bound)
+        if wanted - bound and domain.isActive():
+            raise HypervisorError(
+                FIRST_GROUP_WAITS
+                if migrating
+                else f"libvirt has not bound {min(wanted - bound)} to its NIC: stop and start it"
+            )
+
+    def remove_unused(self, connection: libvirt.virConnect, vm_ids: Collection[str]) -> None:
+        """Remove these VMs' filters, except those of domains that stay, such as released ones."""
+        unused = _names(connection, vm_ids) - _bound(connection)
+        for domain in connection.listAllDomains(0) if unused else ():
+            root = etree.fromstring(xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE))
+            unused -= set(map(filter_of, root.iterfind("./devices/interface")))
+        self._undefine(connection, unused)
+
+    def _attach(
+        self, domain: libvirt.virDomain, definition: DomainDefinition, wanted: set[str]
+    ) -> None:
+        if domain.isPersistent():
+            root = etree.fromstring(xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE))
+            for interface in update_filters(root, definition):
+                _update(domain, interface, libvirt.VIR_DOMAIN_AFFECT_CONFIG)
+        if not domain.isActive():
+            return
+        connection, root = domain.connect(), etree.fromstring(xml_of(domain))
+        ports = {nic_filter_name(definition.vm_id, port.mac): port for port in definition.ports}
+        for interface in update_filters(root, definition):
+            name = filter_of(interface)
+            if name in wanted:
+                # The NIC has no anti-spoofing until libvirt has built the whole new filter, so that
+                # gets its rules afterwards.
+                connection.nwfilterDefineXML(nic_filter_xml(name, ports[name], None))
+                try:
+                    _update(domain, interface, libvirt.VIR_DOMAIN_AFFECT_LIVE)
+                finally:
+                    self.store(connection, definition)
+
+    def _undefine(self, connection: libvirt.virConnect, names: set[str]) -> None:
+        for name in sorted(names):
+            connection.nwfilterLookupByName(name).undefine()
+            self._defined.pop(name, None)
+
+
+def _update(domain: libvirt.virDomain, interface: etree._Element, flags: int) -> None:
+    domain.updateDeviceFlags(etree.tostring(interface, encoding="unicode"), flags)
+
+
+def _names(connection: libvirt.virConnect, vm_ids: Collection[str]) -> set[str]:
+    prefixes = {NIC_PREFIX + vm_id for vm_id in vm_ids}
+    return {name for name in connection.listNWFilters() if name.rpartition("-")[0] in prefixes}
+
+
+def _bound(connection: libvirt.virConnect) -> set[str]:
+    """Return the filters whose rules libvirt has installed for a running NIC."""
+    return {binding.filterName() for binding in connection.listAllNWFilterBindings(0)}

@@ -1,0 +1,33 @@
+"""Records in a condition that a running guest's security groups are not enforced on its node."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.conditions import with_condition, without_condition
+from controlplane.commands.transaction import Transaction
+from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import FILTERED, condition, filtered_nics
+from shared.messages.protocol import VmReport
+from shared.model import Condition, ObservedPower, Vm
+
+
+def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
+    """Write and return the VM with the condition that its node's report calls for."""
+    known, fault = condition(vm, FILTERED), report.firewall_fault
+    if known is None and not fault:
+        return vm
+    has_ended = report.power not in (*RUNNING_POWERS, ObservedPower.UNKNOWN)
+    if has_ended or fault == "" or (fault is None and not filtered_nics(vm)):
+        status = without_condition(vm.status, FILTERED)
+    elif fault is None:
+        return vm
+    else:
+        message = f"its security groups are not enforced: {fault}"
+        since = transaction.now if known is None else known.since
+        noted = Condition(type=FILTERED, status=False, message=message, since=since)
+        status = vm.status if noted == known else with_condition(vm.status, noted)
+    if status != vm.status:
+        vm = replace(vm, status=status)
+        transaction.put(vm)
+    return vm
