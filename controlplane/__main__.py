@@ -29,6 +29,7 @@ from controlplane.features.certificate.transport import AcmeTransport, HttpsTran
 from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
 from controlplane.features.ovn.databases import OvnDatabases
 from controlplane.features.ovn.port import Databases
+from controlplane.features.routers.host_lookup import HostLookup, SystemHostLookup
 from controlplane.features.sign_on.network import NetworkTransport
 from controlplane.features.sign_on.port import ProviderTransport
 from controlplane.features.webhooks.port import WebhookTransport
@@ -193,6 +194,7 @@ def _adapters(
     ports[WebhookTransport] = HttpWebhooks(config.alerts, clock)
     ports[SinkTransport] = NetworkSinks(config.alerts)
     ports[Databases] = _ovn(config, agents_ca, clock)
+    ports[HostLookup] = SystemHostLookup([host_and_port(at)[0] for at in config.etcd.endpoints])
     ports[ProviderTransport] = NetworkTransport()
     ports[AcmeTransport] = HttpsTransport()
     ports[ChallengeResponder] = ChallengeResponder(_api_listen(config)[0])

@@ -15,6 +15,7 @@ gets from its creation to a running guest, and from a node that dies to another 
 | ``vm.status.attempt`` is permitted | AgentSessions, which send it to the agent | |
 | Reports of the agent | AgentSessions | ``vm.status`` and its operations |
 | ``vm.ports`` in overlay networks, or where they may be | ServeOvn | OVN's databases |
+| A gateway's node, its uplink, or a drain of it | MaintainGateways | ``router.gateways`` |
 | Its node refuses the start, or is full | SeekOtherNodes | ``vm.status.node``, once free |
 | ``vm.status.migration``, and other journals of sagas | SagaEngine | what the saga's steps say |
 | An agent is unreachable | MarkUnreachableNodes | ``node.state`` |

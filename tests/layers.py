@@ -58,7 +58,10 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.telemetry.vm_days",
         "shared",
     ),
+    # The port to the machine's addresses and to DNS.
+    "controlplane/features/routers": ("controlplane.features.alerts.lookups", "shared"),
     "controlplane/features/ovn": (
+        "controlplane.commands.network",
         "controlplane.commands.resources.ovn_networks",
         "controlplane.state",
         "shared",

@@ -36,7 +36,7 @@ RESERVED: dict[str, dict[str, str]] = {
     },
     "uuid": {
         "shared/runtime/ids.py": "UUIDv5 is a hash: nothing is drawn",
-        "controlplane/features/ovn/north.py": "the same",
+        "controlplane/features/ovn/rows.py": "the same",
         "controlplane/features/sign_on/ldapsearch.py": "formats a directory's id",
         "agent/__main__.py": "the incarnation of a process",
         "controlplane/__main__.py": "the incarnation of a process",

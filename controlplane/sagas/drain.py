@@ -1,4 +1,4 @@
-"""Drains a node: cordons it, then moves all VMs off it.
+"""Drains a node: cordons it, waits until routers have left it, then moves all VMs off it.
 
 The saga is level-triggered. Each pass reads which VMs are still on the node, whoever started or
 moved them meanwhile, and chooses one action for each:
@@ -18,6 +18,7 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from controlplane.commands.network.gateways import routers_through
 from controlplane.commands.node.drains import (
     DRAIN,
     cancel_moves,
@@ -73,6 +74,7 @@ from shared.derived.vm_properties import (
 from shared.errors import FieldError
 from shared.journals.migration import DrainJournal, DrainTry, MigrationClaim, VmLeft
 from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
+from shared.parts.ovn import OvnState
 from shared.records.history_entries import FinishedOperation
 from shared.runtime.retry import backoff_delay
 
@@ -102,6 +104,8 @@ STUCK_AFTER = timedelta(seconds=60)
 CRASHES_MAX = 5
 # Counts from the moment a start is due: the permit and the guest's start take seconds.
 RESTART_GRACE = timedelta(seconds=30)
+# Gateways move within a second. If they do not, OVN fails over when the node goes down.
+GATEWAYS_LIMIT = timedelta(seconds=30)
 
 # Actions and undos, in the order of the steps.
 
@@ -118,6 +122,8 @@ async def _evacuate(context: StepContext) -> Outcome:
     """Take the next action for one of the remaining VMs."""
     operation = context.operation
     node = context.state.nodes[operation.target].record
+    if _gateways_are_moving(context, node):
+        return Waits("the gateways of routers move first")
     vms = [context.state.vms[vm_id].record for vm_id in context.state.vm_ids_on(node.id)]
     if not vms:
         copied = copy_actions(context, node)
@@ -158,6 +164,15 @@ async def _evacuate(context: StepContext) -> Outcome:
         if action.kind is DrainActionKind.RELEASE:
             return await release_stopped(context, vm, action.new_node)
     return _report_remaining(context, node, [*chosen, *copy_actions(context, node)])
+
+
+def _gateways_are_moving(context: StepContext, node: Node) -> bool:
+    """Return whether the leader is about to give a node's routers to their next gateways."""
+    ovn = context.parts.ovn
+    if ovn is None or ovn.condition is not OvnState.SERVING:
+        return False
+    can_move = any(len(router.gateways) > 1 for router in routers_through(context.state, node.id))
+    return can_move and not context.is_over_limit(GATEWAYS_LIMIT)
 
 
 def _report_remaining(

@@ -32,6 +32,8 @@ _NOUNS = {
     "backup-target": "backup target",
     "backup-plan": "backup plan",
     "import": "import",
+    "router": "router",
+    "load-balancer": "load balancer",
     "tenant": "tenant",
     "api-key": "API key",
     "identity-provider": "identity provider",

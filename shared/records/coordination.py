@@ -39,6 +39,7 @@ class Replica(Struct, frozen=True, kw_only=True):
 
     ``certificate_ends_at`` is of the one that it shows to clients, agents and peers. Others copy
     OVN's south database from its ``ovn_port``. ``has_ovn_copy``: its own one is current.
+    ``addresses`` are the IPv4 addresses of its machine, once there is an outside network.
     """
 
     name: str
@@ -51,3 +52,4 @@ class Replica(Struct, frozen=True, kw_only=True):
     certificate_ends_at: datetime | None = None
     ovn_port: int = 0
     has_ovn_copy: bool = False
+    addresses: tuple[str, ...] = ()

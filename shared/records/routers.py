@@ -72,9 +72,11 @@ class ProtectedHosts(Record, frozen=True, kw_only=True):
     """The addresses of the cluster's machines that no other record has; it exists while routers do.
 
     ``replicas`` has the IPv4 addresses of each replica, and ``api_ports`` its API port, also while
-    it is down. ``names`` has the last known addresses of DNS names; none if a name never resolved.
+    it is down. ``names`` has the last known addresses of DNS names, and of etcd's members.
+    ``unresolved`` are the names whose last lookup failed.
     """
 
     replicas: dict[str, tuple[str, ...]] = field(default_factory=dict)
     api_ports: dict[str, int] = field(default_factory=dict)
     names: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    unresolved: tuple[str, ...] = ()

@@ -96,3 +96,4 @@ class PlanView(Struct, frozen=True):
     blocked: int = 0
     revision: str = ""
     losses: tuple[LossView, ...] = ()
+    notes: tuple[str, ...] = ()

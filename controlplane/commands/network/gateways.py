@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 
+from controlplane.state import ClusterState
+from shared.derived.problems import named
 from shared.model import Node, NodeState
 from shared.parts.ovn import UplinkFacts
 from shared.records.routers import Router
@@ -69,3 +71,27 @@ def choose_gateways(
     leaving = [node_id for node_id in present if node_id in working_ids]
     last_resort = [*(node.id for node in others), *leaving, *sorted(working_ids)]
     return tuple(chosen or last_resort[:1])
+
+
+def routers_through(state: ClusterState, node_id: str) -> list[Router]:
+    """Return the routers whose active gateway a node is."""
+    routers = (stored.record for stored in state.all_of(Router))
+    return [router for router in routers if router.gateways[:1] == (node_id,)]
+
+
+def drain_notes(state: ClusterState, node_id: str) -> tuple[str, ...]:
+    """Return what a drain of a node does to routers and their connections."""
+    routers = routers_through(state, node_id)
+    notes = []
+    if moving := [router.name for router in routers if len(router.gateways) > 1]:
+        notes.append(
+            f"The gateway of {named('routers', moving)} moves first. Outbound connections through "
+            "SNAT, and connections to load balancers, end unless the client sends next. "
+            "Connections of floating IPs continue."
+        )
+    if staying := [router.name for router in routers if len(router.gateways) == 1]:
+        notes.append(
+            f"The node is the only gateway of {named('routers', staying)}: all their outside "
+            "traffic stops while it is down. Give another node the uplink, or uncordon one."
+        )
+    return tuple(notes)

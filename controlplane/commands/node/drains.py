@@ -23,11 +23,13 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.commands.vm.unpinned_vms import left_node
+from shared.derived.problems import named
 from shared.derived.standby_rules import same_node_notes
 from shared.derived.vm_properties import data_elsewhere
 from shared.errors import StateConflict
 from shared.journals.migration import DrainJournal, DrainTry, Unanswered, VmLeft
 from shared.model import AttemptState, Node, Operation, OperationState, Vm
+from shared.records.routers import Router
 
 DRAIN = "node.drain"
 # A node of 100 VMs empties within hours, two at a time; a longer wait needs a person.
@@ -231,6 +233,8 @@ def drained(transaction: Transaction, operation: Operation) -> Operation:
         if vm is not None and (new_node := transaction.find(Node, vm.status.node or ""))
         for note in same_node_notes(transaction.standby_series_of(vm.id), new_node)
     ]
+    if routers := [r.name for r in transaction.all_of(Router) if r.gateways[:1] == (node.id,)]:
+        notes.append(f"{node.name} is still the gateway of {named('routers', routers)}")
     return replace(operation, saga=replace(journal, left=()), notes=(*operation.notes, *notes))
 
 

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping
 
 from controlplane.features.ovn.north import North
 from controlplane.features.ovn.ovsdb import Connection
-from controlplane.features.ovn.port import Binding
+from controlplane.features.ovn.port import Binding, CheckedPort
 from controlplane.features.ovn.processes import Processes
 from controlplane.features.ovn.settings import OvnSettings
 from controlplane.features.ovn.south import LISTENERS, South, number_in
@@ -61,6 +61,10 @@ class RunningCentral:
     @property
     def bindings(self) -> Mapping[str, Binding]:
         return self._south.bindings
+
+    @property
+    def health(self) -> Mapping[CheckedPort, bool]:
+        return self._south.health
 
     def check(self) -> None:
         self._processes.check()

@@ -96,7 +96,7 @@ class OvnDatabases:
         self, wiring: Wiring, tunnels: Mapping[str, str], changed: Callable[[], None]
     ) -> AsyncIterator[Central]:
         # The caller may change its own while the service begins.
-        wiring, tunnels = Wiring(dict(wiring.switches), dict(wiring.ports)), dict(tunnels)
+        wiring, tunnels = wiring.copy(), dict(tunnels)
         progress = Progress()
         async with self._files_in_use, contextlib.AsyncExitStack() as stack:
             with _as_unavailable():

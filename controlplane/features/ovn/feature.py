@@ -54,6 +54,7 @@ def _on_term(setup: TermSetup) -> None:
     status = RecordOvnStatus(term, service, setup.replica.settings.name)
     setup.tasks.create_task(service.run())
     setup.tasks.create_task(loop.run(status, service.changes))
+    ports[ServeOvn] = service
     ports[OvnConnections] = Connections(term.state, service)
     setup.saga_triggers.append(service.on_change)
 

@@ -1,18 +1,27 @@
-"""Writes a wiring into OVN's north database, and reads it back.
-
-Each row's UUID follows from the id of its record. A south database that was made from one north
-database so fits the next one row for row, and nodes change no flow when another replica leads.
-"""
+"""Writes a wiring into OVN's north database, and reads it back."""
 
 from __future__ import annotations
 
-import uuid
 from collections import defaultdict
+from collections.abc import Container
 from typing import NamedTuple
 
 from controlplane.features.ovn import ovsdb
+from controlplane.features.ovn.filter_rows import add_filter
 from controlplane.features.ovn.ovsdb import NOTHING, Connection, Operation, Row
-from controlplane.features.ovn.wiring import Rewiring, Switch, SwitchPort, Wiring
+from controlplane.features.ovn.router_rows import add_machines, add_outside_switch, add_router
+from controlplane.features.ovn.rows import SWITCH, RowSet, map_of, row_uuid
+from controlplane.features.ovn.wiring import (
+    Filter,
+    LogicalRouter,
+    Machines,
+    OutsideSwitch,
+    PolicyItem,
+    Rewiring,
+    Switch,
+    SwitchPort,
+    Wiring,
+)
 from shared.errors import Unavailable
 
 DATABASE = "OVN_Northbound"
@@ -20,11 +29,29 @@ DATABASE = "OVN_Northbound"
 LEASE_S = 365 * 86400
 DHCP_MAC = "02:6e:63:00:00:01"
 
-_NAMESPACE = uuid.UUID("0b0f6d0e-32a1-5c47-8e55-6e6f76616372")
-_GLOBAL = str(uuid.uuid5(_NAMESPACE, "global"))
-# ovn-northd would draw these for each new database, and every node would compute its flows again.
-_GLOBAL_OPTIONS = ("map", (("mac_prefix", "02:6e:63"), ("svc_monitor_mac", "02:6e:63:00:00:02")))
-_SWITCH, _PORT, _DHCP = "Logical_Switch", "Logical_Switch_Port", "DHCP_Options"
+_GLOBAL = row_uuid("global")
+_GLOBAL_OPTIONS = map_of(
+    {
+        # ovn-northd would draw these for each new database, and nodes would recompute all flows.
+        "mac_prefix": "02:6e:63",
+        "svc_monitor_mac": "02:6e:63:00:00:02",
+        # A gateway counts as dead after 0.9 s, and the next one has taken over within 2 s.
+        "bfd-min-rx": 300,
+        "bfd-min-tx": 300,
+        "bfd-mult": 3,
+        # Otherwise one filtered NIC makes its whole switch drop what connection tracking finds
+        # invalid, such as the one-way traffic of a virtual router. Filters still drop that.
+        "use_ct_inv_match": "false",
+    }
+)
+_PORT, _DHCP = "Logical_Switch_Port", "DHCP_Options"
+# Only the policy has rows in these.
+_POLICY_TABLES = (
+    *("Port_Group", "ACL", "Address_Set", "Load_Balancer", "Load_Balancer_Health_Check", "NAT"),
+    *("Logical_Router", "Logical_Router_Port", "Logical_Router_Policy", "Gateway_Chassis"),
+    "Logical_Router_Static_Route",
+)
+_PORT_COLUMNS = ("name", "addresses", "port_security", "options", "dhcpv4_options")
 _CHANGED = "another program has changed OVN's northbound database"
 
 
@@ -43,11 +70,12 @@ class North:
         self._connection = connection
         self._switches: dict[str, _Uuids] = {}
         self._switch_of_port: dict[str, str] = {}
+        self._policy: dict[str, tuple[PolicyItem, RowSet]] = {}
 
     async def fill(self, wiring: Wiring, number: int) -> None:
         """Write the first rows."""
         first = ovsdb.insert("NB_Global", _GLOBAL, {"options": _GLOBAL_OPTIONS, "nb_cfg": number})
-        change = Rewiring(dict(wiring.switches), dict(wiring.ports))
+        change = Rewiring(dict(wiring.switches), dict(wiring.ports), dict(wiring.policy))
         await self._connection.transact(DATABASE, [first, *self._operations(change)])
 
     async def write(self, change: Rewiring, number: int) -> None:
@@ -58,19 +86,27 @@ class North:
             raise Unavailable(_CHANGED)
 
     async def read(self) -> Wiring:
+        """Return the switches and ports that are there. A changed policy raises Unavailable."""
         selects = (
-            ovsdb.select(_SWITCH, "_uuid", "name", "other_config", "ports"),
+            ovsdb.select(SWITCH, "_uuid", "name", "other_config", "ports", "acls", "load_balancer"),
             ovsdb.select(_DHCP, "_uuid", "cidr", "options"),
-            ovsdb.select(
-                _PORT, "_uuid", "name", "addresses", "port_security", "options", "dhcpv4_options"
-            ),
+            ovsdb.select(_PORT, "_uuid", *_PORT_COLUMNS, "type", "tag", "tag_request"),
+            *map(ovsdb.select, _POLICY_TABLES),
         )
         results = await self._connection.transact(DATABASE, selects)
-        tables = ({row["_uuid"][1]: row for row in result["rows"]} for result in results)
+        tables = {
+            select["table"]: {row["_uuid"][1]: row for row in result["rows"]}
+            for select, result in zip(selects, results, strict=True)
+        }
+        written = RowSet(rows for _, rows in self._policy.values())
+        has_others = any(tables[table].keys() - written.rows.keys() for table in _POLICY_TABLES)
+        if has_others or not written.is_in(tables):
+            raise Unavailable(_CHANGED)
         try:
-            wiring = _wiring_of(*tables)
+            wiring = _wiring_of(tables[SWITCH], tables[_DHCP], tables[_PORT], written.rows)
         except (LookupError, ValueError) as error:
             raise Unavailable(_CHANGED) from error
+        wiring.policy.update({key: item for key, (item, _) in self._policy.items()})
         self._switches = {name: _uuids_of(name) for name in wiring.switches}
         self._switch_of_port = {name: port.switch for name, port in wiring.ports.items()}
         return wiring
@@ -81,9 +117,10 @@ class North:
             if switch is not None:
                 operations += self._put_switch(name, switch)
         operations += self._change_ports(change)
+        operations += self._change_policy(change)
         for name, switch in change.switches.items():
             if switch is None and (rows := self._switches.pop(name, None)) is not None:
-                tables = zip((_SWITCH, _DHCP, _DHCP), rows, strict=True)
+                tables = zip((SWITCH, _DHCP, _DHCP), rows, strict=True)
                 operations += [ovsdb.delete(table, ovsdb.with_uuid(row)) for table, row in tables]
         return operations
 
@@ -92,7 +129,7 @@ class North:
         rows = self._switches[name] = _uuids_of(name)
         key = ("map", (("requested-tnl-key", str(switch.key)),))
         return [
-            put(_SWITCH, rows.switch, {"name": name, "other_config": key}),
+            put(SWITCH, rows.switch, {"name": name, "other_config": key}),
             put(_DHCP, rows.unrouted, _dhcp_row(switch, is_routed=False)),
             put(_DHCP, rows.routed, _dhcp_row(switch, is_routed=True)),
         ]
@@ -112,13 +149,18 @@ class North:
             operations.append((ovsdb.insert if before is None else ovsdb.update)(_PORT, name, row))
             if port.switch != before:
                 moves[port.switch, "insert"].append(("uuid", name))
-        for (switch, how), ports in moves.items():
-            where = ovsdb.with_uuid(self._rows_of(switch).switch)
-            mutations = (("ports", how, ("set", ports)),)
-            operations.append(
-                {"op": "mutate", "table": _SWITCH, "where": where, "mutations": mutations}
-            )
-        return operations
+        return operations + [
+            ovsdb.mutate(SWITCH, self._rows_of(switch).switch, "ports", how, ports)
+            for (switch, how), ports in moves.items()
+        ]
+
+    def _change_policy(self, change: Rewiring) -> list[Operation]:
+        present = RowSet(self._policy.pop(key)[1] for key in change.policy if key in self._policy)
+        for key, item in change.policy.items():
+            if item is not None:
+                self._policy[key] = item, _rows_for(key, item)
+        wanted = RowSet(self._policy[key][1] for key in change.policy if key in self._policy)
+        return present.operations_for(wanted)
 
     def _rows_of(self, switch: str) -> _Uuids:
         if (rows := self._switches.get(switch)) is None:
@@ -126,8 +168,22 @@ class North:
         return rows
 
 
+def _rows_for(key: str, item: PolicyItem) -> RowSet:
+    rows = RowSet()
+    match item:
+        case Filter():
+            add_filter(rows, key, item)
+        case LogicalRouter():
+            add_router(rows, key, item)
+        case OutsideSwitch():
+            add_outside_switch(rows, key, item)
+        case Machines():
+            add_machines(rows, item)
+    return rows
+
+
 def _uuids_of(switch: str) -> _Uuids:
-    return _Uuids(*(str(uuid.uuid5(_NAMESPACE, f"{switch}/{row}")) for row in _Uuids._fields))
+    return _Uuids(*(row_uuid(f"{switch}/{row}") for row in _Uuids._fields))
 
 
 def _dhcp_row(switch: Switch, *, is_routed: bool) -> Row:
@@ -162,14 +218,17 @@ def _port_row(name: str, port: SwitchPort, switch: _Uuids) -> Row:
     }
 
 
-def _wiring_of(switches: dict[str, Row], dhcp: dict[str, Row], ports: dict[str, Row]) -> Wiring:
+def _wiring_of(
+    switches: dict[str, Row], dhcp: dict[str, Row], ports: dict[str, Row], of_policy: Container[str]
+) -> Wiring:
     """Return the wiring in rows. Raises LookupError or ValueError for rows of another program."""
     wiring = Wiring({}, {})
-    for name in (row["name"] for row in switches.values()):
+    for name in (row["name"] for uuid, row in switches.items() if uuid not in of_policy):
         rows = _uuids_of(name)
         wiring.switches[name] = _switch_of(switches[rows.switch], dhcp[rows.routed])
         for port in ovsdb.uuids(switches[rows.switch]["ports"]):
-            wiring.ports[port] = _port_of(ports[ports[port]["name"]], name, rows)
+            if port not in of_policy:
+                wiring.ports[port] = _port_of(ports[ports[port]["name"]], name, rows)
     return wiring
 
 

@@ -167,12 +167,19 @@ def update(table: str, uuid: str, row: Row) -> Operation:
     return {"op": "update", "table": table, "where": with_uuid(uuid), "row": row}
 
 
+def mutate(table: str, uuid: str, column: str, how: str, members: Sequence[object]) -> Operation:
+    """Return the operation that does an ``insert`` into a set, or a ``delete`` from it."""
+    mutations = ((column, how, ("set", members)),)
+    return {"op": "mutate", "table": table, "where": with_uuid(uuid), "mutations": mutations}
+
+
 def delete(table: str, where: Sequence[object]) -> Operation:
     return {"op": "delete", "table": table, "where": where}
 
 
 def select(table: str, *columns: str) -> Operation:
-    return {"op": "select", "table": table, "where": (), "columns": columns}
+    """Return the operation that reads some columns of all rows; without any, all columns."""
+    return {"op": "select", "table": table, "where": ()} | ({"columns": columns} if columns else {})
 
 
 def with_uuid(uuid: str) -> Sequence[object]:

@@ -18,6 +18,9 @@ from shared.errors import Unavailable
 
 NOT_INSTALLED = "OVN is not installed on this replica"
 
+# The UUID of a backend's port, the protocol, and the port number that a health check tries.
+CheckedPort = tuple[str, str, int]
+
 
 class Binding(Struct, frozen=True, kw_only=True, gc=False):
     """Where OVN has a port. Nodes are names, and empty for none.
@@ -45,7 +48,12 @@ class Central(Protocol):
 
     @property
     def bindings(self) -> Mapping[str, Binding]:
-        """Where the ports are, by their UUIDs."""
+        """Where the ports are, by their UUIDs, and the active gateways, by ``gateway_port``."""
+        ...
+
+    @property
+    def health(self) -> Mapping[CheckedPort, bool]:
+        """The results of the load balancers' health checks, for backends that have one."""
         ...
 
     def check(self) -> None:
@@ -93,8 +101,8 @@ class Databases(Protocol):
 
         No node can connect before the south database agrees with ``wiring``, has the nodes of
         ``tunnels`` (names with their addresses), and each port on the first of its nodes. A copy
-        that is missing, old or damaged is no error. ``changed`` is called whenever ``nodes`` or
-        ``bindings`` change, and when the service breaks. Raises Unavailable.
+        that is missing, old or damaged is no error. ``changed`` is called whenever ``nodes``,
+        ``bindings`` or ``health`` change, and when the service breaks. Raises Unavailable.
         """
         ...
 

@@ -12,10 +12,11 @@ The record alone says where a NIC may be, so that is right again after any crash
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 from controlplane.commands.resources.ovn_networks import ovn_vm_count
-from controlplane.features.ovn.wiring import Switch, SwitchPort, Wiring
+from controlplane.features.ovn.policy import policy_of
+from controlplane.features.ovn.wiring import PolicyItem, Switch, SwitchPort, Wiring
 from controlplane.state import ClusterState
 from shared.journals.migration import MigrationStage
 from shared.model import Node, Vm
@@ -28,11 +29,18 @@ _ON_BOTH_NODES = frozenset(
 
 
 def wiring_of(state: ClusterState) -> Wiring:
-    """Return the switches and ports of all overlay networks."""
+    """Return the switches, ports and policy of all overlay networks."""
     ports: dict[str, SwitchPort] = {}
     for vm_id in ovn_vm_ids(state):
         ports |= switch_ports_of(state, state.vms[vm_id].record)
-    return Wiring({network.id: switch_of(network) for network in ovn_networks(state)}, ports)
+    switches = {network.id: switch_of(network) for network in ovn_networks(state)}
+    return Wiring(switches, ports, policy_for(state, ports))
+
+
+def policy_for(state: ClusterState, ports: Container[str]) -> dict[str, PolicyItem]:
+    """Return the filters and routers for the ports with some UUIDs."""
+    vms = (state.vms[vm_id].record for vm_id in ovn_vm_ids(state))
+    return policy_of(state, vms, ports, lambda node: is_admitted(state, node))
 
 
 def ovn_networks(state: ClusterState) -> Iterator[Network]:

@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 
 from msgspec import Struct
 
-from controlplane.features.ovn.port import NOT_INSTALLED, Binding, Central
+from controlplane.features.ovn.port import NOT_INSTALLED, Binding, Central, CheckedPort
 from controlplane.features.ovn.simulated_nodes import Chassis, Linked, South, Taps
 from controlplane.features.ovn.wiring import Rewiring, Wiring, difference
 from shared.errors import Unavailable
@@ -84,6 +84,7 @@ class SimulatedOvn:
         self._timer = None
         for replica in self.serving():
             replica.check_beat()
+            replica.south.note_dead(frozenset(n for n, at in self.nodes.items() if not at.forwards))
         serving = self.serving()
         for node in self.nodes.values():
             followed = self._connect(node, serving)
@@ -247,6 +248,10 @@ class _Central:
     def bindings(self) -> Mapping[str, Binding]:
         return self._south.bindings()
 
+    @property
+    def health(self) -> Mapping[CheckedPort, bool]:
+        return self._south.health()
+
     def check(self) -> None:
         if self._ended.is_set():
             raise Unavailable("ovsdb-server has ended")
@@ -259,7 +264,7 @@ class _Central:
 
     async def read(self) -> Wiring:
         await self._call()
-        return Wiring(dict(self._south.wiring.switches), dict(self._south.wiring.ports))
+        return self._south.wiring.copy()
 
     async def forget(self, node: str) -> None:
         await self._call()

@@ -11,8 +11,17 @@ from collections.abc import Callable, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.features.ovn.port import Binding
-from controlplane.features.ovn.wiring import Rewiring, Switch, SwitchPort, Wiring, rewire
+from controlplane.features.ovn.port import Binding, CheckedPort
+from controlplane.features.ovn.wiring import (
+    LogicalRouter,
+    OuterPort,
+    Rewiring,
+    Switch,
+    SwitchPort,
+    Wiring,
+    gateway_port,
+    rewire,
+)
 from shared.parts.ovn import is_older
 
 BROADCAST = "ff:ff:ff:ff:ff:ff"
@@ -73,6 +82,7 @@ class South:
         self.acked: dict[str, int] = {}
         self._claims: dict[str, Claim] = {}
         self._tunnels: dict[str, str] = {}
+        self._dead: frozenset[str] = frozenset()
         self._release = ""
         self._number = 0
         self._flows: Flows | None = None
@@ -81,18 +91,45 @@ class South:
     def flows(self) -> Flows:
         """Return the content: the same object until it changes."""
         if self._flows is None:
-            wiring = Wiring(dict(self.wiring.switches), dict(self.wiring.ports))
+            wiring = self.wiring.copy()
             self._flows = Flows(wiring, dict(self._claims), dict(self._tunnels), self._release)
         return self._flows
 
     def bindings(self) -> Mapping[str, Binding]:
         if self._bindings is None:
             self._bindings = {uuid: self._binding(uuid) for uuid in self.wiring.ports}
+            for name, outer in self._outer_ports().items():
+                # Stands in for BFD: the first gateway that has tunnels and is not known to be dead.
+                alive = (n for n in outer.gateways if n in self._tunnels and n not in self._dead)
+                node = next(alive, "")
+                self._bindings[name] = Binding(node=node, up=bool(node))
         return self._bindings
+
+    def health(self) -> Mapping[CheckedPort, bool]:
+        """Return the results of health checks: a backend passes while a node has its port up."""
+        return {
+            (backend.port, balancer.protocol.value, balancer.target_port): claim.up
+            for outer in self._outer_ports().values()
+            for balancer in outer.balancers
+            for backend in balancer.backends
+            if balancer.check_s and (claim := self._claims.get(backend.port)) is not None
+        }
+
+    def note_dead(self, nodes: frozenset[str]) -> None:
+        """Note the nodes that forward no packets, whose routers then use their next gateways."""
+        if nodes != self._dead:
+            self._dead, self._bindings = nodes, None
+
+    def _outer_ports(self) -> dict[str, OuterPort]:
+        return {
+            gateway_port(key, item.outer.switch): item.outer
+            for key, item in self.wiring.policy.items()
+            if isinstance(item, LogicalRouter) and item.outer is not None
+        }
 
     def copy(self) -> South:
         other = South()
-        other.wiring = Wiring(dict(self.wiring.switches), dict(self.wiring.ports))
+        other.wiring = self.wiring.copy()
         other.acked, other._number = dict(self.acked), self._number
         other._claims, other._tunnels = dict(self._claims), dict(self._tunnels)
         other._release = self._release

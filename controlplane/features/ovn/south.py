@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping
 
 from controlplane.features.ovn import ovsdb
 from controlplane.features.ovn.ovsdb import NOTHING, Connection, Operation, Row, Updates
-from controlplane.features.ovn.port import Binding
+from controlplane.features.ovn.port import Binding, CheckedPort
 from controlplane.features.ovn.wiring import Wiring
 
 log = logging.getLogger("controlplane.ovn.south")
@@ -31,6 +31,7 @@ _FOLLOWED = {
     "Chassis": ("name", "hostname"),
     "Chassis_Private": ("name", "nb_cfg"),
     "Port_Binding": ("logical_port", "chassis", "up", "requested_additional_chassis"),
+    "Service_Monitor": ("logical_port", "protocol", "port", "status"),
 }
 
 
@@ -38,13 +39,15 @@ class South:
     """The south database of the leader. Calls raise Unavailable.
 
     ``number`` is that of the last write that ovn-northd has worked in. ``changed`` is called when
-    it changes, or ``nodes`` or ``bindings``.
+    it changes, or ``nodes``, ``bindings`` or ``health``.
     """
 
     def __init__(self, connection: Connection, changed: Callable[[], None]) -> None:
         self.number = 0
         self.nodes: dict[str, int] = {}
         self.bindings: dict[str, Binding] = {}
+        self.health: dict[CheckedPort, bool] = {}
+        self._monitors: dict[str, Row] = {}  # by UUID
         self._connection = connection
         self._changed = changed
         self._names: dict[str, str] = {}  # of chassis, by UUID
@@ -177,7 +180,20 @@ class South:
                 up=bool(node) and row["up"] is True,
                 awaited=self._name_in(row["requested_additional_chassis"]),
             )
+        if "Service_Monitor" in updates:
+            self._take_in_health(updates["Service_Monitor"])
         self._changed()
+
+    def _take_in_health(self, changes: Mapping[str, Mapping[str, Row]]) -> None:
+        for uuid, change in changes.items():
+            self._monitors.pop(uuid, None)
+            if "new" in change and ovsdb.members(change["new"]["status"]):
+                self._monitors[uuid] = change["new"]
+        self.health = {
+            (row["logical_port"], protocol, row["port"]): row["status"] == "online"
+            for row in self._monitors.values()
+            for protocol in ovsdb.members(row["protocol"])
+        }
 
     def _name_in(self, references: object) -> str:
         return next((self._names[uuid] for uuid in ovsdb.uuids(references)), "")

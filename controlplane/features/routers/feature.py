@@ -2,14 +2,63 @@
 
 from __future__ import annotations
 
-from controlplane.feature import Feature
+import contextlib
+
+from msgspec.structs import replace
+
+from controlplane.feature import Feature, ReplicaSetup, TermSetup
+from controlplane.features.ovn.reconcilers.service import ServeOvn
+from controlplane.features.routers.checks import check_balancers, check_routers
+from controlplane.features.routers.host_lookup import HostLookup, NoHostLookup
+from controlplane.features.routers.reconcilers.gateways import MaintainGateways
+from controlplane.features.routers.reconcilers.health import RecordBackendHealth
+from controlplane.features.routers.reconcilers.protected_hosts import RecordProtectedHosts
 from controlplane.features.routers.routes import ROUTES
 from controlplane.features.routers.services.floating_ips import FLOATING_IP_KIND
 from controlplane.features.routers.services.load_balancers import LOAD_BALANCER_KIND
 from controlplane.features.routers.services.routers import ROUTER_KIND
+from controlplane.ports.registry import Ports
+from controlplane.reconcilers import loop
+from controlplane.services.extensions import Checks
+from shared.records.coordination import Replica
+
+
+def _defaults(ports: Ports) -> None:
+    ports[HostLookup] = NoHostLookup()
+
+
+def _on_replica(setup: ReplicaSetup) -> None:
+    addresses: tuple[str, ...] = ()
+
+    def with_addresses(replica: Replica) -> Replica:
+        nonlocal addresses
+        if setup.state.outside_networks():
+            with contextlib.suppress(OSError):
+                addresses = setup.ports[HostLookup].local()
+        return replace(replica, addresses=addresses)
+
+    setup.registration.append(with_addresses)
+
+
+def _on_term(setup: TermSetup) -> None:
+    term = setup.term
+    service = term.ports[ServeOvn]
+    reconcilers: tuple[loop.Reconciler, ...] = (
+        RecordProtectedHosts(term, term.ports[HostLookup], setup.replica.replicas),
+        MaintainGateways(term, service),
+        RecordBackendHealth(term, service),
+    )
+    for reconciler in reconcilers:
+        setup.tasks.create_task(loop.run(reconciler, service.changes))
+
 
 FEATURE = Feature(
     name="routers",
+    requires=("ovn", "alerts"),
     kinds=(ROUTER_KIND, FLOATING_IP_KIND, LOAD_BALANCER_KIND),
     routes=ROUTES,
+    checks=Checks(cluster=check_routers, caller=check_balancers),
+    defaults=_defaults,
+    on_replica=_on_replica,
+    on_term=_on_term,
 )

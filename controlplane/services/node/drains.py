@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.network.gateways import drain_notes
 from controlplane.commands.node.drains import DRAIN, RequestDrain
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.rules.masks import PlacementRules
@@ -97,7 +98,8 @@ async def plan_drain(
         for vm, decision in moves
     }
     noted = tuple(with_copy_note(context, vm, planned[vm.id], node) for vm in here)
-    return plan_view(DRAIN, (*noted, *await plan_copy_moves(context, node, request.skip)), revision)
+    plan = plan_view(DRAIN, (*noted, *await plan_copy_moves(context, node, request.skip)), revision)
+    return replace(plan, notes=drain_notes(state, node.id))
 
 
 def _skip() -> DrainAction:

@@ -129,7 +129,7 @@ class PlanView(Struct, frozen=True, kw_only=True):
     """The effects that a write would have (``dry_run=true``); ``kind`` is that of its operation.
 
     ``blocked`` counts the VMs for which the write is not possible. ``losses`` are the contents that
-    are lost with a node.
+    are lost with a node. ``notes`` say what else the write changes.
     """
 
     kind: str
@@ -137,3 +137,4 @@ class PlanView(Struct, frozen=True, kw_only=True):
     blocked: int
     revision: str
     losses: tuple[LossView, ...] = ()
+    notes: tuple[str, ...] = ()

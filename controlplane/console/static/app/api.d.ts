@@ -4044,7 +4044,7 @@ export interface PlacementView {
 /**
  * The effects that a write would have (`dry_run=true`); `kind` is that of its operation.
  * `blocked` counts the VMs for which the write is not possible. `losses` are the contents that
- * are lost with a node.
+ * are lost with a node. `notes` say what else the write changes.
  */
 export interface PlanView {
   kind: string;
@@ -4052,6 +4052,7 @@ export interface PlanView {
   blocked: number;
   revision: string;
   losses: LossView[];
+  notes: string[];
 }
 
 /**

@@ -16,7 +16,7 @@ from contextlib import AbstractAsyncContextManager
 from controlplane.commands.restored import is_recovering
 from controlplane.features.ovn.port import Central, Databases
 from controlplane.features.ovn.projection import nodes_cut_off_by, tunnels_of, wiring_of
-from controlplane.features.ovn.reconcilers.writer import WiringWriter, wired_part
+from controlplane.features.ovn.reconcilers.writer import POLICY_KINDS, WiringWriter, wired_part
 from controlplane.state import Changes, ClusterState
 from shared.errors import Unavailable
 from shared.model import Cluster, Node, Record, Vm
@@ -180,7 +180,7 @@ class ServeOvn:
         if isinstance(record, Vm):
             if wired_part(before) == wired_part(after):
                 return
-        elif not isinstance(record, Network | Node | Admission | Cluster):
+        elif not isinstance(record, (Network, Node, Admission, Cluster, *POLICY_KINDS)):
             return
         if self._next_writer is not None:
             self._next_writer.note(before, after)

@@ -10,21 +10,27 @@ import logging
 import math
 from collections.abc import Mapping
 
-from controlplane.features.ovn.port import Binding, Central
+from controlplane.commands.network.machines import hosts_of_node
+from controlplane.commands.network.routing import is_serving
+from controlplane.features.ovn.port import Binding, Central, CheckedPort
 from controlplane.features.ovn.projection import (
     may_have_tunnels,
     ovn_networks,
     places_of,
+    policy_for,
     switch_of,
     switch_ports_of,
     wiring_of,
 )
 from controlplane.features.ovn.wiring import Rewiring, Wiring, difference, rewire
 from controlplane.state import ClusterState
-from shared.derived.vm_properties import ovn_nics
+from shared.derived.vm_properties import has_moved, ovn_nics
 from shared.model import AttemptState, Node, Record, Vm
 from shared.records.admission import Admission
+from shared.records.backups import Vault
 from shared.records.networks import Network
+from shared.records.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
+from shared.records.security_groups import SecurityGroup
 
 log = logging.getLogger("controlplane.reconcilers.ovn.writer")
 
@@ -35,6 +41,8 @@ COMPARE_S = 300.0
 FRESH_S = 3.0
 # A revoked node returns at once, and each return makes all others change their tunnels.
 FORGET_S = 1.0
+# The records that concern only the policy.
+POLICY_KINDS = (SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Vault)
 
 
 class WiringWriter:
@@ -43,11 +51,11 @@ class WiringWriter:
     def __init__(self, state: ClusterState, written: Wiring) -> None:
         """``written`` is what the databases begin with: that of the present records."""
         self._state = state
-        self._written = Wiring(dict(written.switches), dict(written.ports))
+        self._written = written.copy()
         # The VMs that have changed since the last write began, each with the ports that it had.
         self._changed: dict[str, set[str]] = {}
         self._being_written: Mapping[str, set[str]] = {}
-        self._has_new_networks = False
+        self._has_new_networks = self._has_new_policy = False
         # The first write, and the last one for each VM that has changed since.
         self._first = 0
         self._numbers: dict[str, int] = {}
@@ -66,9 +74,17 @@ class WiringWriter:
     def bindings(self) -> Mapping[str, Binding]:
         return {} if self._central is None else self._central.bindings
 
+    @property
+    def health(self) -> Mapping[CheckedPort, bool]:
+        return {} if self._central is None else self._central.health
+
     def note(self, before: Record | None, after: Record | None) -> None:
         """Note a change of a record for the next write."""
         record = after or before
+        if isinstance(record, (*POLICY_KINDS, Admission)):
+            self._has_new_policy = True
+        elif isinstance(record, Node) and self._state.count(Router):
+            self._has_new_policy |= _routed_part(before) != _routed_part(after)
         if isinstance(record, Network):
             self._has_new_networks |= record.ovn is not None
         elif isinstance(record, Vm):
@@ -104,9 +120,9 @@ class WiringWriter:
         if now_s - self._compared_s >= COMPARE_S:
             self._compared_s = now_s
             self._written = await central.read()
-            await self._write(central, is_whole=True)
-        elif self._changed or self._has_new_networks or now_s - self._written_s >= PROBE_S:
-            await self._write(central, is_whole=False)
+            await self._write(central, difference(self._written, wiring_of(self._state)))
+        elif (change := self._change()) or self._changed or now_s - self._written_s >= PROBE_S:
+            await self._write(central, change)
         if now_s - self._forgotten_s >= FORGET_S:
             for name in [node for node in self.nodes if not may_have_tunnels(self._state, node)]:
                 self._forgotten_s = now_s
@@ -124,9 +140,8 @@ class WiringWriter:
             known = earlier.get(name)
             self._acknowledged[name] = known if known and known[0] == number else (number, now_s)
 
-    async def _write(self, central: Central, *, is_whole: bool) -> None:
-        change = difference(self._written, wiring_of(self._state)) if is_whole else self._change()
-        self._being_written, self._changed, self._has_new_networks = self._changed, {}, False
+    async def _write(self, central: Central, change: Rewiring) -> None:
+        self._being_written, self._changed = self._changed, {}
         self.number = await central.write(change)
         rewire(self._written, change)
         self._first = self._first or self.number
@@ -139,7 +154,7 @@ class WiringWriter:
         self._being_written = {}
 
     def _change(self) -> Rewiring:
-        """Return the difference for the networks and VMs that have changed."""
+        """Return the difference for the records that have changed since the last call."""
         present, wanted = Wiring(), Wiring()
         if self._has_new_networks:
             present.switches.update(self._written.switches)
@@ -154,6 +169,11 @@ class WiringWriter:
             present.ports.update(
                 {key: written[key] for key in (*earlier, *ports) if key in written}
             )
+        if self._changed or self._has_new_networks or self._has_new_policy:
+            present.policy.update(self._written.policy)
+            uuids = (written.keys() - present.ports.keys()) | wanted.ports.keys()
+            wanted.policy.update(policy_for(self._state, uuids))
+        self._has_new_networks = self._has_new_policy = False
         return difference(present, wanted)
 
     def _note_vm(self, vm: Vm) -> None:
@@ -171,7 +191,16 @@ def wired_part(vm: Record | None) -> object:
         return None
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING and attempt.generation
-    return vm.ports, places_of(vm), vm.status.unproven is None, runs
+    for_policy = vm.spec.nics, vm.labels, vm.deleting, has_moved(vm), is_serving(vm)
+    return vm.ports, places_of(vm), vm.status.unproven is None, runs, for_policy
+
+
+def _routed_part(node: Record | None) -> object:
+    """Return the part of a node's record that routers and load balancers depend on."""
+    if not isinstance(node, Node):
+        return None
+    facts = node.inventory and node.inventory.ovn
+    return node.name, node.lost, node.state, tuple(hosts_of_node(node)), facts and facts.uplinks
 
 
 def _port_eligibility(record: Record | None) -> object:

@@ -22,7 +22,7 @@ from shared.errors import FieldError, InUse, ValidationFailed
 from shared.model import DEFAULT_TENANT, Node
 from shared.records.identity import Tenant
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
+from shared.records.routers import PROTECTED_HOSTS, FloatingIp, LoadBalancer, ProtectedHosts, Router
 
 # Open vSwitch drops a broadcast that takes more than 4,096 steps, and each router adds some.
 ROUTERS_PER_OUTSIDE_MAX = 200
@@ -114,10 +114,15 @@ class MoveGateways(Struct, frozen=True, kw_only=True):
 
 
 class NoteProtectedHosts(Struct, frozen=True, kw_only=True):
-    hosts: ProtectedHosts
+    """Records the addresses that routers close; None removes the record."""
+
+    hosts: ProtectedHosts | None
 
     def decide(self, transaction: Transaction) -> None:
-        transaction.put(self.hosts)
+        if self.hosts is None:
+            transaction.delete(ProtectedHosts, PROTECTED_HOSTS)
+        else:
+            transaction.put(self.hosts)
 
 
 def _with_outside(

@@ -1,0 +1,108 @@
+"""Keeps each router on nodes that work.
+
+OVN itself fails over when a gateway stops answering BFD, but it would also fail back, and it never
+notices a dead uplink. So the leader moves a failed gateway off the list, and records a takeover.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+from controlplane.commands.network.gateways import (
+    choose_gateways,
+    gateway_fault,
+    gateway_loads,
+    is_doubtful,
+)
+from controlplane.commands.node.drains import DRAIN
+from controlplane.features.ovn.projection import is_admitted
+from controlplane.features.ovn.reconcilers.service import ServeOvn
+from controlplane.features.ovn.wiring import gateway_port
+from controlplane.features.routers.commands.routers import MoveGateways
+from controlplane.reconcilers.batching import submit_together
+from controlplane.reconcilers.term_parts import TermParts
+from shared.model import Node
+from shared.records.networks import Network
+from shared.records.routers import Router
+
+# A node whose agent or ovn-controller is away keeps its routers for so long without applying a
+# write. That covers a restart of either, and the search for a new leader.
+DOUBT_LIMIT_S = 10.0
+# A gateway that was put first has this long to take its port from the one before.
+TAKEOVER_LIMIT_S = 5.0
+PAUSE_S = 0.1
+
+
+class MaintainGateways:
+    name = "gateways"
+    period_s = 30.0
+
+    def __init__(self, term: TermParts, service: ServeOvn) -> None:
+        self._term = term
+        self._service = service
+        # By node id: since when a doubtful gateway has not applied a write.
+        self._behind_s: dict[str, float] = {}
+        # By router id: its first gateway, and until when another one may still have its port.
+        self._handover: dict[str, tuple[str, float]] = {}
+
+    async def reconcile(self) -> None:
+        routers = [stored.record for stored in self._term.state.all_of(Router)]
+        if routers := [router for router in routers if router.outside]:
+            await submit_together(self._term.applier, list(self._moves(routers)))
+            await asyncio.sleep(PAUSE_S)
+
+    def _moves(self, routers: list[Router]) -> Iterator[MoveGateways]:
+        state, now_s = self._term.state, asyncio.get_running_loop().time()
+        loads = gateway_loads(routers)
+        nodes = [
+            stored.record for stored in state.nodes.values() if is_admitted(state, stored.record)
+        ]
+        admitted = {node.id for node in nodes}
+        dead = self._dead([node for node in nodes if node.id in loads], now_s)
+        sagas = (state.operations[saga_id].record for saga_id in state.saga_ids())
+        draining = {saga.target for saga in sagas if saga.kind == DRAIN and not saga.undoing}
+        working: dict[str, list[Node]] = {}
+        earlier, self._handover = self._handover, {}
+        for router in sorted(routers, key=lambda router: router.id):
+            network = state.find(Network, router.outside)
+            uplink = network.outside.uplink if network and network.outside else ""
+            if uplink not in working:
+                working[uplink] = [
+                    n for n in nodes if n.id not in dead and not gateway_fault(n, uplink)
+                ]
+            present = self._as_seen(router, earlier.get(router.id), now_s)
+            chosen = choose_gateways(present, working[uplink], draining, loads)
+            # While no node works, those that may recover stay.
+            gateways = chosen or tuple(node_id for node_id in present if node_id in admitted)
+            if gateways != router.gateways:
+                loads.update(gateways)
+                yield MoveGateways(router_id=router.id, before=router.gateways, gateways=gateways)
+
+    def _dead(self, gateways: list[Node], now_s: float) -> set[str]:
+        """Return the doubtful gateways that do not follow OVN's database, if that can be seen."""
+        writer, earlier = self._service.writer, self._behind_s
+        self._behind_s = {
+            node.id: earlier.get(node.id, now_s)
+            for node in gateways
+            if writer is not None and is_doubtful(node) and not writer.probe(node.name)
+        }
+        return {
+            node for node, since_s in self._behind_s.items() if now_s - since_s >= DOUBT_LIMIT_S
+        }
+
+    def _as_seen(
+        self, router: Router, handover: tuple[str, float] | None, now_s: float
+    ) -> tuple[str, ...]:
+        """Return a router's gateways, with one that has taken over in the first place."""
+        writer = self._service.writer
+        if writer is None or not router.gateways:
+            return router.gateways
+        first, *others = router.gateways
+        binding = writer.bindings.get(gateway_port(router.id, router.outside))
+        active = None if binding is None else self._term.state.node_id_by_name(binding.node)
+        until_s = handover[1] if handover and handover[0] == first else now_s + TAKEOVER_LIMIT_S
+        self._handover[router.id] = first, now_s if active == first else until_s
+        if active is None or active not in others or now_s < until_s:
+            return router.gateways
+        return active, *(node for node in others if node != active), first
