@@ -34,6 +34,7 @@ class FloatingIpView(Struct, frozen=True):
     vm: str | None = None
     vm_name: str | None = None
     vm_address: str | None = None
+    groups: tuple[str, ...] = ()
     allowed: tuple[str, ...] | None = None
     load_balancers: tuple[str, ...] = ()
 

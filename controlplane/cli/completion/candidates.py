@@ -42,6 +42,7 @@ EXCEPTIONS = {
     "vm snapshot revert": {"name": "snapshot"},
     "vm snapshot rm": {"name": "snapshot"},
     "node approve": {"node": "admission"},
+    "floating-ip create": {"network": "network"},
     "import copy": {"vm": "", "network": ""},
     "import source create": {"network": ""},
     "import source rm": {"name": "import-source"},
@@ -97,10 +98,9 @@ def kind_of(context: click.Context, parameter: click.Parameter) -> str:
     """Return the kind of existing object that a parameter names; empty if it names none."""
     path = context.command_path.partition(" ")[2]
     arguments = [p for p in context.command.params if isinstance(p, click.Argument)]
-    if parameter in arguments[:1] and not _CREATING.isdisjoint((path, context.info_name)):
-        return ""
+    is_new = parameter in arguments[:1] and not _CREATING.isdisjoint((path, context.info_name))
     label = _label(parameter)
-    kind = EXCEPTIONS.get(path, {}).get(label, _SYNONYMS.get(label, label))
+    kind = EXCEPTIONS.get(path, {}).get(label, "" if is_new else _SYNONYMS.get(label, label))
     return kind if kind in KINDS else ""
 
 

@@ -124,6 +124,8 @@ class ProblemError(CliError):
         self.problem = problem
         self.about = about
         self.trace = trace
+        # By JSON pointer: the option that the user typed for that field.
+        self.places: dict[str, str] = {}
 
     def exit_with(self) -> Exit:
         return exit_for(self.problem)
@@ -134,7 +136,9 @@ class ProblemError(CliError):
         title = "" if problem.code and problem.detail else problem.title
         reason = ": ".join(dict.fromkeys(filter(None, (title, problem.detail))))
         lines = [f"error: {reason or 'the request failed'}"]
-        lines += [f"  {place_of(e.pointer)}: {e.message} ({e.code})" for e in problem.errors]
+        for error in problem.errors:
+            place = self.places.get(error.pointer) or place_of(error.pointer)
+            lines.append(f"  {place}: {error.message} ({error.code})")
         if reason == _INVALID and len(problem.errors) == 1:
             lines = [f"error: {lines[1].lstrip()}"]
         facts = {"operation": self.about, "code": problem.code}

@@ -40,6 +40,10 @@ EXAMPLES = {
     "vm snapshot take": {"Take a snapshot before an upgrade": "web-1 before-upgrade"},
     "vm snapshot revert": {"Roll a stopped VM back": "web-1 before-upgrade"},
     "vm nic add": {"Add a NIC with a static address": "web-1 prod=10.0.4.17"},
+    "vm nic set": {
+        "Filter a NIC with two security groups": "web-1 prod --group web --group ssh",
+        "Show what other groups would cut off": "web-1 prod --group web --dry-run",
+    },
     "node drain": {"Empty a node for maintenance": "n1 --reason 'new memory'"},
     "node uncordon": {"End the maintenance": "n1"},
     "node join-token": {"Create the token for a new node": "--node n4"},
@@ -72,7 +76,36 @@ EXAMPLES = {
     },
     "volume create": {"Create a volume in the pool fast": "orders --size 100GiB --pool fast"},
     "volume attach": {"Attach a volume to a VM": "orders db-1"},
-    "network create": {"Use VLAN 20 on the nodes' bridge br0": "prod --bridge br0 --vlan 20"},
+    "network create": {
+        "Use VLAN 20 on the nodes' bridge br0": "prod --bridge br0 --vlan 20",
+        "Create an overlay network behind a router": "app --router edge",
+        "Offer outside addresses to routers": (
+            "public --uplink wan --subnet 192.0.2.0/24 --first 192.0.2.100 --last 192.0.2.199"
+        ),
+    },
+    "network set": {"Attach an overlay network to a router": "app --router edge"},
+    "security-group create": {
+        "Allow HTTP(S), and SSH from a subnet": "web --allow tcp:80,443 --allow tcp:22@10.0.0.0/8",
+        "Allow only the VMs of another group": "db --allow tcp:5432@web --allow-out none",
+    },
+    "security-group set": {
+        "Open a port": "web --allow tcp:8080",
+        "Show what closing a port would cut off": "web --revoke tcp:80 --dry-run",
+        "Allow only DNS and HTTPS out": "web --replace --allow-out udp:53 --allow-out tcp:443",
+    },
+    "router create": {"Let VMs out through the network public": "edge --outside public"},
+    "router set": {"Move the outside traffic to node n2": "edge --gateway n2"},
+    "floating-ip create": {"Make a VM reachable from outside": "public --vm web-1"},
+    "floating-ip set": {"Move an address to another VM": "192.0.2.101 --vm web-2"},
+    "load-balancer create": {
+        "Spread HTTPS over the VMs that have a label": (
+            "web --on 192.0.2.102 --port 443 --to app=web --check 5s"
+        ),
+        "Forward port 2222 to one VM": (
+            "ssh --on 192.0.2.102 --port 2222 --to role=bastion --target-port 22"
+        ),
+    },
+    "load-balancer set": {"Switch to the VMs of a new release": "web --to app=web --to release=2"},
     "ssh-key add": {"Add your own public key from ~/.ssh": "ops"},
     "flavor create": {"Define a VM size": "m.large --vcpus 2 --memory 4GiB --root 20GiB"},
     "template create": {

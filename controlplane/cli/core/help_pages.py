@@ -16,7 +16,7 @@ _VM_OPTIONS = {
     "CPU and memory": "--flavor --vcpus --sockets --memory --cpu --hugepages",
     "Disks and boot": "--image --disk --cdrom --boot --firmware --secure-boot --kernel --initrd "
     "--cmdline",
-    "Network and devices": "--nic --device --tpm --hardware --hot-plug-ports --no-display",
+    "Network and devices": "--nic --group --device --tpm --hardware --hot-plug-ports --no-display",
     "Guest setup (cloud-init)": "--ssh-key --hostname --user-data --vendor-data --network-config",
     "Placement": f"{_PLACEMENT} --rebalance",
     "High availability (HA)": "--on-node-loss --watchdog",
@@ -25,7 +25,8 @@ _VM_OPTIONS = {
 SECTIONS = {
     "novacron": {
         "VMs": "vm migration explain",
-        "Nodes, storage and networks": "node volume network",
+        "Nodes and storage": "node volume",
+        "Networks": "network security-group router floating-ip load-balancer",
         "Images and templates": "image template flavor ssh-key",
         "Protect": "backup standby",
         "Monitor": "status top doctor alert events op",

@@ -16,7 +16,10 @@ from controlplane.cli.vm.options import Size
 NO_LIMIT = "none"
 # The measures with a unit, by the names that users give; others have the API's name.
 _SIZES = {"memory": ("memory_mib", "MiB"), "disk": ("disk_gib", "GiB")}
-_PLAIN = ("vms", "vcpus", "volumes", "snapshots", "addresses", "api_keys", "networks")
+_PLAIN = (
+    *("vms", "vcpus", "volumes", "snapshots", "addresses", "api_keys", "networks"),
+    *("security_groups", "routers", "floating_ips", "load_balancers"),
+)
 _NAMES = {field: name for name, (field, _) in _SIZES.items()}
 
 

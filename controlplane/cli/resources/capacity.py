@@ -93,7 +93,7 @@ def fit(
     for the VMs that would restart from failed nodes.
     """
     output = invocation.output(form)
-    body = body_of(file, {"name": None, **options})
+    body = body_of(file, {"name": None, **options}, invocation)
     losses = {"lose": lose, "lose_label": lose_label}
     body |= {name: value for name, value in losses.items() if value is not None}
     try:

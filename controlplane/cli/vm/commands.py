@@ -37,7 +37,7 @@ from controlplane.cli.vm.file_merges import merge_files
 from controlplane.cli.vm.guest import guest
 from controlplane.cli.vm.label import label
 from controlplane.cli.vm.locate import locate
-from controlplane.cli.vm.nics import nic
+from controlplane.cli.vm.nics import firewall_fields, nic
 from controlplane.cli.vm.standby_copies import after_node_loss, copies_of, standby_fields
 from controlplane.cli.vm.state import describe_failed, node_of, state_of, vm_of_row
 from controlplane.cli.vm.tpm import reset_tpm, tpm_fields
@@ -156,6 +156,7 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         ("Domain", seen.domain_name),
         ("Adopted", _adoption(seen)),
         ("Addresses", "\n".join(status.addresses) or out.NOTHING),
+        *firewall_fields(invocation, seen),
         ("Migration", status.migration or out.NOTHING),
         ("Leftovers on", ", ".join(status.left_on) or out.NOTHING),
         *([("Failed starts", "\n".join(failed))] if failed else []),

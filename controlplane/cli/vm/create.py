@@ -58,7 +58,8 @@ def create(
     --ssh-key also accepts a public key file, such as ~/.ssh/id_ed25519.pub, and adds that key.
     """
     keys = [key_name(invocation, given, may_add=False) for given in options["ssh_keys"]]
-    body = body_of(file, options | {"ssh_keys": [key for key in keys if key is not None]})
+    known = [key for key in keys if key is not None]
+    body = body_of(file, options | {"ssh_keys": known}, invocation)
     name = body.get("name")
     if not isinstance(name, str) or not name:
         raise click.UsageError("the VM needs a name: add NAME, or set name in the file")

@@ -103,7 +103,9 @@ def _disk(disk: DiskSpec) -> str:
 
 def _nic(nic: NicSpec | NicStatusView, wanted: NicSpec) -> str:
     name = f"ens{wanted.slot}" if wanted.slot else ""
-    known = ", ".join(filter(None, (name, nic.address, nic.mac)))
+    # `vm show` has a field of its own for the groups.
+    groups = (f"group {group}" for group in wanted.groups if nic is wanted)
+    known = ", ".join(filter(None, (name, nic.address, nic.mac, *groups)))
     return f"{nic.network} ({known})" if known else nic.network
 
 

@@ -1,4 +1,4 @@
-"""Implements `novacron vm nic`: lists a VM's NICs, and adds and removes them."""
+"""Implements `novacron vm nic`: lists, adds and removes a VM's NICs, and sets their groups."""
 
 from __future__ import annotations
 
@@ -9,14 +9,23 @@ import click
 from controlplane.cli.answers.vm import NicList, NicView, VmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
+from controlplane.cli.core.dry_run import dry_run_option
+from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format, Output, Table
+from controlplane.cli.network import firewall
+from controlplane.cli.network.changes import given, naming_fields, warn
 from controlplane.cli.vm.options import Document, NicOption
+from shared.errors import NotFound
+
+_unfiltered_option = click.option(
+    "--unfiltered", is_flag=True, help="Allow all traffic, also in an overlay network."
+)
 
 
 @click.group()
 def nic() -> None:
-    """List a VM's NICs; add and remove them while it is stopped."""
+    """List, add and remove a VM's NICs, and set their security groups."""
 
 
 @nic.command("ls")
@@ -34,16 +43,25 @@ def list_nics(invocation: Invocation, vm: str, form: str | None) -> None:
         output.names([each.mac for each in found])
     else:
         output.table(_table(found))
+        warn(invocation, [_hint(seen) for seen in found])
 
 
 @nic.command("add")
 @click.argument("vm", metavar="VM")
 @click.argument("wanted", metavar="NETWORK", type=NicOption())
 @click.option("--mac", help="MAC address of the NIC.  [default: generated]")
+@firewall.group_option("Filter the NIC with this security group; repeatable.")
+@_unfiltered_option
 @output_option
 @pass_invocation
 def add_nic(
-    invocation: Invocation, vm: str, wanted: Document, mac: str | None, form: str | None
+    invocation: Invocation,
+    vm: str,
+    wanted: Document,
+    mac: str | None,
+    groups: tuple[str, ...],
+    unfiltered: bool,
+    form: str | None,
 ) -> None:
     """Add a NIC to a stopped VM. NETWORK=ADDRESS assigns a static address.
 
@@ -51,7 +69,11 @@ def add_nic(
     """
     output, path = invocation.output(form), path_of("vms", vm, "nics")
     before = invocation.client.get_as(NicList, path).items
-    answer = invocation.client.post(path, wanted if mac is None else {**wanted, "mac": mac})
+    body = wanted | given(mac=mac, groups=groups or None, unfiltered=unfiltered or None)
+    with naming_fields(
+        body, groups="--group", network="NETWORK", address="NETWORK", slot="NETWORK"
+    ):
+        answer = invocation.client.post(path, body)
     seen = answer.decode(VmView)
     new = seen.status.nics[-1]
     known = ", ".join(filter(None, (new.address, new.mac)))
@@ -59,6 +81,47 @@ def add_nic(
     after = invocation.client.get_as(NicList, path).items
     for note in _notes(before, [each for each in after if each.mac == new.mac]):
         invocation.terminal.tell(note)
+
+
+@nic.command("set")
+@click.argument("vm", metavar="VM")
+@click.argument("reference", metavar="NETWORK")
+@firewall.group_option("Filter the NIC with this security group; repeatable.")
+@click.option(
+    "--no-group",
+    is_flag=True,
+    help="Remove all groups. A NIC with anti-spoofing in an overlay network gets the group "
+    "default; any other NIC becomes unfiltered.",
+)
+@_unfiltered_option
+@dry_run_option
+@output_option
+@pass_invocation
+def set_nic(
+    invocation: Invocation,
+    vm: str,
+    reference: str,
+    groups: tuple[str, ...],
+    no_group: bool,
+    unfiltered: bool,
+    dry_run: bool,
+    form: str | None,
+) -> None:
+    """Replace the security groups of a NIC, also while the VM runs.
+
+    If the VM has several NICs on NETWORK, specify the MAC instead.
+    """
+    if bool(groups) + no_group + unfiltered != 1:
+        raise click.UsageError("specify exactly one of --group, --no-group and --unfiltered")
+    output, path = invocation.output(form), path_of("vms", vm, "nics", reference)
+    patch = {"groups": groups, "unfiltered": unfiltered}
+    with naming_fields(patch, groups="--group"):
+        plan, answer = firewall.change_firewall(invocation, output, path, patch, dry_run=dry_run)
+    if answer is not None:
+        inbound, outbound = map(firewall.rules_text, (plan.allow, plan.allow_out))
+        name = answer.decode(VmView).name
+        _show(output, answer, f"{name} on {reference}: inbound {inbound}; outbound {outbound}")
+        firewall.tell_cut_off(invocation, plan)
 
 
 @nic.command("rm")
@@ -75,6 +138,32 @@ def remove_nic(invocation: Invocation, vm: str, reference: str, form: str | None
     output = invocation.output(form)
     answer = invocation.client.delete(path_of("vms", vm, "nics", reference))
     _show(output, answer, f"{answer.decode(VmView).name} no longer has the NIC {reference}")
+
+
+def firewall_fields(invocation: Invocation, vm: VmView) -> list[tuple[str, str]]:
+    """Return the floating IP and the open ports of a VM, if it has a floating IP or a group."""
+    # Only a NIC with an assigned address can have a floating IP.
+    has_address = any(status.address for status in vm.status.nics)
+    if not has_address and not any(spec.groups for spec in vm.spec.nics):
+        return []
+    try:
+        nics = invocation.client.get_as(NicList, path_of("vms", vm.id, "nics")).items
+    except ApiProblem as error:
+        if error.problem.code != NotFound.code:
+            raise
+        return []  # a replica before 0.6
+    fields = [("Floating IP", seen.floating_ip) for seen in nics if seen.floating_ip]
+    if not fields and not any(seen.groups for seen in nics):
+        return []
+    groups = (f"{seen.network}: {', '.join(seen.groups) or 'none'}" for seen in nics)
+    inbound = [f"{seen.network}: {firewall.rules_text(seen.allowed)}" for seen in nics]
+    inbound += filter(None, map(_hint, nics))
+    return [*fields, ("Security groups", "\n".join(groups)), ("Inbound", "\n".join(inbound))]
+
+
+def _hint(seen: NicView) -> str:
+    hint = firewall.closed_hint(seen.allowed, seen.groups)
+    return hint and f"{seen.network}: {hint}"
 
 
 def _show(output: Output, answer: Response, line: str) -> None:
@@ -105,4 +194,16 @@ def _table(found: Sequence[NicView]) -> Table:
         (each.network, each.mac, each.address or "by DHCP", each.gateway or out.NOTHING)
         for each in found
     )
-    return Table(("NETWORK", "MAC", "ADDRESS", "GATEWAY"), rows)
+    columns = ("NETWORK", "MAC", "ADDRESS", "GATEWAY")
+    if not any(seen.groups or seen.floating_ip for seen in found):
+        return Table(columns, rows)
+    more = (
+        (
+            seen.floating_ip or out.NOTHING,
+            ",".join(seen.groups) or out.NOTHING,
+            firewall.rules_text(seen.allowed),
+        )
+        for seen in found
+    )
+    wide = tuple((*row, *cells) for row, cells in zip(rows, more, strict=True))
+    return Table((*columns, "FLOATING-IP", "GROUPS", "INBOUND"), wide)

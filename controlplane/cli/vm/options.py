@@ -14,8 +14,11 @@ from typing import Any
 
 import click
 
+from controlplane.cli.answers.resource import TemplateView
+from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
-from controlplane.cli.core.invocation import Function, KeyValue, once_each
+from controlplane.cli.core.invocation import Function, Invocation, KeyValue, once_each
+from controlplane.cli.network.firewall import group_option
 from controlplane.cli.vm.hardware import BootOrderOption, HardwareOption
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from shared.errors import TextUnreadable
@@ -36,6 +39,7 @@ HUGEPAGES_MIB = {"2M": 2, "1G": 1024}
 _MIB_OF = {"kib": Fraction(1, 1024), "mib": Fraction(1), "gib": Fraction(1024)}
 _MIB_OF |= {"tib": Fraction(1024**2)}
 _SIZE = re.compile(r"^([0-9]{1,12}(?:\.[0-9]{1,6})?)\s*([kmgt]ib)?\Z", re.IGNORECASE)
+_NIC_GROUPS = re.compile(r"^/spec/nics/[0-9]+/groups")
 _OPTION_OF_POINTER = {
     "/name": "NAME",
     "/description": "--description",
@@ -51,6 +55,7 @@ _OPTION_OF_POINTER = {
     "/spec/disks": "--image, --disk",
     "/spec/cdroms": "--cdrom",
     "/spec/nics": "--nic",
+    "/spec/nics/groups": "--group",
     "/spec/guest/hostname": "--hostname",
     "/spec/guest/ssh_keys": "--ssh-key",
     "/spec/guest/watchdog": "--watchdog",
@@ -240,6 +245,7 @@ _OPTIONS = (
         multiple=True,
         help="Add a NIC on this network; lan@ens192 also sets its interface name in Linux.",
     ),
+    group_option("Filter all NICs with this security group; repeatable."),
     click.option(
         "--ssh-key",
         "ssh_keys",
@@ -358,10 +364,22 @@ def vm_options(function: Function) -> Function:
     return function
 
 
-def body_of(file: Path | None, options: Document) -> Document:
-    """Return the body from a file, overridden by the options."""
+def body_of(file: Path | None, options: Document, invocation: Invocation | None = None) -> Document:
+    """Return the body from a file, overridden by the options. Raises UsageError.
+
+    With an ``invocation``, ``--group`` applies to the template's NICs if the body has none.
+    """
     body = read_body(file) if file is not None else {}
     merge(body, body_from_options(options))
+    if groups := list(options["groups"]):
+        spec, template = body["spec"], body.get("template")
+        nics = spec.get("nics")
+        if "nics" not in spec and invocation is not None and isinstance(template, str):
+            path = path_of("templates", template)
+            nics = invocation.client.get_as(TemplateView, path).spec.get("nics")
+        if not (isinstance(nics, list) and nics and all(isinstance(nic, dict) for nic in nics)):
+            raise click.UsageError("--group needs a NIC to filter: add --nic NETWORK")
+        spec["nics"] = [nic | {"groups": groups, "unfiltered": False} for nic in nics]
     return body
 
 
@@ -481,7 +499,8 @@ def option_hint(error: ApiProblem, options_of: Mapping[str, str] = _OPTION_OF_PO
     """Return a hint that names the options behind the problem's pointers."""
     options = []
     for fault in error.problem.errors:
-        matches = [p for p in options_of if (fault.pointer + "/").startswith(p + "/")]
+        pointer = _NIC_GROUPS.sub("/spec/nics/groups", fault.pointer)
+        matches = [p for p in options_of if (pointer + "/").startswith(p + "/")]
         options += [options_of[max(matches, key=len)]] if matches else []
     listed = ", ".join(dict.fromkeys(options))
     lacks_size = any(e.code == "missing" and e.pointer in _SIZES for e in error.problem.errors)

@@ -76,8 +76,8 @@ class FloatingIpPatch(Struct, frozen=True, kw_only=True):
 class FloatingIpView(Struct, frozen=True, kw_only=True):
     """``name`` is the address. ``vm``, ``vm_name`` and ``vm_address`` are null without a VM.
 
-    ``allowed`` are the inbound rules of the VM's security groups that apply to outside clients;
-    null without a VM, or if its NIC is unfiltered.
+    ``allowed`` are the inbound rules of the VM's security ``groups`` that apply to outside
+    clients; null without a VM, or if its NIC is unfiltered.
     """
 
     id: str
@@ -90,6 +90,7 @@ class FloatingIpView(Struct, frozen=True, kw_only=True):
     vm: str | None
     vm_name: str | None
     vm_address: str | None
+    groups: tuple[str, ...]
     allowed: tuple[str, ...] | None
     load_balancers: tuple[str, ...]
 

@@ -1834,7 +1834,7 @@ export interface FloatingIpPatchInput {
 
 /**
  * `name` is the address. `vm`, `vm_name` and `vm_address` are null without a VM. `allowed` are
- * the inbound rules of the VM's security groups that apply to outside clients; null without a
+ * the inbound rules of the VM's security `groups` that apply to outside clients; null without a
  * VM, or if its NIC is unfiltered.
  */
 export interface FloatingIpView {
@@ -1848,6 +1848,7 @@ export interface FloatingIpView {
   vm: string | null;
   vm_name: string | null;
   vm_address: string | null;
+  groups: string[];
   allowed: string[] | null;
   load_balancers: string[];
 }

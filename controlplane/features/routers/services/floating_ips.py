@@ -87,6 +87,7 @@ def _view(context: Context, stored: Versioned[FloatingIp]) -> FloatingIpView:
         vm=None if vm is None else vm.id,
         vm_name=None if vm is None else vm.name,
         vm_address=bare_address(port.address) if port and port.address else None,
+        groups=vm.spec.nics[vm.ports.index(port)].groups if vm and port else (),
         allowed=None if rules is None else tuple(map(str, rules)),
         load_balancers=tuple(sorted(b.name for b in balancers if b.floating_ip == floating_ip.id)),
     )

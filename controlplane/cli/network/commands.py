@@ -14,6 +14,10 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
+from controlplane.cli.network import changes
+
+_ONLY_FOR_GUESTS = ("Name servers", "Anti-spoofing", "VMs")
+_router_option = click.option("--router", help="Attach the overlay network to this router.")
 
 
 @click.group()
@@ -28,15 +32,21 @@ def network() -> None:
     is_flag=True,
     help="Create a private tenant network (SDN) across all nodes that have OVN.",
 )
+@_router_option
+@click.option(
+    "--uplink",
+    help="Create an outside network for routers and floating IPs, behind the nodes' uplink of this "
+    "name; needs --subnet, --first and --last.",
+)
 @click.option("--bridge", help="Use the bridge of this name on every node that has it.")
-@click.option("--vlan", type=int, help="VLAN ID on the bridge.")
+@click.option("--vlan", type=int, help="VLAN ID on the bridge or uplink.")
 @click.option(
     "--nat",
     is_flag=True,
     help="Create a private network on each node, with outgoing access by NAT.",
 )
 @click.option("--subnet", help="Assign guest addresses from this subnet, such as 10.0.4.0/24.")
-@click.option("--gateway", help="Default gateway for guests.")
+@click.option("--gateway", help="Default gateway for guests, or for routers.")
 @click.option("--dns", multiple=True, metavar="ADDRESS", help="DNS server for guests; repeatable.")
 @click.option("--first", help="First address to assign.")
 @click.option("--last", help="Last address to assign.")
@@ -65,15 +75,18 @@ def create_network(
 ) -> None:
     """Create a network.
 
-    Tenant operators can create overlay networks. All other networks are cluster-wide. Without
-    --bridge or --nat, each node uses the bridge from its agent's configuration.
+    Tenant operators can create overlay networks; --router implies --overlay. All other networks are
+    cluster-wide. Without --bridge, --nat or --uplink, each node uses the bridge from its agent's
+    configuration.
     """
-    body: dict[str, object] = {key: value for key, value in given.items() if value is not None}
+    overlay = overlay or given["router"] is not None
+    body = changes.given(**given)
     body |= {"name": name, "nat": nat, "dns": list(dns), "guarded": not unguarded}
     body |= {"dhcp6": True} if dhcp6 else {}
     body |= {"overlay": True} if overlay else {}
     output = invocation.output(form)
-    answer = invocation.client.post(path_of("networks"), body)
+    with changes.naming_fields(body, guarded="--unguarded"):
+        answer = invocation.client.post(path_of("networks"), body)
     show_created(output, answer, NetworkView, _summary)
     if output.form is Format.TABLE and not overlay and not answer.decode(NetworkView).nodes:
         remedy = (
@@ -81,9 +94,28 @@ def create_network(
             if given["bridge"]
             else "set its bridge in the agents' configuration, or create it with --bridge or --nat"
         )
+        if given["uplink"]:
+            remedy = f"add {given['uplink']} to agent_uplinks of a node in the inventory"
+        users = "routers" if given["uplink"] else "VMs"
         invocation.terminal.tell(
-            f"no node has this network yet, so it cannot be used by VMs: {remedy}"
+            f"no node has this network yet, so it cannot be used by {users}: {remedy}"
         )
+
+
+@network.command("set")
+@click.argument("name", metavar="NETWORK")
+@_router_option
+@click.option("--no-router", is_flag=True, help="Detach the network from its router.")
+@output_option
+@pass_invocation
+def set_network(
+    invocation: Invocation, name: str, router: str | None, no_router: bool, form: str | None
+) -> None:
+    """Attach an overlay network to a router, or detach it."""
+    output, patch = invocation.output(form), changes.set_or_clear("router", router, no_router)
+    path = path_of("networks", name)
+    answer = changes.patch_object(invocation, path, patch, "--router or --no-router")
+    changes.show_changed(output, answer, NetworkView, _summary)
 
 
 def _table(networks: Sequence[NetworkView], _: datetime) -> Table:
@@ -104,7 +136,7 @@ def _table(networks: Sequence[NetworkView], _: datetime) -> Table:
 def _fields(seen: NetworkView) -> list[tuple[str, str]]:
     by = "DHCP and DHCPv6" if seen.dhcp6 else "DHCP"
     assigned = f"{seen.first} to {seen.last}" if seen.first else f"none: guests use {by}"
-    return [
+    fields = [
         ("Name", seen.name),
         ("Id", seen.id),
         ("Type", _where(seen)),
@@ -117,6 +149,7 @@ def _fields(seen: NetworkView) -> list[tuple[str, str]]:
         ("Nodes", ", ".join(seen.nodes) or out.NOTHING),
         ("VMs", str(seen.vms)),
     ]
+    return [field for field in fields if not (seen.uplink and field[0] in _ONLY_FOR_GUESTS)]
 
 
 def _summary(created: NetworkView) -> str:
@@ -126,12 +159,13 @@ def _summary(created: NetworkView) -> str:
 
 def _where(seen: NetworkView) -> str:
     if seen.overlay:
-        return "overlay"
+        return f"overlay, router {seen.router}" if seen.router else "overlay"
     if seen.nat:
         return "NAT on each node"
-    if not seen.bridge:
-        return "set by each node"
-    return f"bridge {seen.bridge}" + (f", VLAN {seen.vlan}" if seen.vlan is not None else "")
+    vlan = f", VLAN {seen.vlan}" if seen.vlan is not None else ""
+    if seen.uplink:
+        return f"outside, uplink {seen.uplink}{vlan}"
+    return f"bridge {seen.bridge}{vlan}" if seen.bridge else "set by each node"
 
 
 add_resource_commands(

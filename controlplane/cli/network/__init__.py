@@ -1,0 +1,1 @@
+"""The commands for networks, security groups, routers, floating IPs and load balancers."""
