@@ -17,6 +17,7 @@ import subprocess
 from pathlib import Path
 
 from tests.lab.guests.guest_image import INITRD_NAME, KERNEL_NAME, ensure_guest_artefacts
+from tests.machine_cache import cached
 
 AGENT_CMDLINE = "rdinit=/agent-init nova.agent"
 PACKAGE = "qemu-guest-agent"
@@ -99,9 +100,19 @@ def ensure_agent_guest(directory: Path) -> Path:
     return directory
 
 
+def download_agent_guest() -> Path:
+    """Cache all that the guest is made of, so that it can be made without a network."""
+
+    def download(entry: Path) -> None:
+        _run("apt-get", "-q", "-o", "APT::Sandbox::User=root", "download", PACKAGE, cwd=entry)
+
+    ensure_guest_artefacts()
+    (package,) = cached("guest-agent", [PACKAGE], download).glob(f"{PACKAGE}_*.deb")
+    return package
+
+
 def _fill(root: Path, scratch: Path) -> None:
-    _run("apt-get", "-q", "-o", "APT::Sandbox::User=root", "download", PACKAGE, cwd=scratch)
-    (package,) = scratch.glob(f"{PACKAGE}_*.deb")
+    package = download_agent_guest()
     _run("dpkg", "-x", str(package), str(scratch / "package"), cwd=scratch)
     program = scratch / "package/usr/sbin/qemu-ga"
     shutil.copy(program, root / "bin")
@@ -111,7 +122,6 @@ def _fill(root: Path, scratch: Path) -> None:
         target.parent.mkdir(parents=True, exist_ok=True)
         shutil.copy(library, target)
     shutil.rmtree(scratch / "package")
-    package.unlink()
 
 
 def _run(*command: str, cwd: Path, stdin: bytes = b"") -> bytes:

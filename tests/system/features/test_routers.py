@@ -1,0 +1,184 @@
+"""Tests security groups, a router, floating IPs and a load balancer with real guests."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import time
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import ExitStack
+
+import pytest
+
+from tests.lab.layout import API_PORT, GUEST_SUBNET, MACHINE_ON_GUEST_LAN
+from tests.lab.outside_host import OUTSIDE_ADDRESS
+from tests.lab.scenarios.router_cluster import (
+    BALANCED,
+    CLOSED,
+    DROPPED_AFTER_S,
+    ECHO,
+    INSIDE,
+    LIMIT_S,
+    NEWS,
+    OUTSIDE_PORT,
+    ROUTER,
+    WEB_1,
+    WEB_2,
+    RouterCluster,
+    greeting_on,
+    repeating,
+    router_cluster,
+    until,
+)
+
+pytestmark = pytest.mark.lab
+
+
+@pytest.fixture(scope="module")
+def cluster() -> Iterator[RouterCluster]:
+    with router_cluster(replicas=1) as cluster:
+        yield cluster
+
+
+@contextlib.contextmanager
+def greeter(listener: socket.socket, address: str, port: int) -> Iterator[None]:
+    """Send each client the address that it comes from."""
+
+    def greet() -> None:
+        with contextlib.suppress(TimeoutError):
+            client, (source, _) = listener.accept()
+            with client:
+                client.sendall(f"{source}\n".encode())
+
+    with listener:
+        listener.bind((address, port))
+        listener.listen()
+        listener.settimeout(0.1)
+        with repeating(greet):
+            yield
+
+
+def echoes(connection: socket.socket, limit_s: float = LIMIT_S) -> bool:
+    connection.settimeout(limit_s)
+    connection.sendall(b"x")
+    with contextlib.suppress(TimeoutError):
+        return connection.recv(1) == b"x"
+    return False
+
+
+def test_only_what_a_rule_allows_passes(cluster: RouterCluster) -> None:
+    assert cluster.greeting(WEB_1) == "web-1"
+    assert cluster.greeting(WEB_1, CLOSED) == ""
+    assert cluster.greeting_for("web-2", INSIDE["db"]) == "db"
+    assert cluster.greeting_for("db", INSIDE["web-2"], CLOSED) == ""
+
+
+def test_guests_get_out_from_the_router_or_their_floating_ip(cluster: RouterCluster) -> None:
+    with greeter(cluster.outside_socket(), OUTSIDE_ADDRESS, OUTSIDE_PORT):
+        assert cluster.greeting_for("db", OUTSIDE_ADDRESS, OUTSIDE_PORT) == ROUTER
+        assert cluster.greeting_for("web-2", OUTSIDE_ADDRESS, OUTSIDE_PORT) == WEB_2
+    with greeter(cluster.outside_socket(), OUTSIDE_ADDRESS, CLOSED):
+        assert cluster.greeting_for("web-2", OUTSIDE_ADDRESS, CLOSED) == ""
+
+
+def test_floating_ip_and_balancer_work_from_inside(cluster: RouterCluster) -> None:
+    assert cluster.greeting_for("db", WEB_1) == "web-1"
+    assert cluster.greeting_for("db", BALANCED).startswith("web-")
+    assert cluster.greeting_for("web-2", BALANCED).startswith("web-")
+
+
+def test_a_replica_is_reachable_only_at_the_api_port(cluster: RouterCluster) -> None:
+    for port, expected in ((API_PORT, ROUTER), (OUTSIDE_PORT, "")):
+        with greeter(socket.socket(), MACHINE_ON_GUEST_LAN, port):
+            assert cluster.greeting_for("db", MACHINE_ON_GUEST_LAN, port) == expected
+    with socket.socket() as client:
+        assert greeting_on(client, WEB_2) == "web-2"
+
+
+def test_removed_rule_ends_its_connections_at_once(cluster: RouterCluster) -> None:
+    cluster.call("PATCH security-groups/web", {"add": [f"tcp:{CLOSED}@{GUEST_SUBNET}.0/24"]})
+    until(lambda: cluster.greeting(WEB_2, CLOSED), "the port to open")
+    with cluster.outside_socket() as connection:
+        assert greeting_on(connection, WEB_2, CLOSED) == "web-2"
+        cluster.call("PATCH security-groups/web", {"remove": [f"tcp:{CLOSED}@{GUEST_SUBNET}.0/24"]})
+        until(lambda: not echoes(connection, DROPPED_AFTER_S), "the connection to end")
+
+
+def backend_states(cluster: RouterCluster) -> dict[str, str]:
+    backends = cluster.call("GET load-balancers/web")["backends"]
+    return {backend["vm_name"]: backend["state"] for backend in backends}
+
+
+def answering(cluster: RouterCluster) -> set[str]:
+    return {cluster.greeting(BALANCED) for _ in range(20)}
+
+
+def test_balancer_leaves_out_a_backend_that_fails(cluster: RouterCluster) -> None:
+    healthy = {"web-1": "healthy", "web-2": "healthy"}
+    until(lambda: backend_states(cluster) == healthy, "health checks")
+    assert answering(cluster) == {"web-1", "web-2"}
+
+    cluster.kill_server("web-1")
+    until(lambda: backend_states(cluster)["web-1"] == "failing", "the failure")
+    until(lambda: answering(cluster) == {"web-2"}, "the backend to be left out")
+
+    cluster.start_server("web-1")
+    until(lambda: backend_states(cluster) == healthy, "the recovery")
+    until(lambda: answering(cluster) == {"web-1", "web-2"}, "the backend to return")
+
+
+def open_connections(cluster: RouterCluster, stack: ExitStack) -> dict[str, socket.socket]:
+    """Open connections with web-1 from both sides: it echoes on some, and sends news on others."""
+    listener = stack.enter_context(cluster.outside_socket())
+    listener.bind((OUTSIDE_ADDRESS, OUTSIDE_PORT))
+    listener.listen()
+    connections = {}
+    for kind, program, port in (
+        ("idle", "/greet", ECHO),
+        ("busy", "/greet", ECHO),
+        ("news", "/follow", NEWS),
+    ):
+        inbound = connections[f"inbound {kind}"] = stack.enter_context(cluster.outside_socket())
+        inbound.connect((WEB_1, port))
+        cluster.guest("web-1").start(f"nc {OUTSIDE_ADDRESS} {OUTSIDE_PORT} -e {program}")
+        connections[f"outbound {kind}"] = stack.enter_context(listener.accept()[0])
+    # db relays this one, so it is between two guests, through the groups of both.
+    relay = f"nc {OUTSIDE_ADDRESS} {OUTSIDE_PORT} -e /relay"
+    script = f"printf '#!/bin/sh\\nexec nc {INSIDE['web-1']} {ECHO}\\n' >/relay; chmod +x /relay"
+    cluster.guest("db").start(f"{script}; {relay}")
+    connections["relayed idle"] = stack.enter_context(listener.accept()[0])
+    for name, connection in connections.items():
+        connection.settimeout(LIMIT_S)
+        assert name.endswith("news") or connection.recv(99) == b"web-1\n"
+    return connections
+
+
+@pytest.mark.parametrize("count", [2, pytest.param(20, marks=pytest.mark.long)])
+def test_migrations_drop_no_connection(cluster: RouterCluster, count: int) -> None:
+    calls: Counter[str] = Counter()
+    with ExitStack() as stack:
+        connections = open_connections(cluster, stack)
+
+        def keep_busy() -> None:
+            for name in ("inbound busy", "outbound busy"):
+                assert echoes(connections[name]), name
+            time.sleep(0.1)
+
+        def call_balancer() -> None:
+            with cluster.outside_socket() as client:
+                client.connect((BALANCED, ECHO))
+                calls[client.recv(99).decode().strip()] += 1
+            time.sleep(0.2)
+
+        with repeating(keep_busy), repeating(call_balancer):
+            for number in range(count):
+                cluster.act("web-1", "migrate")
+                for name in ("inbound idle", "outbound idle", "relayed idle"):
+                    assert echoes(connections[name]), (name, number)
+                cluster.announce("web-1")
+                for name in ("inbound news", "outbound news"):
+                    assert connections[name].recv(99) == b"news\n", (name, number)
+    print(f"\nanswers of the balancer in {count} migrations: {dict(calls)}")
+    assert calls.keys() == {"web-1", "web-2"}
+    assert cluster.greeting(WEB_1, CLOSED) == ""
