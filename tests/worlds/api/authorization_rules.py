@@ -72,6 +72,7 @@ RULES: dict[str, Needs] = {
     "POST /vms/{vm}/cdroms/actions/eject": CHANGE,
     "GET /vms/{vm}/nics": READ,
     "POST /vms/{vm}/nics": CHANGE,
+    "PATCH /vms/{vm}/nics/{nic}": CHANGE,
     "DELETE /vms/{vm}/nics/{nic}": CHANGE,
     "GET /vms/{vm}/snapshots": READ,
     "POST /vms/{vm}/snapshots": CHANGE,
@@ -145,6 +146,14 @@ RULES: dict[str, Needs] = {
     "POST /networks": CHANGE,
     "GET /networks/{network}": READ,
     "DELETE /networks/{network}": CHANGE,
+    "PATCH /networks/{network}": CHANGE,
+    **{
+        f"{method} /{kind}s{item}": READ if method == "GET" else CHANGE
+        for kind in ("security-group", "router", "floating-ip", "load-balancer")
+        for method in ("GET", "POST", "PATCH", "DELETE")
+        for item in ("", f"/{{{kind.replace('-', '_')}}}")
+        if method == "GET" or (method == "POST") == (not item)
+    },
     "GET /flavors": READ,
     "POST /flavors": CHANGE_CELL,
     "GET /flavors/{flavor}": READ,
@@ -350,6 +359,17 @@ BODIES: dict[str, dict[str, Any]] = {
     "POST /templates": {"name": "new"},
     "POST /ssh-keys": {"name": "new", "public_key": "ssh-ed25519 AAAA"},
     "POST /networks": {"name": "new", "overlay": True},
+    "PATCH /networks/{network}": {"router": "red-router"},
+    "POST /security-groups": {"name": "new", "allow": ["tcp:443"]},
+    "POST /routers": {"name": "new", "outside": "public"},
+    "POST /floating-ips": {"network": "public"},
+    "PATCH /floating-ips/{floating_ip}": {"vm": None},
+    "POST /load-balancers": {
+        "name": "new",
+        "floating_ip": "192.0.2.11",
+        "port": 443,
+        "selector": {"app": "web"},
+    },
     "POST /flavors": {"name": "new", "vcpus": 1, "memory_mib": 64},
     "POST /price-lists": {
         "name": "new",
@@ -414,6 +434,10 @@ OWNED = (
     "backup",
     "image",
     "network",
+    "security_group",
+    "router",
+    "floating_ip",
+    "load_balancer",
     "volume",
     "template",
     "ssh_key",

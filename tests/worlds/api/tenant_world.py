@@ -50,7 +50,6 @@ from shared.journals.rebalancing import RebalanceOrder
 from shared.messages.foreign_domains import ForeignDomain
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower, VmSpec
 from shared.parts.attachments import VmSnapshot
-from shared.parts.ovn import OvnFacts
 from shared.records.admission import Admission
 from shared.records.alerts import Alert, AlertRoute, Severity, Silence
 from shared.records.backups import BackupPlan
@@ -82,6 +81,7 @@ from tests.worlds.api.authorization_rules import LIMITED, USERS
 from tests.worlds.api.world import BORN, SECRET, SYSTEM, World
 from tests.worlds.core.archived import TARGET, VAULT, archive
 from tests.worlds.features.import_world import add_import
+from tests.worlds.features.routing import OVN, add_routing
 from tests.worlds.samples.imports import COPIED, SOURCE
 
 ALERT = Alert(
@@ -93,7 +93,6 @@ ALERT = Alert(
     value=1.0,
     labels={"node": "n1"},
 )
-OVN = OvnFacts(release="23.03.1", address="10.0.0.1", mtu=1442)
 # A snapshot from then has a recommendation.
 LONG_AGO = BORN - timedelta(days=40)
 MACS = {"red": "52:54:00:00:00:01", "blue": "52:54:00:00:00:02"}
@@ -303,6 +302,7 @@ class Cluster:
             "service_account": program_id,
             "api_key": key_id_of(token_of(world, program_id, f"{name}-api-key")),
             "tenant": tenant,
+            **add_routing(world, name, tenant),
         }
 
     def _cell(self) -> dict[str, str]:

@@ -30,7 +30,7 @@ from shared.parts.cluster_settings import (
 from shared.parts.cpu_models import CpuSettings
 from shared.parts.image_catalog import CatalogEntry, CatalogMirror, CatalogSettings
 from shared.parts.node_faults import NodeFault, NodeFaultKind, ReportedFault
-from shared.parts.ovn import OvnNetwork, OvnService, OvnState
+from shared.parts.ovn import OutsideNetwork, OvnNetwork, OvnService, OvnState
 from shared.parts.placement_policies import PlacementPolicy, SpareNodes
 from shared.parts.quota_limits import Quota
 from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
@@ -62,6 +62,7 @@ from shared.records.public_certificate import (
 from shared.records.recommendations import Dismissal, Dismissals
 from shared.records.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
 from tests.worlds.samples.imports import IMPORTS
+from tests.worlds.samples.routers import ROUTING
 from tests.worlds.samples.standbys import SALVAGE, STANDBYS
 from tests.worlds.samples.tpm import TPM_RECORDS
 
@@ -94,6 +95,7 @@ ACCOUNT = {
 }
 
 LIBRARY: tuple[Struct, ...] = (
+    *ROUTING,
     admission.JoinToken(
         id="join-1",
         sha256="5e" * 32,
@@ -124,7 +126,7 @@ LIBRARY: tuple[Struct, ...] = (
         description="the web team",
         created_at=AT,
         updated_at=AT,
-        quota=Quota(vms=5, networks=2),
+        quota=Quota(vms=5, networks=2, routers=1),
         placement_policy=PlacementPolicy.PACK,
         budget="500",
     ),
@@ -418,6 +420,8 @@ LIBRARY: tuple[Struct, ...] = (
         kept=("10.0.4.17",),
         tenant="acme",
         ovn=OvnNetwork(key=4711, mtu=1442),
+        outside=OutsideNetwork(uplink="wan", key=4713),
+        router="router-1",
     ),
     cloud_init.SshKey(
         id="ssh-key-1",

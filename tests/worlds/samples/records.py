@@ -159,6 +159,7 @@ SAMPLES: tuple[Struct, ...] = (
         certificate_ends_at=AT,
         ovn_port=6651,
         has_ovn_copy=True,
+        addresses=("10.0.0.1",),
     ),
     protocol.Hello(
         protocol=1,

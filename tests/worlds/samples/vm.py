@@ -128,6 +128,7 @@ VM = model.Vm(
         node="node-k3f9q2000000000000000000bb",
         generation=7,
         attempt=model.Attempt(
+            arrived=True,
             generation=7,
             node="node-k3f9q2000000000000000000bb",
             boot_id="boot-1",

@@ -23,6 +23,7 @@ from tests.sign_on.own_provider import COMPANY
 from tests.worlds.api.tenant_world import ALERT
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
+from tests.worlds.features.routing import OVN, add_routing
 from tests.worlds.samples.backups import BACKUP
 from tests.worlds.samples.imports import COPIED, SOURCE
 
@@ -81,7 +82,7 @@ def test_every_route_is_there_with_what_it_takes_and_answers(route: Route) -> No
         schema = schema["items"] if route.several else schema
         answer, *others = schema.get("oneOf") or schema.get("anyOf", [schema])
         assert answer["$ref"] == f"#/components/schemas/{route.view.__name__}"
-        expected = ["PlanView"] * route.plans
+        expected = [route.plan_view.__name__] * route.plans
         expected += [] if route.rows is None else [route.rows.__name__]
         assert [each["$ref"].rpartition("/")[2] for each in others] == expected
     in_path = {p["name"] for p in operation["parameters"] if p["in"] == "path"}
@@ -132,7 +133,7 @@ def _recommendation(world: World) -> str:
 async def test_every_get_answer_matches_its_openapi_schema() -> None:
     """Ask every GET of a cell that has one of each, and check the answers against the document."""
     world, _ = world_with_vault()
-    node_id = world.join("n1")
+    node_id = world.join("n1", ovn=OVN)
     async with world.client() as client:
         created = (await client.post("/api/v1/vms", json=new_vm())).json()
         world.run(created["target"], node_id)
@@ -183,6 +184,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "template": "web",
             "tenant": "default",
             "api_key": "nightly",
+            **add_routing(world, "web", "default"),
         }
         for route in ROUTES:
             if route.method != "GET" or route.view is None:

@@ -22,6 +22,8 @@ BODIES: dict[str, dict[str, Any]] = {
     "identity-providers": {"issuer": "https://login.example.com"},
     "event-sinks": {"url": "syslog://logs.example.com"},
     "webhooks": {"url": "https://chat.example.com/in", "form": "chat"},
+    "security-groups": {"allow": ["tcp:443"]},
+    "routers": {},
     "standbys": {"labels": {"tier": "gold"}},
 }
 

@@ -32,6 +32,8 @@ from shared.records.placement_rules import PlacementRule
 from shared.records.price_lists import PriceList
 from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
+from shared.records.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
+from shared.records.security_groups import SecurityGroup
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from shared.records.standbys import Standby, StandbySeries
 from shared.records.templates import Template
@@ -83,6 +85,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known += [EventSink, Dismissals, PublicCertificate, Webhook]
     known += [IdentityProvider, Guesses, LogOut, TpmState, SavedFirmware]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
+    known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

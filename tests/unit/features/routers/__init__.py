@@ -1,0 +1,1 @@
+"""Unit tests of routers, floating IPs and load balancers."""
