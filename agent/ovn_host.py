@@ -19,7 +19,7 @@ from pathlib import Path
 from agent.config import OvnConfig
 from agent.hypervisor.ovn_faults import OvnFault, is_switch_down
 from agent.uplink_host import read_uplink
-from shared.parts.ovn import INTEGRATION_BRIDGE, UplinkFacts
+from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts, UplinkFacts
 from shared.runtime.local_addresses import device_with
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -34,6 +34,9 @@ _GAP_MAX_S = 2.0
 _WATCH_PERIOD_S = 0.2
 # ovn-controller may sleep for long. The leader sees whether it follows the databases.
 _HANGS = {OvnFault.NO_DATABASE: OvnFault.DATABASE_HANGS, OvnFault.NO_SWITCH: OvnFault.SWITCH_HANGS}
+CONNTRACK_DIR = Path("/proc/sys/net/netfilter")
+# The gap keeps a table that hovers around the mark from causing a stream of reports.
+_CONNTRACK_HIGH, _CONNTRACK_LOW = 0.8, 0.7
 
 # Linux's struct flock.
 _FLOCK = struct.Struct("hhqqi4x")
@@ -50,7 +53,20 @@ class OvnHost:
         self._progress = {fault: _Progress() for fault in _HANGS}
         self.address = str(self._address)
         self.mtu = 0
+        self._conntrack_high = False
         self._uplinks: dict[str, UplinkFacts] = {}
+
+    def read(self) -> tuple[OvnFacts, frozenset[OvnFault]]:
+        """Return the facts, and the faults that are yet to be named in them."""
+        release, faults = self.release(), self.faults()
+        facts = OvnFacts(
+            release=release,
+            address=self.address,
+            mtu=self.mtu,
+            uplinks=self.uplinks(),
+            conntrack_high=self.is_conntrack_high(),
+        )
+        return facts, faults
 
     def pid_files(self) -> dict[OvnFault, Path]:
         """Return the daemons' pid files, by the fault that it is if one does not run."""
@@ -99,6 +115,20 @@ class OvnHost:
             except OSError as error:
                 log.debug("uplink %s cannot be inspected: %s", name, error)
         return tuple(facts for _, facts in sorted(self._uplinks.items()))
+
+    def is_conntrack_high(self) -> bool:
+        """Return whether the connection tracking table is nearly full, or last was."""
+        try:
+            count, size = (
+                int((CONNTRACK_DIR / f"nf_conntrack_{name}").read_text())
+                for name in ("count", "max")
+            )
+        except OSError as error:
+            log.debug("the connection tracking table cannot be inspected: %s", error)
+        else:
+            mark = _CONNTRACK_LOW if self._conntrack_high else _CONNTRACK_HIGH
+            self._conntrack_high = count > mark * size > 0
+        return self._conntrack_high
 
     def settled_faults(self) -> frozenset[OvnFault]:
         """Return the faults once it is known whether a daemon hangs, after up to HANGS_AFTER_S."""

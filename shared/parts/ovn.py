@@ -64,7 +64,8 @@ class OvnFacts(Struct, frozen=True, kw_only=True, gc=False):
 
     ``mtu`` is the largest that fits through them; 0 while no device has had the address. ``fault``
     says why the node cannot connect a guest now, without the node's name. ``switch_down``: with
-    this fault such a guest cannot start.
+    this fault such a guest cannot start. ``conntrack_high``: the kernel's connection tracking table
+    has been over 80 % full, and is still over 70 %.
     """
 
     release: str
@@ -73,6 +74,7 @@ class OvnFacts(Struct, frozen=True, kw_only=True, gc=False):
     fault: str = ""
     switch_down: bool = False
     uplinks: tuple[UplinkFacts, ...] = ()
+    conntrack_high: bool = False
 
 
 class OvnState(OpenEnum):

@@ -27,7 +27,14 @@ from tests.lab.layout import (
 )
 from tests.lab.link import SupervisorLink
 from tests.lab.nodes import LightNode, entering
-from tests.lab.state import OVN_DAEMONS, OVN_RECONNECT, OVN_UPLINKS, anchor_program, ovn_program
+from tests.lab.state import (
+    OVN_CONNTRACK,
+    OVN_DAEMONS,
+    OVN_RECONNECT,
+    OVN_UPLINKS,
+    anchor_program,
+    ovn_program,
+)
 from tests.lab.supervisor import Program
 
 COMMANDS = (*OVN_DAEMONS, "ovsdb-tool", "ovs-vsctl", "ovn-northd")
@@ -87,6 +94,7 @@ def start(node: LightNode, replicas: Sequence[Replica], link: SupervisorLink) ->
     )
     node.inside(_RECORD).write_text(json.dumps({"settings": settings}))
     _start_role_program(node, OVN_RECONNECT, str(_RECORD), link)
+    _start_role_program(node, OVN_CONNTRACK, "netdev", link)
     _start_role_program(node, OVN_UPLINKS, f"{UPLINK}={GUEST_BRIDGE}", link)
     link.wait_for(
         ovn_program(node.name, OVN_UPLINKS),

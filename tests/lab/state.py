@@ -23,9 +23,9 @@ SUPERVISOR = "supervisor"
 OVN_DAEMONS = ("ovsdb-server", "ovs-vswitchd", "ovn-controller")
 # The role's own program beside them, which has ovn-controller find a new leader at once.
 OVN_RECONNECT = "ovn-reconnect"
-# And the one that connects the node's bridge for guests to Open vSwitch.
-OVN_UPLINKS = "ovn-uplinks"
-OVN_PROGRAMS = (*OVN_DAEMONS, OVN_RECONNECT, OVN_UPLINKS)
+# And those that limit connection tracking, and connect the bridge for guests to Open vSwitch.
+OVN_CONNTRACK, OVN_UPLINKS = "ovn-conntrack", "ovn-uplinks"
+OVN_PROGRAMS = (*OVN_DAEMONS, OVN_RECONNECT, OVN_CONNTRACK, OVN_UPLINKS)
 
 
 class ProgramPid(Struct, frozen=True, kw_only=True):

@@ -43,14 +43,11 @@ class OpenVswitch:
         if host is None:
             return None
         async with self._checking:
-            release, faults, uplinks = await asyncio.to_thread(
-                lambda: (host.release(), host.faults(), host.uplinks())
-            )
+            facts, faults = await asyncio.to_thread(host.read)
         if is_switch_down(faults):
             self._refused_until_s = -math.inf  # the cause shows, and so will its end
         elif asyncio.get_running_loop().time() < self._refused_until_s:
             faults |= {OvnFault.PORT_REFUSED}
-        facts = OvnFacts(release=release, address=host.address, mtu=host.mtu, uplinks=uplinks)
         return with_faults(facts, faults)
 
     @contextmanager

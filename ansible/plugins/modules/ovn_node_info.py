@@ -36,6 +36,11 @@ options:
   datapath:
     description: The data path of the bridge C(br-int).
     type: str
+  uplinks:
+    description: The Linux bridge of each uplink.
+    type: dict
+    default: {}
+    version_added: 0.7.0
 attributes:
   check_mode:
     support: full
@@ -110,6 +115,12 @@ PROBE_MS = 4000
 # it has heard of all its ports, and guests lose packets.
 KEEP_FLOWS_MS = 2000
 LIMIT_S = 10
+DEVICES = Path("/sys/class/net")
+# As names in the API, and device names that are safe in a unit's command line.
+UPLINK_NAME = re.compile(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?")
+DEVICE_NAME = re.compile(r"[\w.-]{1,15}", re.ASCII)
+# The bridges that novacron-ovn-uplinks adds to Open vSwitch.
+UPLINK_SWITCH = re.compile(r"ncbr[0-9a-f]{8}")
 FOREIGN = "A node can belong to only one OVN: remove the other one, or set agent_ovn to false here"
 
 
@@ -153,6 +164,7 @@ def main():
             "address": {"type": "str"},
             "replicas": {"type": "list", "elements": "dict"},
             "datapath": {"type": "str"},
+            "uplinks": {"type": "dict", "default": {}},
         },
         required_if=[("state", "present", ("name", "address", "replicas", "datapath"))],
         supports_check_mode=True,
@@ -167,7 +179,7 @@ def main():
 
 
 def _plan_setup(module, record):
-    faults, switch = [], Switch(module)
+    faults, switch = list(_uplink_faults(module.params["uplinks"])), Switch(module)
     settings = _wanted_settings(module, faults)
     try:
         if switch.is_installed:
@@ -194,6 +206,26 @@ def _plan_setup(module, record):
     wanted = {"settings": settings, "packages": packages, "system_id": before["system_id"]}
     found = {"wanted": wanted, "is_set": is_set, "lacks_certificate": _lacks_certificate()}
     return {"faults": [], **found}
+
+
+def _uplink_faults(uplinks):
+    bridges = sorted(path.parent.name for path in DEVICES.glob("*/bridge"))
+    taken = {}
+    for name, value in uplinks.items():
+        bridge = str(value)
+        if not UPLINK_NAME.fullmatch(str(name)):
+            yield f"agent_uplinks: {name!r} is not a name of lowercase letters, digits, - and ."
+        if bridge not in bridges:
+            exists = DEVICE_NAME.fullmatch(bridge) and (DEVICES / bridge).exists()
+            problem = "is not a Linux bridge" if exists else "does not exist"
+            yield (
+                f"agent_uplinks: {bridge!r} of uplink {name} {problem} (the node's bridges: "
+                f"{', '.join(bridges) or 'none'})"
+            )
+        elif not DEVICE_NAME.fullmatch(bridge):
+            yield f"agent_uplinks: rename {bridge!r} with only letters, digits, _, - and ."
+        elif taken.setdefault(bridge, name) != name:
+            yield f"agent_uplinks: {taken[bridge]} and {name} both have {bridge}; keep one of them"
 
 
 def _lacks_certificate():
@@ -273,8 +305,11 @@ def _plan_removal(module, record):
     except OvnFault as fault:
         faults.append(str(fault))
     removable = []
+    others = [
+        name for name in switch.bridges if name != BRIDGE and not UPLINK_SWITCH.fullmatch(name)
+    ]
     for package in (HOST, SWITCH):
-        is_used = package == SWITCH and set(switch.bridges) - {BRIDGE}
+        is_used = package == SWITCH and others
         if package in record["packages"] and not is_used:
             # dpkg refuses if another package depends on it.
             status, _, _ = module.run_command(["dpkg", "--no-act", "--purge", *removable, package])

@@ -100,6 +100,7 @@ class OvnFacts(Struct, frozen=True):
     fault: str = ""
     switch_down: bool = False
     uplinks: tuple[UplinkFacts, ...] = ()
+    conntrack_high: bool = False
 
 
 class Inventory(Struct, frozen=True):

@@ -258,6 +258,10 @@ def _overlay_networks(seen: NodeView, has: Inventory) -> list[tuple[str, str]]:
         f"OVN {has.ovn.release}, tunnels at {has.ovn.address}, MTU {has.ovn.mtu}",
         f"VMs in them: {seen.ovn.vms}",
         has.ovn.fault,
+        *(
+            f"uplink {uplink.name}: {uplink.fault or f'bridge {uplink.bridge}, MTU {uplink.mtu}'}"
+            for uplink in has.ovn.uplinks
+        ),
     ]
     if seen.ovn.behind_since is not None:
         lines.append(f"has applied no changes since {out.stamp(seen.ovn.behind_since)}")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
+from functools import partial
 
 from controlplane.features.ovn.projection import has_older_ovn, nodes_cut_off_by
 from controlplane.services.issue import NAME, Issue, some
@@ -26,6 +27,7 @@ def check_ovn(state: ClusterState, replicas: Iterable[Replica], now: datetime) -
     for stored in state.nodes.values():
         if (found := _of_node(stored.record, service)) is not None:
             yield found
+        yield from _of_uplinks_and_conntrack(stored.record)
     if service is None:
         return
     is_settled = now - service.since >= SETTLED_AFTER
@@ -117,3 +119,25 @@ def _of_node(node: Node, service: OvnService | None) -> Issue | None:
         verdict=FindingVerdict.FAILED,
         since=since,
     )
+
+
+def _of_uplinks_and_conntrack(node: Node) -> Iterator[Issue]:
+    facts = None if node.inventory is None else node.inventory.ovn
+    if facts is None or node.state is not NodeState.READY:
+        return
+    issue = partial(Issue, kind="node", id=node.id, name=node.name)
+    if faulty := [uplink for uplink in facts.uplinks if uplink.fault]:
+        yield issue(
+            code=FindingCode.NODE_UPLINK_FAULT,
+            detail="; ".join(
+                f"cannot be a gateway for uplink {uplink.name}: {uplink.fault}" for uplink in faulty
+            ),
+            remedy=f"on {NAME}: ip link; systemctl status novacron-ovn-uplinks",
+            verdict=FindingVerdict.FAILED,
+        )
+    if facts.conntrack_high:
+        yield issue(
+            code=FindingCode.NODE_CONNTRACK_HIGH,
+            detail="has a nearly full connection tracking table: new connections may be dropped",
+            remedy=f"raise agent_ovn_conntrack_max for {NAME}, and run the site playbook",
+        )

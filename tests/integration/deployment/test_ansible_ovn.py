@@ -28,7 +28,12 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="builds network namesp
 
 
 def test_only_nodes_with_ovn_and_their_replicas_get_its_ports_and_settings(tmp_path: Path) -> None:
-    tunnels = {"agent_ovn": "yes", "agent_ovn_address": "fd00::2", "agent_ovn_tunnel": "fd00::2"}
+    tunnels: dict[str, Any] = {
+        "agent_ovn": "yes",
+        "agent_ovn_address": "fd00::2",
+        "agent_ovn_tunnel": "fd00::2",
+    }
+    tunnels |= {"agent_uplinks": {"wan.1": "br0"}}
     machines: dict[str, dict[str, Any]] = {
         "replica": {"controlplane_settings": {"ovn": {"nodes_port": 16642}}},
         "with": tunnels,
@@ -62,16 +67,16 @@ def test_only_nodes_with_ovn_and_their_replicas_get_its_ports_and_settings(tmp_p
     for name, texts in found.items():
         (tmp_path / "agent.toml").write_text(texts["agent.toml"])
         ovn = load_agent(tmp_path / "agent.toml").ovn
-        addresses[name] = ovn and ovn.address
+        addresses[name] = ovn and (ovn.address, ovn.uplinks)
         if os.geteuid() == 0:
             subprocess.run(
                 ("nft", "-c", "-f", "-"), input=texts["firewall.nft"].encode(), check=True
             )
     assert addresses == {
         "replica": None,
-        "with": "fd00::2",
+        "with": ("fd00::2", {"wan.1": "br0"}),
         "rolled-back": None,
-        "previous": "fd00::2",
+        "previous": ("fd00::2", {}),
         "without": None,
     }
     assert found["replica"]["databases"] is True

@@ -132,6 +132,21 @@ def test_missing_bridge_and_address_are_faults(machine: Machine) -> None:
     assert (host.faults(), host.mtu) == ({OvnFault.NO_BRIDGE, OvnFault.NO_ADDRESS}, 0)
 
 
+def test_conntrack_table_is_high_from_80_percent_until_it_falls_below_70(
+    machine: Machine, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ovn_host, "CONNTRACK_DIR", machine.root)
+    host, count_file = machine.host(), machine.root / "nf_conntrack_count"
+    (machine.root / "nf_conntrack_max").write_text("100\n")
+    seen = []
+    for count in (79, 81, 75, None, 69, 75):
+        count_file.unlink(missing_ok=True)
+        if count is not None:
+            count_file.write_text(f"{count}\n")
+        seen.append(host.read()[0].conntrack_high)
+    assert seen == [False, True, True, True, False, False]
+
+
 def test_tunnels_over_ipv6_carry_less(machine: Machine) -> None:
     host = machine.host("::1")
     if host.faults():

@@ -15,6 +15,10 @@ agent_ovn_address: "{{ agent_address }}"
 # The Open vSwitch datapath: system uses the kernel. netdev runs in user space and is slow; it requires the tunnel
 # address to be on an Open vSwitch bridge.
 agent_ovn_datapath: system
+# The least size of the kernel's connection tracking table with OVN, whose NICs and routers get half of it.
+agent_ovn_conntrack_max: 1048576
+# Uplinks for routers, each with its Linux bridge on this node: {wan: br0}. Create the bridges yourself. Needs agent_ovn.
+agent_uplinks: {}
 # libvirt pools for disks; a missing one is created as a directory. Pools on NFS need no_root_squash.
 agent_pools:
   - default

@@ -44,6 +44,14 @@ argument_specs:
         type: str
         choices: [system, netdev]
         default: system
+      agent_ovn_conntrack_max:
+        description: The least size of the kernel's connection tracking table on a node with OVN.
+        type: int
+        default: 1048576
+      agent_uplinks:
+        description: Uplinks for routers, each with its Linux bridge on this node. They need C(agent_ovn).
+        type: dict
+        default: {}
       agent_pools:
         description: libvirt pools for disks.
         type: list

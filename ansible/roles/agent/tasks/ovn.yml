@@ -19,7 +19,7 @@
     group: root
     mode: "0755"
   loop: >-
-    {{ ['/etc/openvswitch', agent_ovn_reconnect | dirname]
+    {{ ['/etc/openvswitch', agent_ovn_program_dir]
     + agent_ovn_units | map('regex_replace', '^(.+)$', '/etc/systemd/system/\1.service.d') | list }}
   register: agent_ovn_directories
 
@@ -47,22 +47,6 @@
       loop: "{{ agent_ovn_units | dict2items }}"
       loop_control:
         label: "{{ item.key }}"
-
-    - name: Copy the program that connects ovn-controller to a new leader
-      ansible.builtin.copy:
-        src: ovn_reconnect.py
-        dest: "{{ agent_ovn_reconnect }}"
-        owner: root
-        group: root
-        mode: "0644"
-
-    - name: Create the reconnect service
-      ansible.builtin.template:
-        src: novacron-ovn-reconnect.service.j2
-        dest: /etc/systemd/system/novacron-ovn-reconnect.service
-        owner: root
-        group: root
-        mode: "0644"
 
 - name: Install Open vSwitch and OVN
   ansible.builtin.include_role:
@@ -111,12 +95,8 @@
         group: root
         mode: "0644"
 
-    - name: Start the reconnect service
-      ansible.builtin.include_role:
-        name: novacron.cluster.release
-        tasks_from: service
-      vars:
-        release_unit: novacron-ovn-reconnect
-        release_files:
-          - "{{ agent_ovn_reconnect }}"
-          - /etc/systemd/system/novacron-ovn-reconnect.service
+    - name: Set up the services beside OVN
+      ansible.builtin.include_tasks: "{{ 'ovn_service_remove.yml' if agent_ovn_service == 'uplinks' and not agent_uplinks else 'ovn_service.yml' }}"
+      loop: "{{ agent_ovn_services | list }}"
+      loop_control:
+        loop_var: agent_ovn_service

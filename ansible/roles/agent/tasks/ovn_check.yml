@@ -1,4 +1,10 @@
 ---
+- name: Check that a node with uplinks has OVN
+  ansible.builtin.assert:
+    that: agent_ovn | bool or not agent_uplinks
+    fail_msg: "{{ inventory_hostname }} has agent_uplinks, which need OVN: set agent_ovn to true, or agent_uplinks to {}"
+    quiet: true
+
 - name: Inspect the node
   ansible.builtin.include_tasks: ovn_look.yml
   vars:

@@ -8,6 +8,7 @@
     address: "{{ agent_ovn_address }}"
     replicas: "{{ agent_ovn_replicas if agent_ovn_state == 'present' else [] }}"
     datapath: "{{ agent_ovn_datapath }}"
+    uplinks: "{{ agent_uplinks }}"
   register: agent_ovn_node
 
 - name: Record the node's tunnel address, if any

@@ -1,24 +1,16 @@
 ---
 # The caller has checked that no VM needs OVN here. The record goes last, so that a run that was interrupted continues.
-- name: Check for the service that reconnects ovn-controller
-  ansible.builtin.stat:
-    path: /etc/systemd/system/novacron-ovn-reconnect.service
-  register: agent_ovn_reconnecting
+- name: Remove the services beside OVN
+  ansible.builtin.include_tasks: ovn_service_remove.yml
+  loop: "{{ agent_ovn_services | list }}"
+  loop_control:
+    loop_var: agent_ovn_service
 
-- name: Stop the reconnect service
-  ansible.builtin.systemd_service:
-    name: novacron-ovn-reconnect
-    state: stopped
-    enabled: false
-  when: agent_ovn_reconnecting.stat.exists
-
-- name: Remove the reconnect service and the systemd drop-ins
+- name: Remove the systemd drop-ins
   ansible.builtin.file:
-    path: "{{ item }}"
+    path: /etc/systemd/system/{{ item }}.service.d/novacron.conf
     state: absent
-  loop: >-
-    {{ [agent_ovn_reconnect, '/etc/systemd/system/novacron-ovn-reconnect.service']
-    + agent_ovn_units | map('regex_replace', '^(.+)$', '/etc/systemd/system/\1.service.d/novacron.conf') | list }}
+  loop: "{{ agent_ovn_units | list }}"
 
 - name: Check for ovn-controller
   ansible.builtin.stat:

@@ -11,7 +11,21 @@ agent_all_settings: >-
 agent_program_of_version: /opt/novacron/{{ novacron_version }}/agent/environment/bin/novacron-agent
 # What the role has done for OVN on this machine; while this file exists, the node has OVN.
 agent_ovn_record: /etc/novacron/ovn.json
-agent_ovn_reconnect: /usr/local/lib/novacron/ovn_reconnect.py
+# The role's own services beside OVN, and the names of the one that is `agent_ovn_service`.
+agent_ovn_services:
+  reconnect:
+    description: connects ovn-controller to a new leader at once
+    arguments: "{{ agent_ovn_record }}"
+  conntrack:
+    description: limits the tracked connections of each NIC and router
+    arguments: "{{ agent_ovn_datapath }}"
+  uplinks:
+    description: connects the uplinks' bridges to Open vSwitch
+    arguments: "{{ agent_uplinks | dictsort | map('join', '=') | join(' ') }}"
+agent_ovn_program_dir: /usr/local/lib/novacron
+agent_ovn_service_program: "{{ agent_ovn_program_dir }}/ovn_{{ agent_ovn_service }}.py"
+agent_ovn_service_unit: novacron-ovn-{{ agent_ovn_service }}
+agent_ovn_service_file: /etc/systemd/system/{{ agent_ovn_service_unit }}.service
 # Debian's units that the role adds settings to, each with its template.
 agent_ovn_units:
   ovsdb-server: open-vswitch.conf.j2

@@ -3894,7 +3894,8 @@ export interface OperationView {
  * OVN on a node: its `release`, such as 23.03.1, and the `address` of its tunnels. `mtu` is the
  * largest that fits through them; 0 while no device has had the address. `fault` says why the
  * node cannot connect a guest now, without the node's name. `switch_down`: with this fault such
- * a guest cannot start.
+ * a guest cannot start. `conntrack_high`: the kernel's connection tracking table has been over
+ * 80 % full, and is still over 70 %.
  */
 export interface OvnFacts {
   release: string;
@@ -3903,6 +3904,7 @@ export interface OvnFacts {
   fault: string;
   switch_down: boolean;
   uplinks: UplinkFacts[];
+  conntrack_high: boolean;
 }
 
 /**

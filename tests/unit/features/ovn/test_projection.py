@@ -22,7 +22,7 @@ from shared.derived.states import VmAction
 from shared.derived.vm_properties import CONNECTED, condition
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import Cluster, NicSpec, ObservedPower
-from shared.parts.ovn import OvnFacts, OvnState, is_older
+from shared.parts.ovn import OvnFacts, OvnState, UplinkFacts, is_older
 from shared.parts.restores import Unproven
 from shared.records.admission import Admission
 from shared.records.coordination import Replica
@@ -261,6 +261,19 @@ def test_databases_that_start_are_a_finding_only_if_that_takes_long(world):
     [issue] = world.issues()
     assert issue.detail.endswith("port 6642 is in use")
     assert issue.since == began
+
+
+def test_faulty_uplink_and_full_conntrack_table_are_findings(world):
+    wan = UplinkFacts(name="wan", bridge="br0")
+    world.give_ovn(world.node_id, replace(OVN, uplinks=(wan,)))
+    assert world.issues() == []
+
+    dmz = UplinkFacts(name="dmz", bridge="br1", fault="bridge br1 is down")
+    world.give_ovn(world.node_id, replace(OVN, uplinks=(dmz, wan), conntrack_high=True))
+
+    uplink, conntrack = world.issues()
+    assert uplink.detail == "cannot be a gateway for uplink dmz: bridge br1 is down"
+    assert (uplink.code, conntrack.code) == ("node_uplink_fault", "node_conntrack_high")
 
 
 def test_nodes_and_followers_that_do_not_follow_are_findings(world):
