@@ -1,6 +1,7 @@
 """Runs a machine under QEMU's emulator, and commands on it over SSH.
 
 Besides its disk and NIC it has an IOMMU, huge pages, and a second disk controller to pass through.
+A node also has a NIC on the guests' LAN, for its uplink.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ import json
 import socket
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TypeVar
 
@@ -18,7 +19,7 @@ from msgspec import Struct
 from tests.lab import network, runtime
 from tests.lab.commands import run
 from tests.lab.containers.full_node import KEY_FILE
-from tests.lab.layout import BRIDGE, LOG_DIR, STATE_DIR, VETH_PREFIX, LabError
+from tests.lab.layout import BRIDGE, GUEST_LAN, LOG_DIR, STATE_DIR, VETH_PREFIX, LabError
 from tests.lab.link import SupervisorLink
 from tests.lab.remote_shell import ssh_options
 from tests.lab.supervisor import Program
@@ -34,6 +35,7 @@ POLL_S = 3.0
 # Each lab has a network namespace, so all slots use these addresses, and share the cached disks.
 SUBNET = "10.87.0"
 GATEWAY = f"{SUBNET}.1"
+UPLINK_SUBNET = "10.87.1"
 # A read-only virtio disk that contains the machine's kernel.
 SPARE_DEVICE = "0000:01:00.0"
 HUGE_PAGES = 128
@@ -53,15 +55,17 @@ class Machine(Struct, frozen=True):
     def disk(self) -> Path:
         return STATE_DIR / f"{self.name}.qcow2"
 
+    @property
+    def uplink_address(self) -> str:
+        return f"{UPLINK_SUBNET}.{self.address.rpartition('.')[2]}"
+
     def create_disk(self, base: Path) -> None:
         """Give the machine a disk that starts with the content of a raw image."""
         run("qemu-img", "create", "-f", "qcow2", "-F", "raw", "-b", str(base), str(self.disk))
 
     def power_on(self, link: SupervisorLink, debian: Path, *options: str) -> None:
         """Start QEMU with the kernel in the directory ``debian``; see ``wait_for_boot``."""
-        tap, kernel = f"{VETH_PREFIX}{self.name}", debian / "vmlinuz"
-        run("ip", "tuntap", "add", tap, "mode", "tap")
-        run("ip", "link", "set", tap, "master", BRIDGE, "up")
+        kernel = debian / "vmlinuz"
         arguments = (
             *("qemu-system-x86_64", "-machine", "q35,kernel-irqchip=split", "-m", "3G"),
             *("-accel", "tcg,tb-size=512", "-cpu", "EPYC,+svm,+npt"),
@@ -69,8 +73,8 @@ class Machine(Struct, frozen=True):
             *("-device", "intel-iommu,intremap=on,caching-mode=on", "-device", "virtio-rng-pci"),
             *("-kernel", kernel, "-initrd", debian / "initrd.img", "-append", _KERNEL_OPTIONS),
             *("-drive", f"file={self.disk},if=virtio,cache=unsafe,discard=unmap"),
-            *("-netdev", f"tap,id=lan,ifname={tap},script=no,downscript=no"),
-            *("-device", f"virtio-net-pci,netdev=lan,mac={network.mac_of(self.address)},romfile="),
+            *self._plug("own", BRIDGE, self.address),
+            *(self._plug("lan", GUEST_LAN, self.uplink_address) if self in NODES else ()),
             *("-device", "pcie-root-port,id=slot1,chassis=1"),
             *("-drive", f"file={kernel},if=none,id=spare,format=raw,readonly=on"),
             *("-device", "virtio-blk-pci,bus=slot1,drive=spare,iommu_platform=on"),
@@ -86,6 +90,19 @@ class Machine(Struct, frozen=True):
             )
         )
 
+    def _plug(self, cable: str, bridge: str, address: str) -> tuple[str, ...]:
+        """Create a tap on a bridge, and return QEMU's options for its NIC."""
+        tap = f"{VETH_PREFIX}{self.name}{'' if cable == 'own' else f'-{cable}'}"
+        run("ip", "tuntap", "add", tap, "mode", "tap")
+        run("ip", "link", "set", tap, "master", bridge, "up")
+        return (
+            *("-netdev", f"tap,id={cable},ifname={tap},script=no,downscript=no"),
+            *("-device", f"virtio-net-pci,netdev={cable},mac={network.mac_of(address)},romfile="),
+        )
+
+    def set_uplink_cable(self, *, up: bool) -> None:
+        self._tell_monitor(("set_link", {"name": "lan", "up": up}))
+
     def wait_for_boot(self, link: SupervisorLink) -> None:
         """Return once systemd has started all units. Raises LabError."""
 
@@ -100,15 +117,15 @@ class Machine(Struct, frozen=True):
     def save_snapshot(self, name: str) -> None:
         """Pause the machine for good, and store its memory in its disk. Raises LabError."""
         self.disconnect()
+        save = {"command-line": f"savevm {name}"}
+        self._tell_monitor(("stop", {}), ("human-monitor-command", save))
+
+    def _tell_monitor(self, *commands: tuple[str, Mapping[str, object]]) -> None:
         with socket.socket(socket.AF_UNIX) as monitor:
             monitor.settimeout(LIMIT_S)
             monitor.connect(f"{STATE_DIR / self.name}.qmp")
             with monitor.makefile("rw") as lines:
-                for command, arguments in (
-                    ("qmp_capabilities", {}),
-                    ("stop", {}),
-                    ("human-monitor-command", {"command-line": f"savevm {name}"}),
-                ):
+                for command, arguments in (("qmp_capabilities", {}), *commands):
                     request = json.dumps({"execute": command, "arguments": arguments})
                     print(request, file=lines, flush=True)
                     messages = map(json.loads, lines)

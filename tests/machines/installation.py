@@ -19,7 +19,8 @@ from tests.lab.containers.builder import build_archives, build_package
 from tests.lab.containers.full_node import FullNode
 from tests.lab.containers.site import Site
 from tests.lab.guests import guest_image
-from tests.lab.layout import REPOSITORY
+from tests.lab.layout import GUEST_BRIDGE, REPOSITORY, UPLINK
+from tests.lab.network import mac_of
 from tests.lab.remote_shell import make_key
 from tests.machine_cache import cached
 from tests.machines.debian_root import ENTER_ROOT, run_confined, suite_of
@@ -40,6 +41,8 @@ SETTINGS: dict[str, object] = {
     "agent_pools": ["default", "shared"],
     "agent_shared_pools": ["shared"],
     "agent_ovn": True,
+    "agent_uplinks": {UPLINK: GUEST_BRIDGE},
+    "agent_bridge_firewall": True,
     "agent_settings": {
         "devices.disk": {"addresses": [SPARE_DEVICE]},
         # Samples at the default rate would take much of the one emulated CPU.
@@ -51,7 +54,21 @@ SETTINGS: dict[str, object] = {
 _LIFETIME_S = 3 * 86_400
 _FACTOR = f"[Service]\nEnvironment=NOVACRON_TIMEOUT_FACTOR={TIMEOUT_FACTOR}\n"
 _UNIT_LIMITS = "[Service]\nTimeoutStartSec=20min\nTimeoutStopSec=5min\n"
-_NETWORK = "[Match]\nDriver=virtio_net\n[Network]\nAddress={address}/24\nGateway={gateway}\n"
+_NETWORK = (
+    "[Match]\nPermanentMACAddress={mac}\n[Network]\nAddress={address}/24\nGateway={gateway}\n"
+)
+UPLINK_VLAN = 20
+# A node's bridge for guests is VLAN-aware, has an address, and leads out through a bond.
+_UPLINK_FILES = {
+    "card.network": "[Match]\nPermanentMACAddress={mac}\nKind=!*\n[Network]\nBond=bond1\n",
+    "bond.netdev": "[NetDev]\nName=bond1\nKind=bond\n[Bond]\nMode=active-backup\n",
+    "bond.network": (
+        "[Match]\nName=bond1\n[Network]\nBridge={bridge}\n[BridgeVLAN]\nVLAN={vlan}\n"
+        "[BridgeVLAN]\nPVID=1\nEgressUntagged=1\n"
+    ),
+    "bridge.netdev": "[NetDev]\nName={bridge}\nKind=bridge\n[Bridge]\nVLANFiltering=yes\n",
+    "bridge.network": "[Match]\nName={bridge}\n[Network]\nAddress={address}/24\n",
+}
 
 _MOUNT = """\
 mkdir root work
@@ -157,8 +174,12 @@ def _install_single(debian: Path, entry: Path) -> None:
 def _pack(machine: Machine, debian: Path, entry: Path, steps: str = "") -> None:
     """Make a disk of Debian's root and the files in ``entry/upper``, after running ``steps``."""
     upper = entry / "upper"
-    network = _NETWORK.format(address=machine.address, gateway=GATEWAY)
+    network = _NETWORK.format(mac=mac_of(machine.address), address=machine.address, gateway=GATEWAY)
     _write(upper / "etc/systemd/network/lan.network", network)
+    address = machine.uplink_address
+    values = {"mac": mac_of(address), "address": address, "bridge": GUEST_BRIDGE}
+    for name, text in _UPLINK_FILES.items() if machine in NODES else ():
+        _write(upper / "etc/systemd/network" / name, text.format(vlan=UPLINK_VLAN, **values))
     # Its name sorts after the roles' drop-ins.
     _write(upper / "etc/systemd/system/service.d/slow.conf", _UNIT_LIMITS)
     artefacts = upper / "var/lib/novacron/artefacts"
