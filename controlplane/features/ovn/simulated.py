@@ -84,7 +84,6 @@ class SimulatedOvn:
         self._timer = None
         for replica in self.serving():
             replica.check_beat()
-            replica.south.note_dead(frozenset(n for n, at in self.nodes.items() if not at.forwards))
         serving = self.serving()
         for node in self.nodes.values():
             followed = self._connect(node, serving)
@@ -201,9 +200,9 @@ class SimulatedDatabases:
         if leader is not None and self._copied is not leader.south.flows():
             self.south, self._copied = leader.south.copy(), leader.south.flows()
         if self.is_serving and self._changed is not None:
-            seen = (self.south.acked, self.south.bindings())
+            seen = (self.south.acked, self.south.bindings(), self.south.health())
             if seen != self._announced:
-                self._announced = (dict(seen[0]), seen[1])
+                self._announced = (dict(seen[0]), *seen[1:])
                 self._changed()
 
     def _readable_leader(self) -> SimulatedDatabases | None:

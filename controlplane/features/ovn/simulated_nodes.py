@@ -6,25 +6,35 @@ its switch and port, which the receiving node looks up in its own flows.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.features.ovn.port import Binding, CheckedPort
+from controlplane.features.ovn.simulated_policy import (
+    Datagram,
+    outer_ports,
+    passes_filters,
+    port_behind,
+    routers_of,
+)
 from controlplane.features.ovn.wiring import (
+    Filter,
     LogicalRouter,
     OuterPort,
     Rewiring,
     Switch,
     SwitchPort,
     Wiring,
-    gateway_port,
     rewire,
 )
+from shared.parts.attachments import bare_address
 from shared.parts.ovn import is_older
 
 BROADCAST = "ff:ff:ff:ff:ff:ff"
+# Stands for the MAC of the sender's default gateway.
+ROUTER = "router"
 
 Linked = Callable[[str, str], bool]
 # Returns the UUIDs of a node's taps, each with whether its guest is there: the destination of a
@@ -33,11 +43,15 @@ Taps = Callable[[], Mapping[str, bool]]
 
 
 class Packet(Struct, frozen=True):
-    """``to`` is a MAC. ``mac`` and ``address`` are set where the sender poses as another."""
+    """``to`` is a MAC. ``mac`` and ``address`` are set where the sender poses as another.
+
+    Without a ``datagram`` it is ARP, which no filter drops.
+    """
 
     to: str = BROADCAST
     mac: str = ""
     address: str = ""
+    datagram: Datagram | None = None
 
 
 class Place(Struct, frozen=True, order=True):
@@ -58,20 +72,28 @@ class Lease(Struct, frozen=True):
 
 
 class Claim(Struct, frozen=True):
-    """The ``node`` that has taken a port, and the ``additional`` one in a migration."""
+    """The ``node`` that has taken a port, and the ``additional`` one in a migration.
+
+    ``answers``: the guest passes health checks, as far as that node has reported.
+    """
 
     node: str = ""
     up: bool = False
     additional: str = ""
+    answers: bool = False
 
 
 class Flows(Struct, frozen=True):
-    """The south database at one moment; ``release`` is that of the replica that wrote it."""
+    """The south database at one moment; ``release`` is that of the replica that wrote it.
+
+    ``outer`` are the wiring's ``outer_ports``.
+    """
 
     wiring: Wiring
     claims: Mapping[str, Claim]
     tunnels: Mapping[str, str]
     release: str
+    outer: Mapping[str, OuterPort] = {}
 
 
 class South:
@@ -82,7 +104,6 @@ class South:
         self.acked: dict[str, int] = {}
         self._claims: dict[str, Claim] = {}
         self._tunnels: dict[str, str] = {}
-        self._dead: frozenset[str] = frozenset()
         self._release = ""
         self._number = 0
         self._flows: Flows | None = None
@@ -91,40 +112,26 @@ class South:
     def flows(self) -> Flows:
         """Return the content: the same object until it changes."""
         if self._flows is None:
-            wiring = self.wiring.copy()
-            self._flows = Flows(wiring, dict(self._claims), dict(self._tunnels), self._release)
+            wiring, claims, tunnels = self.wiring.copy(), dict(self._claims), dict(self._tunnels)
+            self._flows = Flows(wiring, claims, tunnels, self._release, outer_ports(wiring))
         return self._flows
 
     def bindings(self) -> Mapping[str, Binding]:
         if self._bindings is None:
             self._bindings = {uuid: self._binding(uuid) for uuid in self.wiring.ports}
-            for name, outer in self._outer_ports().items():
-                # Stands in for BFD: the first gateway that has tunnels and is not known to be dead.
-                alive = (n for n in outer.gateways if n in self._tunnels and n not in self._dead)
-                node = next(alive, "")
-                self._bindings[name] = Binding(node=node, up=bool(node))
+            for name in self.flows().outer:
+                claim = self._claims.get(name, Claim())
+                self._bindings[name] = Binding(node=claim.node, up=claim.up)
         return self._bindings
 
     def health(self) -> Mapping[CheckedPort, bool]:
-        """Return the results of health checks: a backend passes while a node has its port up."""
+        """Return the results of health checks, which each backend's own node reports."""
         return {
-            (backend.port, balancer.protocol.value, balancer.target_port): claim.up
-            for outer in self._outer_ports().values()
+            (backend.port, balancer.protocol.value, balancer.target_port): claim.answers
+            for outer in self.flows().outer.values()
             for balancer in outer.balancers
             for backend in balancer.backends
-            if balancer.check_s and (claim := self._claims.get(backend.port)) is not None
-        }
-
-    def note_dead(self, nodes: frozenset[str]) -> None:
-        """Note the nodes that forward no packets, whose routers then use their next gateways."""
-        if nodes != self._dead:
-            self._dead, self._bindings = nodes, None
-
-    def _outer_ports(self) -> dict[str, OuterPort]:
-        return {
-            gateway_port(key, item.outer.switch): item.outer
-            for key, item in self.wiring.policy.items()
-            if isinstance(item, LogicalRouter) and item.outer is not None
+            if balancer.check_s and (claim := self._claims.get(backend.port, Claim())).up
         }
 
     def copy(self) -> South:
@@ -152,7 +159,10 @@ class South:
         assert all(port.switch in switches for port in ports.values()), "a port has a switch"
         assert len({switch.key for switch in switches.values()}) == len(switches), "keys are unique"
         assert len({(each.switch, each.key) for each in ports.values()}) == len(ports), "also here"
-        self._claims = {uuid: claim for uuid, claim in self._claims.items() if uuid in ports}
+        filters = [item for item in self.wiring.policy.values() if isinstance(item, Filter)]
+        assert all(uuid in ports for item in filters for uuid in item.members), "members exist"
+        names = ports.keys() | outer_ports(self.wiring).keys()
+        self._claims = {name: claim for name, claim in self._claims.items() if name in names}
         self._number = number
         self._changed()
 
@@ -162,17 +172,25 @@ class South:
         self._claims = {uuid: _without(claim, node) for uuid, claim in self._claims.items()}
         self._changed()
 
-    def take(self, node: str, address: str, taps: Mapping[str, bool]) -> None:
-        """Register a node, and let it claim and release ports as ``ovn-controller`` does."""
+    def take(
+        self, node: str, address: str, taps: Mapping[str, bool], gateways: Collection[str]
+    ) -> None:
+        """Register a node, and let it claim and release ports as ``ovn-controller`` does.
+
+        ``taps`` says whether each guest answers. ``gateways`` are the routers' ports to claim.
+        """
         before = (self._tunnels.get(node), self.acked.get(node), dict(self._claims))
         self._tunnels[node], self.acked[node] = address, self._number
         for uuid, port in self.wiring.ports.items():
             claim = _without(self._claims.get(uuid, Claim()), node)
             if uuid in taps and port.nodes[:1] in ((), (node,)):
-                claim = replace(claim, node=node, up=True)
+                claim = replace(claim, node=node, up=True, answers=taps[uuid])
             elif uuid in taps and node in port.nodes:
                 claim = replace(claim, additional=node)
             self._claims[uuid] = claim
+        for name in outer_ports(self.wiring):
+            released = _without(self._claims.get(name, Claim()), node)
+            self._claims[name] = Claim(node, up=True) if name in gateways else released
         if before != (address, self._number, self._claims):
             self._changed()
 
@@ -187,15 +205,16 @@ class South:
 
 def _without(claim: Claim, node: str) -> Claim:
     if claim.node == node:
-        claim = replace(claim, node="", up=False)
+        claim = replace(claim, node="", up=False, answers=False)
     return replace(claim, additional="") if claim.additional == node else claim
 
 
 class Chassis:
     """OVN on a node.
 
-    Tests clear ``follows`` for an ``ovn-controller`` that is stopped or reaches no replica, and
-    ``forwards`` for an Open vSwitch that is dead.
+    Tests clear ``follows`` for an ``ovn-controller`` that is stopped or reaches no replica,
+    ``forwards`` for an Open vSwitch that is dead, and ``has_uplink`` for a pulled cable.
+    ``failing`` has the UUIDs of the taps whose guests fail health checks.
     """
 
     def __init__(
@@ -212,19 +231,23 @@ class Chassis:
         self.release = release
         self.follows = True
         self.forwards = True
+        self.has_uplink = True
+        self.failing: set[str] = set()
         self.flows = Flows(Wiring(), {}, {}, "")
         self._taps = taps
         self._nodes = nodes
         self._linked = linked
-        self._seen_taps: Mapping[str, bool] = {}
+        self._reported: object = None
         self._open: frozenset[str] = frozenset()
 
     def follow(self, south: South) -> None:
-        taps = dict(self._taps())
-        if self.flows is south.flows() and taps == self._seen_taps:
+        taps, outer = dict(self._taps()), south.flows().outer
+        gateways = [name for name, port in outer.items() if self._is_gateway(port)]
+        if self.flows is south.flows() and self._reported == (taps, gateways, self.failing):
             return
-        south.take(self.name, self.address, taps)
-        self.flows, self._seen_taps = south.flows(), taps
+        answers = {uuid: taps[uuid] and uuid not in self.failing for uuid in taps}
+        south.take(self.name, self.address, answers, gateways)
+        self.flows, self._reported = south.flows(), (taps, gateways, set(self.failing))
         self._open = frozenset(uuid for uuid in taps if self._opens(uuid, has_guest=taps[uuid]))
 
     def reboot(self) -> None:
@@ -243,18 +266,30 @@ class Chassis:
         """Return the taps that get a packet which a guest sends through its own."""
         if uuid not in self.active_ports():
             return set()
-        port, switch = self._rows(uuid)
+        port, _ = self._rows(uuid)
         is_own = packet.mac in ("", port.mac) and packet.address in ("", port.address)
-        if port.guarded and not is_own:
+        if (port.guarded and not is_own) or not self._passes(uuid, packet, inbound=False):
             return set()
+        if packet.to != ROUTER or packet.datagram is None:
+            return self._switch(port.switch, packet) - {Place(self.name, uuid)}
+        for _, router in routers_of(self.flows.wiring):
+            if any(inner.switch == port.switch for inner in router.inner):
+                return self._route(router, packet.datagram)
+        return set()
+
+    def gateway_of(self) -> list[str]:
+        """Return the ids of the routers whose outside traffic this node would carry."""
+        routers = routers_of(self.flows.wiring)
+        return [key for key, router in routers if router.outer and self._is_gateway(router.outer)]
+
+    def receive(self, datagram: Datagram) -> set[Place]:
+        """Return the taps that can get a packet which arrives through this node's uplink."""
         places: set[Place] = set()
-        for other, target in self._targets(port.switch, packet.to).items():
-            claim = self.flows.claims.get(other, Claim())
-            port_key = None if packet.to == BROADCAST else target.key
-            for node in map(self._tunnel_to, (claim.node, claim.additional)):
-                if node is not None:
-                    places |= node._deliver(switch.key, port_key, packet)
-        return places - {Place(self.name, uuid)}
+        for _, router in routers_of(self.flows.wiring) if self.has_uplink else ():
+            if router.outer is not None and self._is_gateway(router.outer):
+                for translated in self._translated(router.outer, datagram):
+                    places |= self._route(router, translated)
+        return places
 
     def dhcp(self, uuid: str) -> Lease | None:
         """Return the answer to a guest's request, which its own node gives; None for silence."""
@@ -294,6 +329,57 @@ class Chassis:
         is_known = node.flows.tunnels.get(self.name) == self.address
         return node if knows and is_known and self._linked(self.name, name) else None
 
+    def _is_gateway(self, outer: OuterPort) -> bool:
+        """Return whether BFD makes this node a router's gateway: no earlier one answers.
+
+        A node that no other answers takes the fault for its own, unless it is the only gateway.
+        """
+        if not self.forwards or self.name not in outer.gateways:
+            return False
+        earlier = outer.gateways[: outer.gateways.index(self.name)]
+        is_alone = not any(map(self._is_alive, self.flows.tunnels.keys() - {self.name}))
+        return len(outer.gateways) == 1 or not (is_alone or any(map(self._is_alive, earlier)))
+
+    def _is_alive(self, name: str) -> bool:
+        node = self._tunnel_to(name)
+        return node is not None and node.forwards
+
+    def _translated(self, outer: OuterPort, datagram: Datagram) -> Iterator[Datagram]:
+        """Yield what a packet for a floating IP may become: a balancer chooses any backend."""
+        for external, internal in outer.floating:
+            if external == datagram.destination:
+                yield replace(datagram, destination=internal)
+        frontend = datagram.destination, datagram.protocol, datagram.port
+        for balancer in outer.balancers:
+            is_called = (balancer.address, balancer.protocol, balancer.port) == frontend
+            for backend in balancer.backends if is_called else ():
+                if not balancer.check_s or self.flows.claims.get(backend.port, Claim()).answers:
+                    address = bare_address(backend.address)
+                    yield replace(datagram, destination=address, port=balancer.target_port)
+
+    def _route(self, router: LogicalRouter, datagram: Datagram) -> set[Place]:
+        uuid = port_behind(self.flows.wiring, router, datagram.destination)
+        if uuid is None:
+            return set()
+        port = self.flows.wiring.ports[uuid]
+        return self._switch(port.switch, Packet(port.mac, datagram=datagram))
+
+    def _switch(self, switch: str, packet: Packet) -> set[Place]:
+        places: set[Place] = set()
+        for uuid, target in self._targets(switch, packet.to).items():
+            claim = self.flows.claims.get(uuid, Claim())
+            port_key = None if packet.to == BROADCAST else target.key
+            for node in map(self._tunnel_to, (claim.node, claim.additional)):
+                if node is not None:
+                    places |= node._deliver(
+                        self.flows.wiring.switches[switch].key, port_key, packet
+                    )
+        return places
+
+    def _passes(self, uuid: str, packet: Packet, *, inbound: bool) -> bool:
+        wiring, datagram = self.flows.wiring, packet.datagram
+        return datagram is None or passes_filters(wiring, uuid, datagram, inbound=inbound)
+
     def _deliver(self, switch_key: int, port_key: int | None, packet: Packet) -> set[Place]:
         places = set()
         for uuid in self.active_ports():
@@ -301,4 +387,4 @@ class Chassis:
             is_allowed = not port.guarded or packet.to in (port.mac, BROADCAST)
             if switch.key == switch_key and port_key in (None, port.key) and is_allowed:
                 places.add(Place(self.name, uuid))
-        return places
+        return {place for place in places if self._passes(place.port, packet, inbound=True)}

@@ -12,6 +12,8 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Protocol
 
+from msgspec.structs import replace
+
 from controlplane import pki
 from controlplane.features.ovn.central import SOUTH_FILE
 from controlplane.features.ovn.databases import OvnDatabases
@@ -22,6 +24,7 @@ from controlplane.features.ovn.settings import OvnSettings
 from controlplane.features.ovn.simulated import COPY_PORT, OvnTimes, SimulatedOvn
 from controlplane.features.ovn.simulated_nodes import Lease, Packet, Place
 from controlplane.features.ovn.wiring import SwitchPort
+from shared.parts.firewall import IpProtocol
 from shared.relay.credentials import TlsFiles
 from shared.runtime.clock import SystemClock
 from shared.text.machine_addresses import in_url
@@ -115,7 +118,7 @@ class SimulatedWorld:
         del self._taps[place.node][place.port]
 
     async def send(self, place: Place, nic: SwitchPort, packet: Packet) -> set[Place]:
-        packet = Packet(packet.to, packet.mac or nic.mac, packet.address or nic.address)
+        packet = replace(packet, mac=packet.mac or nic.mac, address=packet.address or nic.address)
         return self._ovn.nodes[place.node].send(place.port, packet)
 
     async def dhcp(self, place: Place, nic: SwitchPort) -> Lease | None:
@@ -211,11 +214,7 @@ class RealWorld:
         await self.nodes[place.node].unplug(place.port)
 
     async def send(self, place: Place, nic: SwitchPort, packet: Packet) -> set[Place]:
-        fields = (
-            f"udp,dl_src={packet.mac or nic.mac},dl_dst={packet.to},"
-            f"nw_src={packet.address or nic.address},nw_dst=255.255.255.255,nw_ttl=64"
-        )
-        sender = self.nodes[place.node]
+        fields, sender = _flow_of(nic, packet), self.nodes[place.node]
         local, tunnels = await sender.from_tap(place.port, fields)
         places = {Place(place.node, port) for port in local}
         for address, header in tunnels:
@@ -229,6 +228,25 @@ class RealWorld:
 
     def _remotes(self) -> list[str]:
         return [f"ssl:{in_url(self.address)}:{each.nodes_port}" for each in self.settings.values()]
+
+
+def _flow_of(nic: SwitchPort, packet: Packet) -> str:
+    """Return a packet in Open vSwitch's notation."""
+    mac, datagram = packet.mac or nic.mac, packet.datagram
+    frame = f"dl_src={mac},dl_dst={packet.to}"
+    if datagram is None:
+        sender = f"arp_sha={mac},arp_spa={packet.address or nic.address}"
+        return f"arp,{frame},arp_op=2,{sender},arp_tpa=10.0.0.254"
+    ports = "{0},{0}_src={1.source_port},{0}_dst={1.port}"
+    transport = {
+        IpProtocol.TCP: ports.format("tcp", datagram)
+        + ",tcp_flags="
+        + ("ack", "syn")[datagram.opens],
+        IpProtocol.UDP: ports.format("udp", datagram),
+        IpProtocol.PING: "icmp,icmp_type=8",
+        IpProtocol.ICMP: "icmp,icmp_type=13",
+    }[datagram.protocol]
+    return f"{transport},{frame},nw_src={datagram.source},nw_dst={datagram.destination},nw_ttl=64"
 
 
 @contextlib.asynccontextmanager

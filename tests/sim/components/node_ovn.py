@@ -36,6 +36,7 @@ class NodeOvn:
     def pull_uplink(self) -> None:
         """Pull the uplink's cable, which the agent sees and OVN does not."""
         self._state.uplink_fault = "bridge br0 has no link on eth0"
+        self._update()
 
     def deafen(self) -> None:
         """Keep ``ovn-controller`` from all replicas, as a firewall does; the agent sees nothing."""
@@ -64,3 +65,4 @@ class NodeOvn:
         )
         self.chassis.follows = runs and not (self._is_deaf or faults)
         self.chassis.forwards = runs and not is_switch_down(faults)
+        self.chassis.has_uplink = not self._state.uplink_fault

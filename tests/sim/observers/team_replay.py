@@ -13,11 +13,21 @@ from shared.model import ApiKey, Cluster, Record, Vm
 from shared.parts.quota_limits import Quota
 from shared.records.identity import WHOLE_CLUSTER, Role, Tenant, User
 from shared.records.networks import Network
+from shared.records.routers import FloatingIp, LoadBalancer, Router
+from shared.records.security_groups import SecurityGroup
 from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
 from tests.sim.observers.sign_on_replay import SignOnReplay
 
-COUNTED = (Vm, Volume, ApiKey, StandbySeries, Network)
+_ONE_OF: dict[type[Record], str] = {
+    Router: "routers",
+    FloatingIp: "floating_ips",
+    LoadBalancer: "load_balancers",
+}
+COUNTED = (
+    *(Vm, Volume, ApiKey, StandbySeries, Network),
+    *(SecurityGroup, Router, FloatingIp, LoadBalancer),
+)
 # The roles with which an account changes its tenant's objects; all others only show them.
 _CHANGING = frozenset({Role.OPERATOR, Role.TENANT_ADMIN, Role.CLUSTER_ADMIN})
 NO_LIMITS = Quota()
@@ -126,6 +136,10 @@ def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
         yield "api_keys", 1
     elif isinstance(record, Network) and record.ovn is not None:
         yield "networks", 1
+    elif isinstance(record, SecurityGroup) and record.name != "default":
+        yield "security_groups", 1
+    elif type(record) in _ONE_OF:
+        yield _ONE_OF[type(record)], 1
 
 
 def owner_of(record: Record) -> str:

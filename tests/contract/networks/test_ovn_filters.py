@@ -1,0 +1,194 @@
+"""Tests the filters of OVN's policy, by the packets that the model and real nodes pass."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.features.ovn import ovsdb
+from controlplane.features.ovn.central import NORTH_SOCKET
+from controlplane.features.ovn.north import DATABASE
+from controlplane.features.ovn.simulated_nodes import Packet, Place
+from controlplane.features.ovn.simulated_policy import Datagram
+from controlplane.features.ovn.wiring import Filter, Rewiring, Wiring, difference
+from shared.errors import Unavailable
+from shared.parts.firewall import ALLOW_ALL, FirewallRule, IpProtocol, parse_rule
+from tests.contract.networks.ovn_cases import (
+    BLUE_1,
+    BLUE_2,
+    NICS,
+    RED_1,
+    RED_2,
+    TWO_NODES,
+    connected,
+    reached,
+    taken_in,
+    wiring,
+)
+from tests.contract.networks.ovn_worlds import SimulatedWorld, World, real_world
+
+SERVICES = ("tcp:22", "tcp:7999", "tcp:8000", "tcp:8080", "tcp:8081", "udp:22", "ping", "icmp")
+
+
+@pytest.fixture(params=["simulated", pytest.param("real", marks=pytest.mark.long)])
+async def ovn(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[World]:
+    if request.param == "simulated":
+        yield SimulatedWorld()
+        return
+    async with real_world(tmp_path) as world:
+        yield world
+
+
+def rules(*texts: str) -> tuple[FirewallRule, ...]:
+    return tuple(map(parse_rule, texts))
+
+
+def group(member: Place, *inbound: str, outbound: tuple[str, ...] = ("any",)) -> Filter:
+    return Filter(members=(member.port,), inbound=rules(*inbound), outbound=rules(*outbound))
+
+
+async def passing(
+    ovn: World, sender: Place = RED_1, receiver: Place = RED_2, *, replies: bool = False
+) -> list[str]:
+    """Return the ``SERVICES`` whose first packets arrive, or else whose ``replies`` do."""
+    passed = []
+    for text in SERVICES:
+        rule = parse_rule(text)
+        port = rule.ports[0] if rule.ports else 0
+        datagram = Datagram(NICS[sender].address, NICS[receiver].address, rule.protocol)
+        if replies:
+            opens = rule.protocol is not IpProtocol.TCP
+            datagram = replace(datagram, source_port=port, opens=opens)
+        else:
+            datagram = replace(datagram, port=port)
+        if await ovn.send(sender, NICS[sender], Packet(NICS[receiver].mac, datagram=datagram)):
+            passed.append(text)
+    return passed
+
+
+@pytest.mark.parametrize("ovn", ["simulated", "real"], indirect=True)
+async def test_changed_rules_open_their_ports_and_no_others(ovn: World) -> None:
+    async with connected(ovn) as central:
+        for inbound, expected in (
+            ((), []),
+            (("tcp:22", "ping"), ["tcp:22", "ping"]),
+            (("tcp:8000-8080", "udp", "icmp"), ["tcp:8000", "tcp:8080", "udp:22", "ping", "icmp"]),
+        ):
+            await taken_in(central, Rewiring(policy={"web": group(RED_2, *inbound)}))
+            assert await passing(ovn) == expected
+            assert await reached(ovn, RED_1, RED_2) == {RED_2}
+
+        await taken_in(central, Rewiring(policy={"web": None}))
+        assert await passing(ovn) == [*SERVICES]
+
+
+async def test_inbound_rules_match_subnets_and_the_groups_of_a_nic_add_up(ovn: World) -> None:
+    web = group(RED_2, "tcp:22@10.0.0.8/30", "udp:22@10.0.0.12/30", "any@fd00::/8")
+    async with connected(ovn) as central:
+        await taken_in(central, Rewiring(policy={"web": web, "more": group(RED_2, "ping")}))
+
+        assert await passing(ovn) == ["tcp:22", "ping"]
+        assert await passing(ovn, RED_2, RED_1) == [*SERVICES]
+        assert await passing(ovn, BLUE_1, BLUE_2) == [*SERVICES]
+
+
+async def test_outbound_rules_match_the_destination(ovn: World) -> None:
+    outbound = ("tcp:22@10.0.0.12", "udp:22@10.0.0.11", "ping@web", "tcp:8000@client")
+    policy = {"client": group(RED_1, outbound=outbound), "web": group(RED_2, "any")}
+    async with connected(ovn) as central:
+        await taken_in(central, Rewiring(policy=dict(policy)))
+
+        assert await passing(ovn) == ["tcp:22", "ping"]
+
+
+async def test_group_as_peer_follows_its_members_in_its_own_network_only(ovn: World) -> None:
+    """RED_1 and BLUE_1 have the same address."""
+    policy = {
+        "red-web": group(RED_2, "tcp:22@red-admin"),
+        "red-admin": group(RED_1),
+        "blue-web": group(BLUE_2, "tcp:22@blue-admin"),
+        "blue-admin": group(BLUE_2),
+    }
+    async with connected(ovn) as central:
+        await taken_in(central, Rewiring(policy=dict(policy)))
+        assert await passing(ovn) == ["tcp:22"]
+        assert await passing(ovn, BLUE_1, BLUE_2) == []
+
+        swapped = Rewiring(policy={"red-admin": group(RED_2), "blue-admin": group(BLUE_1)})
+        await taken_in(central, swapped)
+
+        assert await passing(ovn) == []
+        assert await passing(ovn, BLUE_1, BLUE_2) == ["tcp:22"]
+
+
+async def test_moved_member_passes_untracked_replies_but_no_new_connection(ovn: World) -> None:
+    web = group(RED_2, "tcp:22", "udp:22", "tcp:8080@10.9.0.0/16", outbound=("tcp:8000",))
+    from_port_22 = Datagram(NICS[RED_2].address, NICS[RED_1].address, IpProtocol.TCP, 80, 22)
+    async with connected(ovn) as central:
+        await taken_in(central, Rewiring(policy={"web": web}))
+        assert await passing(ovn, RED_2, RED_1, replies=True) == []
+        assert await passing(ovn, replies=True) == []
+
+        await taken_in(central, Rewiring(policy={"web": replace(web, moved=web.members)}))
+
+        assert await passing(ovn, RED_2, RED_1, replies=True) == ["tcp:22"]
+        assert await passing(ovn, replies=True) == ["tcp:8000"]
+        syn = Packet(NICS[RED_1].mac, datagram=from_port_22)
+        assert await ovn.send(RED_2, NICS[RED_2], syn) == set()
+
+
+async def test_node_that_is_cut_off_filters_by_its_last_rules(ovn: World) -> None:
+    async with connected(ovn) as central:
+        await taken_in(central, Rewiring(policy={"web": group(RED_2, "tcp:22")}))
+        await ovn.cut_off("n2")
+        await taken_in(central, nodes=["n1"])
+
+        await taken_in(central, Rewiring(policy={"web": group(RED_2, "ping")}), ["n1"])
+        assert await passing(ovn) == ["tcp:22"]
+
+        await ovn.reconnect("n2")
+        await taken_in(central)
+        assert await passing(ovn) == ["ping"]
+
+
+def filtered(**policy: Filter) -> Wiring:
+    return replace(wiring(), policy=dict(policy))
+
+
+async def test_read_returns_the_policy_that_was_written(ovn: World) -> None:
+    present = filtered(web=group(RED_2, "tcp:22@admin", "udp:1-9"), admin=group(RED_1))
+    both = (RED_1.port, RED_2.port)
+    moved = filtered(web=Filter(members=both, moved=both[:1], outbound=(ALLOW_ALL,)))
+    async with ovn.replicas["r1"].serve(present, TWO_NODES, lambda: None) as central:
+        assert await central.read() == present
+        for wanted in (moved, Wiring({}, {}, {}), present):
+            await central.write(difference(present, wanted))
+            assert await central.read() == wanted
+            present = wanted
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    ("table", "row"),
+    [("ACL", {"action": "allow"}), ("Port_Group", {"acls": ovsdb.NOTHING})],
+    ids=["changed", "removed"],
+)
+async def test_read_notices_an_acl_that_another_program_has_changed(
+    tmp_path: Path, table: str, row: ovsdb.Row
+) -> None:
+    first = filtered(web=group(RED_2, "tcp:22"))
+    async with (
+        real_world(tmp_path) as world,
+        world.replicas["r1"].serve(first, TWO_NODES, lambda: None) as central,
+    ):
+        assert await central.read() == first
+        async with world.client("r1", NORTH_SOCKET) as client:
+            await client.transact(
+                DATABASE, [{"op": "update", "table": table, "where": (), "row": row}]
+            )
+
+        with pytest.raises(Unavailable, match="another program"):
+            await central.read()
