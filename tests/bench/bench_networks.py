@@ -10,7 +10,8 @@ Open vSwitch runs in user space here, which costs an overlay network more than a
   at which the leader is killed.
 - A new VM: from the request until its console shows the first answer of a guest on another node.
 
-`ovn_rows.py` adds the CPU time for writing many NICs.
+`ovn_rows.py` adds the CPU time for writing many NICs, and `rule_changes.py` the time that a
+rule of a security group takes.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from functools import partial
 from msgspec import Struct
 
 from tests.bench.result import BenchResult, at_most, figure
-from tests.bench.rigs import ovn_rows
+from tests.bench.rigs import ovn_rows, rule_changes
 from tests.lab.cluster import Lab
 from tests.lab.faults import ovn_faults
 from tests.lab.guests.talking_guest import Talk, talking
@@ -75,7 +76,7 @@ def run() -> list[BenchResult]:
         cell.novacron("network", "create", NETWORK, "--overlay", "--subnet", SUBNET)
         cell.settle()
         results = [*_silences(cell), *_losses(cell), *_new_vms(cell)]
-    return [*results, *ovn_rows.run()]
+    return [*results, *ovn_rows.run(), *rule_changes.run()]
 
 
 def _silences(cell: OvnCell) -> list[BenchResult]:

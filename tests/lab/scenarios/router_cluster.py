@@ -23,6 +23,7 @@ from msgspec.structs import replace
 from controlplane.cli.vm.state import node_of
 from tests.contract.agent_guest import AGENT_CMDLINE, download_agent_guest
 from tests.lab.cluster import Lab
+from tests.lab.commands import run
 from tests.lab.guests.obeying_guest import ObeyingGuest
 from tests.lab.guests.talking_guest import talking
 from tests.lab.layout import GUEST_SUBNET, UPLINK
@@ -35,6 +36,7 @@ ROUTER, WEB_1, WEB_2, BALANCED = (f"{GUEST_SUBNET}.{number}" for number in range
 INSIDE = {"web-1": "10.0.0.11", "web-2": "10.0.0.12", "db": "10.0.1.13"}
 ECHO, NEWS, CLOSED = 80, 81, 82
 OUTSIDE_PORT = 9000
+PING = struct.pack("!BBHI", 8, 0, 0xF7FF, 0)
 LIMIT_S = 60.0
 # A packet that passes is answered within milliseconds, and within this on a busy machine.
 DROPPED_AFTER_S = 2.0
@@ -77,12 +79,17 @@ class RouterCluster(OvnCell):
     def announce(self, name: str) -> None:
         self.guest(name).run("echo news >>/news")
 
-    def outside_socket(self, kind: int = socket.SOCK_STREAM, protocol: int = 0) -> socket.socket:
+    def outside_socket(
+        self, kind: int = socket.SOCK_STREAM, protocol: int = 0, family: int = socket.AF_INET
+    ) -> socket.socket:
         with network_of(self._outside_pid):
-            made = socket.socket(socket.AF_INET, kind, protocol)
+            made = socket.socket(family, kind, protocol)
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         made.settimeout(LIMIT_S)
         return made
+
+    def on_outside_host(self, *command: str) -> None:
+        run("nsenter", "--target", self._outside_pid, "--net", *command)
 
     def greeting(self, address: str, port: int = ECHO) -> str:
         """Return the name of the guest that answers the outside host; empty if none does."""
@@ -119,7 +126,7 @@ class RouterCluster(OvnCell):
 
             def ping() -> None:
                 with contextlib.suppress(OSError):
-                    pinger.send(struct.pack("!BBHI", 8, 0, 0xF7FF, 0))
+                    pinger.send(PING)
                     if pinger.recv(99)[20] == 0:
                         times.append(time.monotonic())
                         time.sleep(0.05)
@@ -195,7 +202,10 @@ def _create_networks(cluster: RouterCluster) -> None:
         overlay = {"name": name, "overlay": True, "subnet": subnet, "router": "edge"}
         cluster.call("POST networks", overlay)
     # With outbound rules, replies in both directions depend on connection tracking.
-    allow_out = [f"tcp:{OUTSIDE_PORT}", f"tcp:{ECHO}@10.0.0.0/8", f"tcp:{ECHO}@{BALANCED}"]
+    allow_out = [
+        f"tcp:{OUTSIDE_PORT}",
+        *(f"tcp:{ECHO}@{to}" for to in ("10.0.0.0/8", WEB_1, BALANCED)),
+    ]
     web = {"name": "web", "allow": [f"tcp:{ECHO}-{NEWS}", "ping"], "allow_out": allow_out}
     cluster.call("POST security-groups", web)
     cluster.call("POST security-groups", {"name": "db", "allow": [f"tcp:{ECHO}@web"]})

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import struct
 import time
 from collections import Counter
 from collections.abc import Iterator
@@ -11,7 +12,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.lab.layout import API_PORT, GUEST_SUBNET, MACHINE_ON_GUEST_LAN
+from tests.lab.layout import API_PORT, GUEST_SUBNET, MACHINE_ON_GUEST_LAN, UPLINK
 from tests.lab.outside_host import OUTSIDE_ADDRESS
 from tests.lab.scenarios.router_cluster import (
     BALANCED,
@@ -22,6 +23,7 @@ from tests.lab.scenarios.router_cluster import (
     LIMIT_S,
     NEWS,
     OUTSIDE_PORT,
+    PING,
     ROUTER,
     WEB_1,
     WEB_2,
@@ -33,6 +35,9 @@ from tests.lab.scenarios.router_cluster import (
 )
 
 pytestmark = pytest.mark.lab
+
+# Of Linux.
+IP_MTU, ALL_FRAMES, SOL_PACKET, PACKET_AUXDATA = 14, 3, 263, 8
 
 
 @pytest.fixture(scope="module")
@@ -83,7 +88,8 @@ def test_guests_get_out_from_the_router_or_their_floating_ip(cluster: RouterClus
 
 
 def test_floating_ip_and_balancer_work_from_inside(cluster: RouterCluster) -> None:
-    assert cluster.greeting_for("db", WEB_1) == "web-1"
+    for client in ("db", "web-2", "web-1"):
+        assert cluster.greeting_for(client, WEB_1) == "web-1", client
     assert cluster.greeting_for("db", BALANCED).startswith("web-")
     assert cluster.greeting_for("web-2", BALANCED).startswith("web-")
 
@@ -105,6 +111,56 @@ def test_removed_rule_ends_its_connections_at_once(cluster: RouterCluster) -> No
         until(lambda: not echoes(connection, DROPPED_AFTER_S), "the connection to end")
 
 
+def test_running_vm_changes_its_groups_at_once(cluster: RouterCluster) -> None:
+    cluster.call("PATCH vms/web-2/nics/app", {"unfiltered": True})
+    until(lambda: cluster.greeting(WEB_2, CLOSED), "the port to open")
+    assert cluster.greeting_for("web-2", INSIDE["db"]) == "", "it is no member of web now"
+    cluster.call("PATCH vms/web-2/nics/app", {"groups": ["web"]})
+    until(lambda: not cluster.greeting(WEB_2, CLOSED), "the port to close")
+
+
+@pytest.mark.parametrize("address", [WEB_2, BALANCED])
+def test_packets_of_full_size_pass(cluster: RouterCluster, address: str) -> None:
+    with cluster.outside_socket() as connection:
+        assert greeting_on(connection, address)
+        sent = bytes(range(256)) * 200
+        connection.sendall(sent)
+        with connection.makefile("rb") as echo:
+            assert echo.read(len(sent)) == sent
+
+
+def test_sender_of_a_larger_packet_learns_the_mtu(cluster: RouterCluster) -> None:
+    with cluster.outside_socket(socket.SOCK_DGRAM) as sender:
+        sender.connect((WEB_2, ECHO))
+        sender.send(bytes(1472))
+        until(lambda: sender.getsockopt(socket.IPPROTO_IP, IP_MTU) == 1442, "the path's MTU")
+
+
+def test_private_addresses_are_unreachable_from_outside(cluster: RouterCluster) -> None:
+    cluster.on_outside_host("ip", "route", "replace", "10.0.0.0/24", "via", ROUTER)
+    count = "awk '/^Icmp: [0-9]/ { print $2 }' /proc/net/snmp"
+    before = cluster.guest("web-2").run(count)
+    with cluster.outside_socket(socket.SOCK_RAW, socket.IPPROTO_ICMP) as pinger:
+        for address in (INSIDE["web-2"], INSIDE["web-2"], WEB_2):
+            pinger.sendto(PING, (address, 0))
+        pinger.recv(99)
+    assert int(cluster.guest("web-2").run(count)) == int(before) + 1
+
+
+def test_router_in_a_vlan_sends_tagged_frames(cluster: RouterCluster) -> None:
+    dmz = {"name": "dmz", "uplink": UPLINK, "vlan": 20, "subnet": "192.0.2.0/24"}
+    cluster.call("POST networks", dmz | {"first": "192.0.2.10", "last": "192.0.2.19"})
+    cluster.call("POST routers", {"name": "tagged", "outside": "dmz"})
+    with cluster.outside_socket(socket.SOCK_RAW, socket.htons(ALL_FRAMES), socket.AF_PACKET) as tap:
+        tap.setsockopt(SOL_PACKET, PACKET_AUXDATA, 1)
+        cluster.call("POST networks", {"name": "inner", "overlay": True, "router": "tagged"})
+        while True:
+            frame, ((_, _, details),), *_ = tap.recvmsg(2048, 64)
+            if frame[28:32] == socket.inet_aton("192.0.2.10"):
+                break
+    assert struct.unpack("3I4H", details)[5] == 20
+
+
 def backend_states(cluster: RouterCluster) -> dict[str, str]:
     backends = cluster.call("GET load-balancers/web")["backends"]
     return {backend["vm_name"]: backend["state"] for backend in backends}
@@ -122,6 +178,7 @@ def test_balancer_leaves_out_a_backend_that_fails(cluster: RouterCluster) -> Non
     cluster.kill_server("web-1")
     until(lambda: backend_states(cluster)["web-1"] == "failing", "the failure")
     until(lambda: answering(cluster) == {"web-2"}, "the backend to be left out")
+    assert {cluster.greeting_for("db", BALANCED) for _ in range(4)} == {"web-2"}
 
     cluster.start_server("web-1")
     until(lambda: backend_states(cluster) == healthy, "the recovery")
