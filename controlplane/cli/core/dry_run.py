@@ -59,11 +59,12 @@ def _print(output: Output, answers: Sequence[Response], *, single: bool) -> None
     vms = [vm for answer in answers for vm in answer.decode(PlanView).vms]
     if output.form is Format.NAME:
         output.names([vm.vm_name for vm in vms])
-    elif vms:
+        return
+    if vms:
         output.table(_table(vms))
-        for vm in vms:
-            for note in vm.notes:
-                output.line(f"{vm.vm_name}: {note}")
+    notes = [f"{vm.vm_name}: {note}" for vm in vms for note in vm.notes]
+    for note in notes + [note for answer in answers for note in answer.decode(PlanView).notes]:
+        output.line(note)
 
 
 def _table(vms: Sequence[PlannedVm]) -> Table:

@@ -43,6 +43,10 @@ const NAMED = /** @type {const} */ ([
   "vault",
   "alert-route",
   "placement-rule",
+  "security-group",
+  "router",
+  "floating-ip",
+  "load-balancer",
 ]);
 /** @type {import("./core/store.js").Kind[]} */
 const SEARCHED = ["vm", "node", ...NAMED, ...LIBRARY];
@@ -97,6 +101,20 @@ const TABS = [
   ["/library?tab=image", "Images", "images:read", "isos,qcow2,upload"],
   ["/library?tab=flavor", "Flavors", "flavors:read", "sizes,instance types"],
   ["/library?tab=ssh-key", "SSH keys", "ssh-keys:read"],
+  [
+    "/networks?tab=security-group",
+    "Security groups",
+    "security-groups:read",
+    "firewalls,acls,ports",
+  ],
+  ["/networks?tab=router", "Routers", "routers:read", "snat,gateways,uplinks,internet"],
+  ["/networks?tab=floating-ip", "Floating IPs", "floating-ips:read", "public ips,elastic ips,dnat"],
+  [
+    "/networks?tab=load-balancer",
+    "Load balancers",
+    "load-balancers:read",
+    "lb,vip,port forwarding",
+  ],
   ["/storage", "Volumes", "volumes:read", "disks"],
   ["/", "Alerts", "cluster:read", "alarms,problems,findings"],
   ["/", "Storage pools", "nodes:read", "capacity,datastores"],

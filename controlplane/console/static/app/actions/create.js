@@ -189,6 +189,10 @@ function NoSource({ close }) {
 function Basics({ form, source, vm, fault, names, change }) {
   const keys = form.keys ?? source.spec.guest?.ssh_keys ?? [];
   const networks = form.networks ?? (source.spec.nics ?? []).map((nic) => nic.network);
+  const groups = choices("security-group");
+  const inherited = (source.spec.nics ?? [])
+    .filter((nic) => nic.groups?.length && networks.includes(nic.network))
+    .map((nic) => `${nic.groups?.join(", ")} on ${nic.network}`);
   const nameFault = errorAt(fault, ...POINTERS.name);
   return [
     h(
@@ -269,6 +273,18 @@ function Basics({ form, source, vm, fault, names, change }) {
       error: errorAt(fault, ...POINTERS.networks),
       onChange: (next) => change({ networks: next }),
     }),
+    networks.length > 0 &&
+      groups.length > 0 &&
+      h(ChipsField, {
+        key: "groups",
+        label: "Security groups",
+        value: form.groups,
+        options: groups,
+        hint: inherited.length
+          ? `If empty, as in ${source.name}: ${inherited.join("; ")}.`
+          : "If empty, overlay NICs get the group default, and other NICs are unfiltered.",
+        onChange: (next) => change({ groups: next }),
+      }),
   ];
 }
 

@@ -5,6 +5,7 @@ import { choose, chosen } from "../core/prefs.js";
 import { me } from "../core/session.js";
 import { table, tables } from "../core/store.js";
 import { choices } from "../parts/form.js";
+import { networkChoices } from "../parts/networks.js";
 import { EMPTY_FORM, halves, nextName } from "./create_order.js";
 
 /** @import { SpecPartsInput, VmRow } from "../api" */
@@ -81,7 +82,7 @@ export function withDefaults(form, source) {
  * @param {string} usualName
  */
 function usual(kind, last, usualName) {
-  const names = [...new Set(choices(kind).map((each) => each.value))];
+  const names = (kind === "network" ? networkChoices() : choices(kind)).map(({ value }) => value);
   const kept = last?.filter((each) => names.includes(each));
   // Those of the last time can be another tenant's.
   if (kept && (kept.length || !last?.length)) return kept;
@@ -91,7 +92,7 @@ function usual(kind, last, usualName) {
 
 /** Of two that are as busy, take the one that leads outside. */
 function busiestNetwork() {
-  const all = tables.network.all();
+  const all = tables.network.all().filter((network) => !network.uplink);
   all.sort((one, other) => other.vms - one.vms || Number(one.overlay) - Number(other.overlay));
   return all[0]?.name ?? "";
 }

@@ -69,6 +69,9 @@ function optionsOf(order) {
     ...otherMigration,
   };
   const ofDisks = disksOf(disks ?? []);
+  // The option gives all NICs the same groups.
+  const groups = nics?.[0]?.groups ?? [];
+  if (nics?.some((nic) => nic.unfiltered || `${nic.groups ?? []}` !== `${groups}`)) return null;
   if (isEmptied || Object.keys(unknown).length || !ofDisks) return null;
   const pairs = (/** @type {Record<string, string | null> | null | undefined} */ labels) =>
     Object.entries(labels ?? {}).map(([key, value]) => `${key}=${value}`);
@@ -88,6 +91,7 @@ function optionsOf(order) {
       "--nic",
       (nics ?? []).map((each) => each.network),
     ),
+    ...many("--group", groups),
     ...many("--ssh-key", keys ?? []),
     ...option("--hostname", hostname),
     ...many("--label", pairs(order.labels)),

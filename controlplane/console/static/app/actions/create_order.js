@@ -14,6 +14,7 @@
  * @property {string} memoryGib
  * @property {string[] | null} keys
  * @property {string[] | null} networks
+ * @property {string[]} groups security groups of all NICs; without any, those of the source stay
  * @property {string} rootGib
  * @property {string} rootPool
  * @property {string[]} cds besides that of the source
@@ -57,6 +58,7 @@ export const EMPTY_FORM = {
   memoryGib: "4",
   keys: null,
   networks: null,
+  groups: [],
   rootGib: "",
   rootPool: "",
   cds: [],
@@ -118,7 +120,7 @@ export function orderOf(form, source, labels) {
       cdroms: cdromsOf(form, source),
       cpu: form.cpu.trim() || undefined,
       hardware: changed(otherParts.hardware, { tpm: form.hasTpm || undefined }),
-      nics: chosenList(form.networks, hasParts)?.map((network) => ({ network })),
+      nics: nicsOf(form, source, hasParts),
       ha: form.waitsForNode ? { on_node_loss: /** @type {const} */ ("wait") } : undefined,
       migration: changed(otherParts.migration, { rebalance: form.staysPut ? false : undefined }),
       boot: changed(otherParts.boot, {
@@ -161,6 +163,30 @@ export function orderOf(form, source, labels) {
  */
 function chosenList(chosen, hasParts) {
   return chosen === null || (!chosen.length && !hasParts) ? undefined : chosen;
+}
+
+/**
+ * Return the NICs to send. A network of the source keeps its filter unless groups are chosen.
+ * @param {Form} form
+ * @param {Source} source
+ * @param {boolean} hasParts
+ */
+function nicsOf({ networks, groups }, source, hasParts) {
+  const before = source.spec.nics ?? [];
+  const nics = chosenList(networks, hasParts)?.map((network) => ({
+    network,
+    ...filterOf(before.find((nic) => nic.network === network)),
+  }));
+  if (!groups.length) return nics;
+  return (nics ?? before).map(({ unfiltered: _, ...nic }) => ({ ...nic, groups }));
+}
+
+/** @param {{groups?: string[], unfiltered?: boolean}} [nic] */
+function filterOf({ groups, unfiltered } = {}) {
+  return given({
+    groups: groups?.length ? groups : undefined,
+    unfiltered: unfiltered || undefined,
+  });
 }
 
 /**
@@ -234,7 +260,11 @@ export function sourceOfVm(vm) {
           source: disk.source ?? undefined,
         }),
       ),
-    nics: nics.map((nic) => ({ network: nic.network, ...given({ slot: nic.slot ?? undefined }) })),
+    nics: nics.map((nic) => ({
+      network: nic.network,
+      ...given({ slot: nic.slot ?? undefined }),
+      ...filterOf(nic),
+    })),
     placement,
     ha,
     migration,

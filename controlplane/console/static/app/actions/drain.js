@@ -10,7 +10,7 @@ import { isEnded } from "../core/stream.js";
 import { Button } from "../parts/button.js";
 import { TextField } from "../parts/fields.js";
 import { Dialog } from "../parts/overlay.js";
-import { Loading, ProblemBand } from "../parts/page.js";
+import { Band, Loading, ProblemBand, Words } from "../parts/page.js";
 import { DrainProgress } from "./drain_progress.js";
 import { Candidates, inShort, usePlan } from "./plan.js";
 import { power } from "./vm.js";
@@ -130,6 +130,7 @@ function DrainPlan({ node, reason, setReason, close, onStart }) {
       ),
     ),
     leaving.length > 0 && h(Moving, { key: "moving", vms: leaving }),
+    answer.plan?.notes?.map((text) => h(Band, { key: text, look: "info" }, h(Words, { text }))),
     h(
       "div",
       { key: "buttons", class: "dialog-buttons" },

@@ -12,11 +12,12 @@ import { may } from "./session.js";
 /** @template T @typedef {import("../../vendor/ui.js").Signal<T>} Signal */
 /** @typedef {import("./api.js").Answers} Answers */
 /** @typedef {"image" | "volume" | "network" | "flavor" | "template" | "ssh-key"} LibraryKind */
+/** @typedef {"security-group" | "router" | "floating-ip" | "load-balancer"} NetworkKind */
 /**
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
  *   | "backup-plan" | "standby" | "import-source" | "import" | "identity-provider"
- *   | "placement-rule" | "alert-route"} PlainKind
+ *   | "placement-rule" | "alert-route" | NetworkKind} PlainKind
  */
 /** @typedef {"vm" | "node" | "operation" | "alert" | PlainKind} Kind */
 /**
@@ -278,6 +279,10 @@ export const tables = {
   "identity-provider": plain("identity-provider", true),
   "placement-rule": plain("placement-rule", true),
   "alert-route": plain("alert-route", true),
+  "security-group": plain("security-group", true),
+  router: plain("router", true),
+  "floating-ip": plain("floating-ip", true),
+  "load-balancer": plain("load-balancer", true),
 };
 
 /**

@@ -78,6 +78,7 @@ const VMS = {
   resize_postponed: (data) =>
     `was not resized: ${data.reason === "no_room" ? "its node lacks capacity for" : "it failed to start with"} ${size(data)}`,
   nic_added: (data) => `had a NIC added on ${data.network} (${data.mac})`,
+  nic_changed: (data) => `had the security groups of its NIC on ${data.network} changed`,
   nic_removed: (data) => `had a NIC removed from ${data.network} (${data.mac})`,
   adopted: (data) => `was adopted${on(data.node)}`,
   released: (data) =>
@@ -217,6 +218,11 @@ const OTHERS = {
   "alert_route.gave_up": (data) => `has dropped messages${because(data.why)}`,
   "alert_route.recovered": () => "delivers its messages again",
   "api_key.admin_created": () => "was created for an administrator",
+  "router.gateway_moved": () => "moved its gateway to another node",
+  "load_balancer.backend_failing": (data) =>
+    `has failing backends: ${[data.vms].flat().join(", ")}`,
+  "load_balancer.backend_healthy": (data) =>
+    `has recovered backends: ${[data.vms].flat().join(", ")}`,
   "backup.check_failed": (data) => `could not be verified${because(data.detail)}`,
   "backup.damaged": (data) => `is damaged${because(data.detail)}`,
   "backup.verified": () => "was verified",
@@ -324,6 +330,8 @@ export const OWN_PAGES = new Map([
   ["network", "/networks"],
 ]);
 
+const NETWORK_TABS = ["security-group", "router", "floating-ip", "load-balancer"];
+
 /**
  * Return the library's list with one object: by its name, or by its id if others have that name.
  * @param {string} kind
@@ -334,6 +342,7 @@ export function libraryPath(kind, id, name) {
   const rows = tableOf(kind)?.all() ?? [];
   const isAmbiguous = id && rows.some((each) => each.name === name && each.id !== id);
   const search = `q=${segment(isAmbiguous ? id : name)}`;
+  if (NETWORK_TABS.includes(kind)) return `/networks?tab=${kind}&${search}`;
   const page = OWN_PAGES.get(kind);
   return page ? `${page}?${search}` : `/library?tab=${kind}&${search}`;
 }
@@ -360,7 +369,7 @@ const PATHS = {
   import: (name) => `/imports?import=${segment(name)}`,
   "import-source": (name) => `/imports?source=${segment(name)}`,
   ...Object.fromEntries(
-    ["image", "volume", "network", "flavor", "template", "ssh-key"].map((kind) => [
+    ["image", "volume", "network", "flavor", "template", "ssh-key", ...NETWORK_TABS].map((kind) => [
       kind,
       (name, id) => libraryPath(kind, id, name),
     ]),
@@ -383,7 +392,12 @@ export function pathOf(kind, id, name) {
 /** @type {Record<string, string>} */
 const KINDS = { vm: "", node: "", cluster: "the cluster", alert: "Alert" };
 /** @type {Record<string, string>} */
-const NOUNS = { "api-key": "API key", "ssh-key": "SSH key", "event-sink": "sink" };
+const NOUNS = {
+  "api-key": "API key",
+  "ssh-key": "SSH key",
+  "event-sink": "sink",
+  "floating-ip": "floating IP",
+};
 
 /** One event in one line. @param {{event: Event, about?: string}} props `about` is the id of the
  * object whose page shows it, and whose name can be left out */

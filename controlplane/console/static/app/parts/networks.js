@@ -22,14 +22,15 @@ export function findNetwork(name, tenant, isOverlay) {
 }
 
 /**
- * Return networks to choose from, each name once.
+ * Return the networks that a NIC can have, each name once.
  * @param {string} [none] the first choice, for nothing
  * @param {NetworkView[]} [networks] those that one tenant sees; by default the chosen one
  * @returns {import("./fields.js").Option[]}
  */
 export function networkChoices(none, networks = table("network").all()) {
   const own = new Set(networks.filter((each) => each.overlay).map((each) => each.name));
-  const options = [...new Set(networks.map((each) => each.name))].sort().map((name) => ({
+  const names = networks.filter((network) => !network.uplink).map((network) => network.name);
+  const options = [...new Set(names)].sort().map((name) => ({
     value: name,
     label: own.has(name) ? `${name} (overlay)` : name,
   }));

@@ -26,6 +26,10 @@ const LIMITS = [
   ["snapshots", "Snapshots", String],
   ["addresses", "Addresses", String],
   ["networks", "Overlay networks", String],
+  ["security_groups", "Security groups", String],
+  ["routers", "Routers", String],
+  ["floating_ips", "Floating IPs", String],
+  ["load_balancers", "Load balancers", String],
   ["api_keys", "API keys", String],
 ];
 /** The tenant of a cell that needs no teams. */

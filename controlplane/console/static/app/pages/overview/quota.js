@@ -23,6 +23,10 @@ const RESOURCES = [
   ["snapshots", "Snapshots", String],
   ["addresses", "Addresses", String],
   ["networks", "Networks", String],
+  ["security_groups", "Security groups", String],
+  ["routers", "Routers", String],
+  ["floating_ips", "Floating IPs", String],
+  ["load_balancers", "Load balancers", String],
   ["api_keys", "API keys", String],
 ];
 /** The first resources are shown even without a limit. */

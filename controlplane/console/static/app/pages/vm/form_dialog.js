@@ -15,7 +15,8 @@ const FORM = "vm-form";
 /**
  * @param {{title: string, verb: string, fields: string[], not?: string, close: () => void,
  *   run: (key: string) => Promise<unknown>, draw: (problem: ApiProblem | null) => Children}} props
- *   `fields` are the pointers whose faults `draw` shows
+ *   `fields` are the pointers whose faults `draw` shows; if `run` returns false, the dialog stays
+ *   open
  */
 export function FormDialog({ title, verb, fields, not, close, run, draw }) {
   const key = useRef(newKey());
@@ -28,8 +29,8 @@ export function FormDialog({ title, verb, fields, not, close, run, draw }) {
     setSending(true);
     setProblem(null);
     try {
-      await run(key.current);
-      close();
+      if ((await run(key.current)) === false) setSending(false);
+      else close();
     } catch (error) {
       setProblem(/** @type {ApiProblem} */ (error));
       // What is sent next is another request.

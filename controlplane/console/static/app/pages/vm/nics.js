@@ -1,4 +1,4 @@
-/** The NICs of a VM: lists, adds and removes them, and says while they are not connected. */
+/** The NICs of a VM: their addresses, groups and connection state; adds and removes them. */
 
 import { h, useState } from "../../../vendor/ui.js";
 import { newKey, segment, send } from "../../core/api.js";
@@ -6,13 +6,17 @@ import { slowNow } from "../../core/clock.js";
 import { quoted, sentence } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { forbidden } from "../../core/session.js";
+import { table } from "../../core/store.js";
 import { Button } from "../../parts/button.js";
 import { libraryPath } from "../../parts/events.js";
-import { openForm } from "../../parts/form.js";
+import { CheckField, ChipsField, errorAt } from "../../parts/fields.js";
+import { ClosedBand, isClosed, links, rulesText, useCutOff } from "../../parts/firewall.js";
+import { choices, openForm } from "../../parts/form.js";
 import { findNetwork, networkChoices } from "../../parts/networks.js";
-import { ask } from "../../parts/overlay.js";
+import { ask, openDialog } from "../../parts/overlay.js";
 import { Ago, Band, Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
+import { FormDialog } from "./form_dialog.js";
 import { Copied } from "./summary.js";
 
 /** @import { GuestFacts, NicView, VmView } from "../../api" */
@@ -25,7 +29,12 @@ const PASSING = ["waiting", "starting"];
 
 /** @param {{vm: VmView, facts: GuestFacts | undefined}} props */
 export function Nics({ vm, facts }) {
-  const { data, problem, reload } = useRead(`/vms/${vm.id}/nics`, [vm.revision]);
+  const inputs = [
+    vm.revision,
+    table("security-group").version.value,
+    table("floating-ip").version.value,
+  ];
+  const { data, problem, reload } = useRead(`/vms/${vm.id}/nics`, inputs);
   const [added, setAdded] = useState(/** @type {Added | null} */ (null));
   const not = notChangeable(vm);
   const add = () => addNic(vm, (mac) => setAdded({ mac, before: data?.items ?? [] }));
@@ -39,6 +48,9 @@ export function Nics({ vm, facts }) {
     h(ProblemBand, { problem, retry: reload }),
     h(Connecting, { vm }),
     nic && added && h(GuestNotes, { nic, before: added.before }),
+    data?.items
+      .filter(isClosed)
+      .map(({ network, groups }) => h(ClosedBand, { subject: `the NIC in ${network}`, groups })),
     data ? h(List, { vm, nics: data.items, facts, not }) : !problem && h(Loading, { rows: 2 }),
   );
 }
@@ -58,7 +70,7 @@ function notChangeable(vm) {
 function List({ vm, nics, facts, not }) {
   if (!nics.length) return h(Empty, {}, "This VM has no network interfaces.");
   const inside = new Map((facts?.interfaces ?? []).map((each) => [each.mac.toLowerCase(), each]));
-  const titles = ["Network", "Address", "MAC", "Guest interface", ""];
+  const titles = ["Network", "Address", "MAC", "Guest interface", "Firewall", ""];
   return h(
     Table,
     { wraps: true, titles, label: "Network interfaces" },
@@ -79,12 +91,29 @@ function List({ vm, nics, facts, not }) {
           nic.address
             ? h(Copied, { text: nic.address.replace(/\/\d+$/, ""), name: "the address" })
             : h("span", { class: "quiet" }, "assigned by DHCP"),
+          nic.floating_ip &&
+            h("div", null, "floating IP ", links("floating-ip", [nic.floating_ip])),
         ),
         h("td", null, h(Copied, { text: nic.mac, name: "the MAC address" })),
         h("td", null, inside.get(nic.mac)?.name ?? h("span", { class: "quiet" }, "–")),
         h(
           "td",
+          null,
+          links("security-group", nic.groups),
+          h("div", { class: "quiet" }, `inbound: ${rulesText(nic.allowed)}`),
+        ),
+        h(
+          "td",
           { class: "row-actions" },
+          h(
+            Button,
+            {
+              not: vm.adoption ? not : forbidden("vms:write"),
+              label: `Groups of the NIC in ${nic.network}`,
+              onClick: () => void openDialog((close) => h(GroupsDialog, { vm, nic, close })),
+            },
+            "Groups",
+          ),
           h(
             Button,
             { not, label: `Remove the NIC in ${nic.network}`, onClick: () => removeNic(vm, nic) },
@@ -94,6 +123,40 @@ function List({ vm, nics, facts, not }) {
       );
     }),
   );
+}
+
+/** @param {{vm: VmView, nic: NicView, close: () => void}} props */
+function GroupsDialog({ vm, nic, close }) {
+  const [groups, setGroups] = useState(nic.groups);
+  const [isUnfiltered, setUnfiltered] = useState(nic.overlay && !nic.groups.length);
+  const patch = { groups, unfiltered: isUnfiltered && !groups.length };
+  const { save, verb, plan } = useCutOff(`/vms/${vm.id}/nics/${segment(nic.mac)}`, patch);
+  return h(FormDialog, {
+    title: `Security groups of ${vm.name} in ${nic.network}`,
+    verb,
+    fields: ["/groups"],
+    close,
+    run: save,
+    draw: (problem) => [
+      h(ChipsField, {
+        label: "Security groups",
+        value: groups,
+        options: choices("security-group"),
+        hint: `The change applies at once. ${nic.overlay ? "" : "Without a group, the NIC is unfiltered."}`,
+        error: errorAt(problem, "/groups"),
+        onChange: setGroups,
+      }),
+      nic.overlay &&
+        !groups.length &&
+        h(CheckField, {
+          label: "Allow all traffic",
+          hint: "Otherwise a NIC with anti-spoofing gets the group default.",
+          checked: isUnfiltered,
+          onChange: setUnfiltered,
+        }),
+      plan,
+    ],
+  });
 }
 
 /** @param {VmView} vm @param {(mac: string) => void} after */
@@ -115,14 +178,21 @@ function addNic(vm, after) {
         hint: "Leave empty to assign one automatically, if the network manages addresses.",
       },
       { name: "mac", label: "MAC address", hint: "Leave empty to generate one." },
+      {
+        name: "groups",
+        label: "Security groups",
+        type: "chips",
+        options: () => choices("security-group"),
+      },
     ],
-    command: ({ network, address, mac }) => {
+    command: ({ network, address, mac, groups = [] }) => {
       const wanted = `${network || "NETWORK"}${address ? `=${address}` : ""}`;
       const words = [vm.name, wanted, ...(mac ? ["--mac", mac] : [])];
+      for (const group of groups) words.push("--group", group);
       return `novacron vm nic add ${words.map(quoted).join(" ")}`;
     },
-    send: ({ network, address, mac }, key) => {
-      const nic = { network, address: address || null, mac: mac || null };
+    send: ({ network, address, mac, groups }, key) => {
+      const nic = { network, address: address || null, mac: mac || null, groups };
       return send("POST", `/vms/${vm.id}/nics`, nic, { key });
     },
     after: ({ status }) => after(status.nics.at(-1)?.mac ?? ""),

@@ -41,6 +41,9 @@ export function SummaryTab({ vm, row }) {
   const { spec } = vm;
   const path = vmPath(row);
   const login = loginOf(vm);
+  const floatingIp = table("floating-ip")
+    .all()
+    .find((address) => address.vm === vm.id);
   return [
     h(
       "div",
@@ -62,6 +65,10 @@ export function SummaryTab({ vm, row }) {
         h(Facts, {
           facts: [
             ["Addresses", h(Addresses, { vm })],
+            [
+              "Floating IP",
+              floatingIp && h(Copied, { text: floatingIp.address, name: "the floating IP" }),
+            ],
             ["Log in", login && h(Copied, { text: login, name: "the command" })],
             [
               "Size",

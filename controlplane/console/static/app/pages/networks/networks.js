@@ -1,18 +1,17 @@
 /** Networks: their columns and form. */
 
 import { h } from "../../../vendor/ui.js";
-import { send } from "../../core/api.js";
+import { segment, send } from "../../core/api.js";
 import { counted, quoted } from "../../core/format.js";
 import { forbidden, may, seesCell } from "../../core/session.js";
 import { tenantOf } from "../../parts/events.js";
-import { numberOf, openForm } from "../../parts/form.js";
-import { CREATED, NAME } from "./kind.js";
+import { choices, numberOf, openForm } from "../../parts/form.js";
+import { CREATED, NAME } from "../library/kind.js";
+import { WIDE_PX } from "./details.js";
 
 /** @import { NetworkView, NewNetworkInput } from "../../api" */
 /** @import { FormField, Values } from "../../parts/form.js" */
 
-/** A narrower list has cards, with room for one line of facts. */
-const WIDE_PX = 560;
 const WRITES_ALL = "networks:write";
 const WRITES_OVERLAYS = "tenant-networks:write";
 const OVERLAY = { value: "overlay", label: "Overlay: private to the tenant" };
@@ -20,9 +19,18 @@ const WAYS = [
   { value: "bridge", label: "Bridge: an existing bridge on the nodes" },
   { value: "nat", label: "NAT: behind each node's address" },
   OVERLAY,
+  { value: "outside", label: "Outside: addresses for routers and floating IPs" },
 ];
+/** @type {FormField} */
+const ROUTER = {
+  name: "router",
+  label: "Router",
+  type: "choice",
+  hint: "connects the VMs to its other networks and to the outside",
+  options: () => choices("router", "none"),
+};
 
-/** @type {import("./kind.js").Kind<NetworkView>} */
+/** @type {import("../library/kind.js").Kind<NetworkView>} */
 export const NETWORK = {
   id: "network",
   title: "Networks",
@@ -77,9 +85,11 @@ export const NETWORK = {
     },
     CREATED,
   ],
-  not: (row) => forbidden(may(WRITES_ALL) || row?.overlay === false ? WRITES_ALL : WRITES_OVERLAYS),
+  not: notWritable,
+  more: (row) =>
+    row.overlay ? [{ label: "Set router…", not: notWritable(row), run: () => setRouter(row) }] : [],
   lost: (row) =>
-    `A network can be deleted only if no VM is connected to it.${row.overlay ? "" : " The bridges on the nodes are not removed."}`,
+    `A network can be deleted only if no ${row.uplink ? "router or floating IP uses" : "VM is connected to"} it.${row.overlay ? "" : " The bridges on the nodes are not removed."}`,
   make() {
     const ways = may(WRITES_ALL) ? WAYS : [OVERLAY];
     openForm({
@@ -105,11 +115,29 @@ export const NETWORK = {
   },
 };
 
+/** @param {NetworkView} [network] */
+function notWritable(network) {
+  return forbidden(may(WRITES_ALL) || network?.overlay === false ? WRITES_ALL : WRITES_OVERLAYS);
+}
+
 /** @param {NetworkView} network */
-function reach({ overlay, mtu, nat, bridge, vlan }) {
-  if (overlay) return `overlay, MTU ${mtu}`;
+function setRouter({ id, name, router }) {
+  openForm({
+    title: `Router of ${name}`,
+    verb: "Save",
+    values: { router },
+    fields: [ROUTER],
+    send: (values, key) =>
+      send("PATCH", `/networks/${segment(id)}`, { router: values.router || null }, { key }),
+  });
+}
+
+/** @param {NetworkView} network */
+function reach({ overlay, mtu, nat, bridge, vlan, uplink, router }) {
+  if (overlay) return `overlay, ${router ? `router ${router}, ` : ""}MTU ${mtu}`;
   if (nat) return "NAT on each node";
-  const where = bridge ? `bridge ${bridge}` : "bridge configured on each node";
+  const onBridge = bridge ? `bridge ${bridge}` : "bridge configured on each node";
+  const where = uplink ? `outside, uplink ${uplink}` : onBridge;
   return vlan ? `${where}, VLAN ${vlan}` : where;
 }
 
@@ -118,7 +146,11 @@ const isBridge = ({ way }) => way === "bridge";
 /** @param {Values} values */
 const isOverlay = ({ way }) => way === "overlay";
 /** @param {Values} values */
-const hasRange = (values) => !!values.subnet && !isOverlay(values);
+const isOutside = ({ way }) => way === "outside";
+/** @param {Values} values */
+const hasRange = (values) => isOutside(values) || (!!values.subnet && !isOverlay(values));
+/** @param {Values} values */
+const isOnLan = (values) => isBridge(values) || isOutside(values);
 
 /** @type {FormField[]} */
 const FIELDS = [
@@ -128,27 +160,36 @@ const FIELDS = [
     hint: "default: the bridge in each node's configuration",
     when: isBridge,
   },
-  { name: "vlan", label: "VLAN", type: "number", hint: "optional", when: isBridge },
+  {
+    name: "uplink",
+    label: "Uplink",
+    hint: "its name in agent_uplinks of the inventory, e.g. wan",
+    required: true,
+    when: isOutside,
+  },
+  { name: "vlan", label: "VLAN", type: "number", hint: "optional", when: isOnLan },
+  { name: "subnet", label: "Subnet", hint: "e.g. 192.0.2.0/24", when: isOutside },
   {
     name: "subnet",
     label: "Subnet",
     hint: "NovaCron assigns addresses from it, e.g. 10.0.4.0/24. Leave empty to use your own DHCP server.",
-    when: (values) => !isOverlay(values),
+    when: (values) => !isOverlay(values) && !isOutside(values),
   },
   {
     name: "subnet",
     label: "Subnet",
-    hint: "e.g. 10.0.4.0/24; default: a free subnet. VMs need a second NIC for external access.",
+    hint: "e.g. 10.0.4.0/24; default: a free subnet.",
     when: isOverlay,
   },
-  { name: "gateway", label: "Gateway", when: (values) => isBridge(values) && hasRange(values) },
+  { ...ROUTER, when: isOverlay },
+  { name: "gateway", label: "Gateway", when: (values) => isOnLan(values) && hasRange(values) },
   { name: "first", label: "First address to assign", when: hasRange },
   { name: "last", label: "Last address to assign", when: hasRange },
   {
     name: "dns",
     label: "DNS servers",
     hint: "optional, separated by spaces",
-    when: (values) => isOverlay(values) || hasRange(values),
+    when: (values) => isOverlay(values) || (hasRange(values) && !isOutside(values)),
   },
   {
     name: "mtu",
@@ -157,7 +198,12 @@ const FIELDS = [
     hint: "default: automatic",
     when: isOverlay,
   },
-  { name: "guarded", label: "Prevent address spoofing", type: "check" },
+  {
+    name: "guarded",
+    label: "Prevent address spoofing",
+    type: "check",
+    when: (values) => !isOutside(values),
+  },
 ];
 
 /**
@@ -181,7 +227,9 @@ function orderOf(values) {
     last: shown("last"),
     dns: (shown("dns") ?? "").split(/[\s,]+/).filter(Boolean),
     mtu: numberOf(shown("mtu")),
-    guarded: !!values.guarded,
+    uplink: shown("uplink"),
+    router: shown("router"),
+    guarded: !!values.guarded || isOutside(values),
   };
 }
 
