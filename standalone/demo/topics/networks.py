@@ -1,4 +1,4 @@
-"""Adds two VLANs for the whole cluster, and an overlay network for each tenant."""
+"""Adds two VLANs, overlay networks for each tenant, and a shop behind a router and a balancer."""
 
 from __future__ import annotations
 
@@ -16,8 +16,30 @@ async def _create(builder: Builder) -> None:
             subnet=f"10.0.{vlan}.0/24",
             gateway=f"10.0.{vlan}.1",
         )
-    await builder.post("/networks", name="staging", overlay=True, subnet="10.9.0.0/24")
+    addresses = {"subnet": "203.0.113.0/24", "first": "203.0.113.10", "last": "203.0.113.99"}
+    await builder.post("/networks", name="public", uplink="wan", **addresses)
+    await builder.post("/routers", name="edge", outside="public")
+    for name, subnet in (("staging", "10.9.0.0/24"), ("shop", "10.7.0.0/24")):
+        await builder.post("/networks", name=name, overlay=True, subnet=subnet, router="edge")
     await builder.post("/networks", ANALYTICS, name="data", overlay=True, subnet="10.8.0.0/24")
+    for name, description, allow in (
+        ("web", "Public web servers", ["tcp:80", "tcp:443", "ping"]),
+        ("admin", "SSH from the office", ["tcp:22@10.0.10.0/24"]),
+    ):
+        await builder.post("/security-groups", name=name, description=description, allow=allow)
 
 
-STEPS = (Step(HISTORY_DAYS, _create),)
+async def _publish(builder: Builder) -> None:
+    await builder.post("/floating-ips", network="public", vm="shop-staging")
+    address = await builder.post("/floating-ips", network="public")
+    await builder.post(
+        "/load-balancers",
+        name="shop",
+        floating_ip=address["name"],
+        port=443,
+        selector={"role": "web"},
+        check_s=5,
+    )
+
+
+STEPS = (Step(HISTORY_DAYS, _create), Step(22, _publish))

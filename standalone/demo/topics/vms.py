@@ -65,6 +65,8 @@ async def _create(vm: SampleVm, builder: Builder) -> None:
         image, network = "ubuntu-2404", "data"
     elif vm.env == "test":
         network = "staging"
+    elif vm.group == "shop-web":
+        network = "shop"
     elif vm.role == "web":
         network = "dmz"
     elif vm.role in ("db", "erp"):
@@ -73,6 +75,8 @@ async def _create(vm: SampleVm, builder: Builder) -> None:
         "disks": [{"name": "root", "pool": vm.pool, "source": {"image": image}}],
         "nics": [{"network": network}],
     }
+    if network == "shop" or vm.name == "shop-staging":
+        spec["nics"][0]["groups"] = ["web", "admin"]
     if vm.role == "erp":
         spec |= {"boot": {"firmware": "uefi", "secure_boot": True}, "hardware": {"tpm": True}}
     if vm.group:

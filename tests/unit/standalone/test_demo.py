@@ -29,6 +29,9 @@ LISTS = (
     "metrics",
     "volumes",
     "networks",
+    "security-groups",
+    "routers",
+    "floating-ips",
     "images",
     "templates",
     "flavors",
@@ -75,6 +78,9 @@ def check_health(demo: Demo) -> None:
     assert findings["backup_one_target"] == "warning"
     assert "failed" not in findings.values()
     assert get(demo, "operations?state=failed")["items"] == []
+    (balancer,) = get(demo, "load-balancers")["items"]
+    backends = [(backend["state"], backend["blocked"]) for backend in balancer["backends"]]
+    assert (backends, balancer["warnings"]) == ([("healthy", False)] * 2, [])
     backups = get(demo, "backup-summary")
     assert backups["backed_up"] == backups["planned"] > 20
 
