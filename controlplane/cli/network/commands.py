@@ -88,17 +88,15 @@ def create_network(
     with changes.naming_fields(body, guarded="--unguarded"):
         answer = invocation.client.post(path_of("networks"), body)
     show_created(output, answer, NetworkView, _summary)
-    if output.form is Format.TABLE and not overlay and not answer.decode(NetworkView).nodes:
+    needs_bridge = not overlay and given["uplink"] is None
+    if output.form is Format.TABLE and needs_bridge and not answer.decode(NetworkView).nodes:
         remedy = (
             "create this bridge on a node"
             if given["bridge"]
             else "set its bridge in the agents' configuration, or create it with --bridge or --nat"
         )
-        if given["uplink"]:
-            remedy = f"add {given['uplink']} to agent_uplinks of a node in the inventory"
-        users = "routers" if given["uplink"] else "VMs"
         invocation.terminal.tell(
-            f"no node has this network yet, so it cannot be used by {users}: {remedy}"
+            f"no node has this network yet, so it cannot be used by VMs: {remedy}"
         )
 
 

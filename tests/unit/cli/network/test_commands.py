@@ -109,6 +109,7 @@ def test_routers_and_their_networks_are_shown_and_changed(admin):
     admin.does("router set edge --gateway n2")
 
     assert "n2 (active), n1" in admin.does("router show edge")
+    assert "edge" in admin.does("node drain n2 --dry-run")
     assert "mutually exclusive" in admin.fails(2, "router set edge --outside public --no-outside")
     assert admin.does("router set edge --no-outside") == "edge changed: no outside network\n"
     assert "router" not in admin.does("network set app --no-router")
