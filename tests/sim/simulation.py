@@ -48,6 +48,7 @@ from tests.sim.workloads.next_sizes import NextSizes
 from tests.sim.workloads.overlays import Overlays
 from tests.sim.workloads.rebalances import VMS_MAX, Rebalances
 from tests.sim.workloads.restarts import Restarts
+from tests.sim.workloads.routers import Routers
 from tests.sim.workloads.sign_ons import SignOns
 from tests.sim.workloads.standbys import Standbys
 from tests.sim.workloads.stopped_moves import StoppedMoves
@@ -89,6 +90,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     write. So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a
     seed half as long again. So do imports, in one of ``imports_every`` seeds; with 0 in none.
     ``overlays_every`` says the same of overlay networks, and ``rebalances_every`` of rebalancing.
+    Seeds with overlay networks also have groups and routers in one of ``routers_every`` seeds.
     One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
     In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
     ``webhooks`` get the events, also days after all else has come to rest.
@@ -105,6 +107,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     standbys: tuple[int, ...] = (1,)
     imports_every: int = 6
     overlays_every: int = 10
+    routers_every: int = 0
     rebalances_every: int = 0
     midnights_every: int = 0
     stopped_moves: bool = True
@@ -118,7 +121,9 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
 
 
 # What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
-EVERYTHING = SimulationSettings(rebalances_every=26, midnights_every=3, next_sizes_every=2)
+EVERYTHING = SimulationSettings(
+    routers_every=20, rebalances_every=26, midnights_every=3, next_sizes_every=2
+)
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
@@ -176,6 +181,7 @@ class _Run:
         self._restarts: Restarts | None = None
         self._imports: Imports | None = None
         self._overlays: Overlays | None = None
+        self._routers: Routers | None = None
         self._sign_ons: SignOns | None = None
         self._rebalances: Rebalances | None = None
         self._webhooks: Webhooks | None = None
@@ -233,6 +239,9 @@ class _Run:
             self._overlays = Overlays(cluster, replay, self._seed)
             self._overlays.outcomes = workload.client.outcomes
             story = until_one_ends(story, self._overlays.witness.watch())
+        if cluster.settings.ovn and _has_routers(self._seed, self._settings.routers_every):
+            self._routers = Routers(cluster, replay, self._seed, workload.client.outcomes)
+            story = until_one_ends(story, self._routers.witness.watch())
         if self._settings.webhooks:
             story = self._with_webhooks(cluster, workload, story)
         await self._unless_stopped(story)
@@ -344,6 +353,8 @@ class _Run:
                 workload.hardware = HardwareSpec(tpm=True)
                 self._tpms = Tpms(cluster, self._judge.replay, self._seed, workload.client.outcomes)
                 tasks.create_task(self._tpms.run(self._settings.duration_s))
+            if self._routers is not None and self._faults is not None:
+                tasks.create_task(self._routers.run(self._settings.duration_s, self._faults.note))
             if self._has_midnight:
                 tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
             every = self._settings.next_sizes_every
@@ -403,6 +414,7 @@ class _Run:
                 *await self._forgotten(cluster),
                 *(() if self._imports is None else self._imports.witness.complaints()),
                 *(() if self._overlays is None else self._overlays.witness.complaints()),
+                *(() if self._routers is None else self._routers.witness.complaints()),
                 *(() if self._tpms is None else self._tpms.witness.complaints()),
             ]
             if complaints:
@@ -453,12 +465,9 @@ class _Run:
                 self._observe(arrival)
         if self._imports is not None and self._violation is None:
             self._imports.take(event)
-        if self._overlays is not None and self._violation is None:
-            self._overlays.witness.take(event)
-        if self._webhooks is not None and self._violation is None:
-            self._webhooks.witness.take(event)
-        if self._tpms is not None and self._violation is None:
-            self._tpms.witness.take(event)
+        for part in (self._overlays, self._routers, self._webhooks, self._tpms):
+            if part is not None and self._violation is None:
+                part.witness.take(event)
         if self._aim is not None:
             self._aim.take(event)
         if self._faults is not None:
@@ -484,6 +493,10 @@ class _Run:
 def _has_imports(seed: int, every: int) -> bool:
     """Return whether a seed has imports: by default none that has standbys, or an upgrade."""
     return every > 0 and (seed - 2) % every == 0
+
+
+def _has_routers(seed: int, every: int) -> bool:
+    return every > 0 and (seed - 10) % every == 0
 
 
 def _has_rebalances(seed: int, every: int) -> bool:

@@ -256,7 +256,7 @@ class Chassis:
 
     def active_ports(self) -> list[str]:
         """Return the UUIDs of the taps through which a guest sends and receives now."""
-        if not self.forwards or is_older(self.release, self.flows.release):
+        if not self._has_flows():
             return []
         return [
             uuid for uuid, has_guest in self._taps().items() if has_guest and uuid in self._open
@@ -285,7 +285,9 @@ class Chassis:
     def receive(self, datagram: Datagram) -> set[Place]:
         """Return the taps that can get a packet which arrives through this node's uplink."""
         places: set[Place] = set()
-        for _, router in routers_of(self.flows.wiring) if self.has_uplink else ():
+        for _, router in (
+            routers_of(self.flows.wiring) if self.has_uplink and self._has_flows() else ()
+        ):
             if router.outer is not None and self._is_gateway(router.outer):
                 for translated in self._translated(router.outer, datagram):
                     places |= self._route(router, translated)
@@ -298,6 +300,9 @@ class Chassis:
         port, switch = self._rows(uuid)
         router = switch.gateway if port.routed else ""
         return Lease(port.address, switch.subnet, router, switch.mtu, switch.dns)
+
+    def _has_flows(self) -> bool:
+        return self.forwards and not is_older(self.release, self.flows.release)
 
     def _opens(self, uuid: str, *, has_guest: bool) -> bool:
         """Return whether a tap gets flows.

@@ -49,6 +49,9 @@ I33 the ledger            at rest: ledger_is_what_was_committed, days_are_closed
 I34 next sizes            record_has_the_size_of_the_guest, reboot_is_no_power_off
 I35 TPMs                  guest_finds_its_secret, recorded_tpm_never_goes_back,
                           generation_id_follows_reverts; at rest: TpmWitness.complaints
+I36 groups and routers    no_packet_passes_without_a_rule, gateways_are_admitted_nodes,
+                          active_gateway_has_an_uplink, gateways_do_not_fail_back,
+                          outside_addresses_are_unique; at rest: RouterWitness.complaints
 """
 
 from __future__ import annotations
@@ -67,6 +70,7 @@ from tests.sim.invariants import (
     overlays,
     rebalances,
     records,
+    routers,
     sign_ons,
     standbys,
     teams,
@@ -148,6 +152,11 @@ INVARIANTS: tuple[Invariant, ...] = (
     overlays.packets_stay_in_their_network,
     overlays.nic_is_in_one_place,
     overlays.destination_can_connect,
+    routers.no_packet_passes_without_a_rule,
+    routers.gateways_are_admitted_nodes,
+    routers.active_gateway_has_an_uplink,
+    routers.gateways_do_not_fail_back,
+    routers.outside_addresses_are_unique,
     teams.quota_is_kept,
     teams.usage_is_a_recount,
     teams.tenants_are_apart,

@@ -1,4 +1,4 @@
-"""Events by which the witness of overlay networks tells the judge of a broken promise."""
+"""Events by which the witnesses of overlay networks tell the judge of a broken promise."""
 
 from __future__ import annotations
 
@@ -23,4 +23,35 @@ class EarlyTransfer(Struct, frozen=True):
     complaint: str
 
 
-OverlayEvent = StrayPacket | StrayPort | EarlyTransfer
+class ForbiddenPacket(Struct, frozen=True):
+    """A NIC has passed a packet that no rule has allowed since its node was last current."""
+
+    complaint: str
+
+
+class StrayGateway(Struct, frozen=True):
+    """A router has long had too many gateways, or one that has left the cluster."""
+
+    complaint: str
+
+
+class DeadUplink(Struct, frozen=True):
+    """A router's active gateway has long had no working uplink, although another node has."""
+
+    complaint: str
+
+
+class Failback(Struct, frozen=True):
+    """The leader has moved a router away from a gateway that works."""
+
+    complaint: str
+
+
+class AddressTwice(Struct, frozen=True):
+    """Several routers or floating IPs have the same outside address."""
+
+    complaint: str
+
+
+RouterEvent = ForbiddenPacket | StrayGateway | DeadUplink | Failback | AddressTwice
+OverlayEvent = StrayPacket | StrayPort | EarlyTransfer | RouterEvent

@@ -35,6 +35,11 @@ class Nic(Struct, frozen=True):
     vm: Vm
     port: Port
     uuid: str
+    groups: tuple[str, ...]
+
+    @property
+    def address(self) -> str:
+        return bare_address(self.port.address or "")
 
     def __str__(self) -> str:
         return f"{self.vm.name} of {self.vm.tenant} in {self.port.network_key}"
@@ -131,7 +136,7 @@ class OverlayWitness:
                 continue
             places[nic.uuid] = Place(node.name, nic.uuid)
             lease = node.ovn.chassis.dhcp(nic.uuid)
-            if lease is None or lease.address != bare_address(nic.port.address or ""):
+            if lease is None or lease.address != nic.address:
                 yield f"DHCP answers {nic} with {lease}"
             if (said := condition(nic.vm, CONNECTED)) is not None:
                 yield f"{nic} is said to be unconnected: {said.message}"
@@ -190,4 +195,5 @@ class OverlayWitness:
 
 
 def nics_of(vm: Vm) -> list[Nic]:
-    return [Nic(vm, port, port.ovn.port) for port in vm.ports if port.ovn is not None]
+    nics = zip(vm.ports, vm.spec.nics, strict=False)
+    return [Nic(vm, port, port.ovn.port, nic.groups) for port, nic in nics if port.ovn is not None]

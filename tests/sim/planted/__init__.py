@@ -27,6 +27,7 @@ from tests.sim.invariants import (
     overlays,
     rebalances,
     records,
+    routers,
     sign_ons,
     standbys,
     teams,
@@ -45,6 +46,7 @@ from tests.sim.planted import (
     moving_disks,
     overlay_networks,
     rebalancing,
+    routing,
     signing_on,
     standby_starts,
     tenants,
@@ -122,6 +124,7 @@ CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
 IMPORTS = replace(BACKUPS, imports_every=1, operations=4, duration_s=150.0)
 OVERLAYS = replace(BACKUPS, overlays_every=1, operations=4, duration_s=150.0)
+ROUTERS = replace(OVERLAYS, routers_every=1)
 STANDBYS = replace(
     BACKUPS, standbys=(0, 1, 2), operations=16, losses=LossSettings(count=3), duration_s=300.0
 )
@@ -315,6 +318,21 @@ PLANTED: tuple[PlantedBug, ...] = (
         overlay_networks.migration_does_not_await_its_networks,
         overlays.destination_can_connect,
         among=OVERLAYS,
+    ),
+    PlantedBug(
+        routing.group_is_forgotten_after_a_leader_change,
+        routers.no_packet_passes_without_a_rule,
+        among=ROUTERS,
+    ),
+    PlantedBug(
+        routing.gateway_stays_on_a_removed_node, routers.gateways_are_admitted_nodes, among=ROUTERS
+    ),
+    PlantedBug(
+        routing.uplink_faults_are_ignored, routers.active_gateway_has_an_uplink, among=ROUTERS
+    ),
+    PlantedBug(routing.gateways_fail_back, routers.gateways_do_not_fail_back, among=ROUTERS),
+    PlantedBug(
+        routing.addresses_of_routers_look_free, routers.outside_addresses_are_unique, among=ROUTERS
     ),
     PlantedBug(
         rebalancing.next_move_takes_room_too_early,

@@ -50,9 +50,14 @@ class Operator(Client):
     """Works for one tenant."""
 
     def __init__(
-        self, cluster: SimCluster, replay: Replay, rng: random.Random, tenant: str
+        self,
+        cluster: SimCluster,
+        replay: Replay,
+        rng: random.Random,
+        tenant: str,
+        part: str = "overlays",
     ) -> None:
-        super().__init__(cluster, replay, rng, prefix=f"overlays-{tenant}-")
+        super().__init__(cluster, replay, rng, prefix=f"{part}-{tenant}-")
         self._tenant = tenant
         self._principal = replace(self._principal, scope=Scope(tenant))
 
