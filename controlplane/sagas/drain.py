@@ -18,12 +18,13 @@ from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
-from controlplane.commands.network.gateways import routers_through
+from controlplane.commands.network.gateways import routers_at_drain
 from controlplane.commands.node.drains import (
     DRAIN,
     cancel_moves,
     cordon_for,
     drained,
+    draining_nodes,
     journal_of,
     move_vm,
     note_ends,
@@ -171,7 +172,8 @@ def _gateways_are_moving(context: StepContext, node: Node) -> bool:
     ovn = context.parts.ovn
     if ovn is None or ovn.condition is not OvnState.SERVING:
         return False
-    can_move = any(len(router.gateways) > 1 for router in routers_through(context.state, node.id))
+    routers = routers_at_drain(context.state, node.id, draining_nodes(context.state))
+    can_move = any(leaves for _, leaves in routers)
     return can_move and not context.is_over_limit(GATEWAYS_LIMIT)
 
 

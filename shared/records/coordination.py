@@ -39,7 +39,7 @@ class Replica(Struct, frozen=True, kw_only=True):
 
     ``certificate_ends_at`` is of the one that it shows to clients, agents and peers. Others copy
     OVN's south database from its ``ovn_port``. ``has_ovn_copy``: its own one is current.
-    ``addresses`` are the IPv4 addresses of its machine, once there is an outside network.
+    ``addresses`` are the IPv4 addresses of its machine.
     """
 
     name: str

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any
+from typing import Any, TypeVar
 
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.resources.networks import create_network
@@ -36,11 +36,11 @@ TAKEOVER_LIMIT_S = 20.0
 class OverlayBench(Bench):
     """After ``begin``, ``a`` runs on ``first``, ``b`` on ``second``, and ``third`` is empty."""
 
-    def __init__(self, **settings: Any) -> None:
-        super().__init__(3, ovn=True, **settings)
+    def __init__(self, nodes: int = 3, **settings: Any) -> None:
+        super().__init__(nodes, ovn=True, **settings)
         self.replay = self.judge.replay
         self.witness = OverlayWitness(self.cluster, self.replay)
-        self.first, self.second, self.third = self.cluster.nodes.values()
+        self.first, self.second, self.third, *_ = self.cluster.nodes.values()
         self._violations: asyncio.Queue[Violation] = asyncio.Queue()
         # Called after each event.
         self.hooks: list[Callable[[], None]] = []
@@ -53,6 +53,9 @@ class OverlayBench(Bench):
         self.witness.take(event)
         for hook in self.hooks:
             hook()
+
+    async def watch(self) -> None:
+        await self.witness.watch()
 
     async def raise_violation(self) -> None:
         raise await self._violations.get()
@@ -164,15 +167,22 @@ class OverlayBench(Bench):
         await self.until(is_followed, TAKEOVER_LIMIT_S)
 
 
+AnyBench = TypeVar("AnyBench", bound=OverlayBench)
+
+
 def run(story: Callable[[OverlayBench], Awaitable[None]], **settings: Any) -> None:
+    play(story, lambda: OverlayBench(**settings))
+
+
+def play(story: Callable[[AnyBench], Awaitable[None]], make: Callable[[], AnyBench]) -> None:
     async def main() -> None:
-        bench = OverlayBench(**settings)
+        bench = make()
 
         async def tell() -> None:
             await story(bench)
 
         try:
-            await until_one_ends(bench.raise_violation(), tell(), bench.witness.watch())
+            await until_one_ends(bench.raise_violation(), tell(), bench.watch())
         finally:
             await bench.cluster.stop()
 

@@ -7,12 +7,13 @@ SNAT in which the outside speaks next. So a node that returns joins at the end o
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 from controlplane.state import ClusterState
 from shared.derived.problems import named
 from shared.model import Node, NodeState
 from shared.parts.ovn import UplinkFacts
+from shared.records.networks import Network
 from shared.records.routers import Router
 
 # Each gateway has a BFD session with every node that has a VM behind the router.
@@ -25,25 +26,30 @@ def uplink_of(node: Node, name: str) -> UplinkFacts | None:
     return next((uplink for uplink in uplinks if uplink.name == name), None)
 
 
-def gateway_fault(node: Node, uplink_name: str) -> str:
+def gateway_fault(node: Node, name: str) -> str:
+    """Return why a node cannot be a gateway with the uplink of a name; empty if it may."""
+    is_behind = node.ovn_behind_since is not None
+    return forwarding_fault(node, name) or "it does not apply overlay network changes" * is_behind
+
+
+def forwarding_fault(node: Node, name: str) -> str:
     """Return why a node is known not to forward packets through an uplink; empty if it may."""
-    uplink = uplink_of(node, uplink_name)
+    uplink = uplink_of(node, name)
     facts = None if node.inventory is None else node.inventory.ovn
     if node.is_off or node.lost:
         return "it is off"
     if facts is None or uplink is None:
-        return f"it has no uplink {uplink_name!r}"
+        return f"it has no uplink {name!r}"
     if facts.switch_down:
         return facts.fault
-    if node.ovn_behind_since is not None:
-        return "it does not apply overlay network changes"
     return uplink.fault
 
 
 def is_doubtful(node: Node) -> bool:
     """Return whether a node may be unable to follow changes, although it may still forward."""
     facts = None if node.inventory is None else node.inventory.ovn
-    return node.state is not NodeState.READY or (facts is not None and bool(facts.fault))
+    is_behind = node.ovn_behind_since is not None
+    return is_behind or node.state is not NodeState.READY or bool(facts and facts.fault)
 
 
 def gateway_loads(routers: Iterable[Router]) -> Counter[str]:
@@ -73,25 +79,40 @@ def choose_gateways(
     return tuple(chosen or last_resort[:1])
 
 
-def routers_through(state: ClusterState, node_id: str) -> list[Router]:
-    """Return the routers whose active gateway a node is."""
-    routers = (stored.record for stored in state.all_of(Router))
-    return [router for router in routers if router.gateways[:1] == (node_id,)]
+def uplink_name(state: ClusterState, router: Router) -> str:
+    network = state.find(Network, router.outside)
+    return network.outside.uplink if network and network.outside else ""
 
 
-def drain_notes(state: ClusterState, node_id: str) -> tuple[str, ...]:
+def routers_at_drain(
+    state: ClusterState, node_id: str, draining: Collection[str]
+) -> Iterator[tuple[Router, bool]]:
+    """Yield the routers that have a node as a gateway, and whether a drain takes each off it."""
+    working: dict[str, list[Node]] = {}
+    for router in (stored.record for stored in state.all_of(Router)):
+        if node_id not in router.gateways:
+            continue
+        if (uplink := uplink_name(state, router)) not in working:
+            nodes = (stored.record for stored in state.nodes.values())
+            working[uplink] = [node for node in nodes if not gateway_fault(node, uplink)]
+        chosen = choose_gateways(router.gateways, working[uplink], {node_id, *draining}, Counter())
+        yield router, bool(chosen) and node_id not in chosen
+
+
+def drain_notes(state: ClusterState, node_id: str, draining: Collection[str]) -> tuple[str, ...]:
     """Return what a drain of a node does to routers and their connections."""
-    routers = routers_through(state, node_id)
+    found = routers_at_drain(state, node_id, draining)
+    routers = [(router, leaves) for router, leaves in found if router.gateways[0] == node_id]
     notes = []
-    if moving := [router.name for router in routers if len(router.gateways) > 1]:
+    if moving := [router.name for router, leaves in routers if leaves]:
         notes.append(
             f"The gateway of {named('routers', moving)} moves first. Outbound connections through "
             "SNAT, and connections to load balancers, end unless the client sends next. "
             "Connections of floating IPs continue."
         )
-    if staying := [router.name for router in routers if len(router.gateways) == 1]:
+    if staying := [router.name for router, leaves in routers if not leaves]:
         notes.append(
             f"The node is the only gateway of {named('routers', staying)}: all their outside "
-            "traffic stops while it is down. Give another node the uplink, or uncordon one."
+            "traffic stops while it is down. Give another node a working uplink."
         )
     return tuple(notes)

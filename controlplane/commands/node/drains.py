@@ -23,6 +23,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.commands.vm.unpinned_vms import left_node
+from controlplane.state import ClusterState
 from shared.derived.problems import named
 from shared.derived.standby_rules import same_node_notes
 from shared.derived.vm_properties import data_elsewhere
@@ -217,6 +218,11 @@ def cancel_moves(transaction: Transaction, operation: Operation) -> Operation:
         if child is not None and not is_past_return(child):
             CancelOperation(operation_id=child.id, by=Author(operation.by)).decide(transaction)
     return operation
+
+
+def draining_nodes(state: ClusterState) -> set[str]:
+    sagas = (state.operations[saga_id].record for saga_id in state.saga_ids())
+    return {saga.target for saga in sagas if saga.kind == DRAIN and not saga.undoing}
 
 
 def drained(transaction: Transaction, operation: Operation) -> Operation:

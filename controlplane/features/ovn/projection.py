@@ -22,6 +22,7 @@ from shared.journals.migration import MigrationStage
 from shared.model import Node, Vm
 from shared.parts.ovn import is_older
 from shared.records.networks import Network
+from shared.records.routers import Router
 
 _ON_BOTH_NODES = frozenset(
     {MigrationStage.PREPARE, MigrationStage.TRANSFER, MigrationStage.ABORT, MigrationStage.LOOK}
@@ -134,15 +135,20 @@ def nodes_cut_off_by(state: ClusterState, release: str) -> list[str]:
     """Return the names of the nodes whose guests would lose all traffic by a release's flows.
 
     Stopped VMs count, since a start never waits. Empty nodes and those that are off do not, or the
-    last one could never be upgraded.
+    last one could never be upgraded. A gateway counts if its router has none that is new enough.
     """
+    needed: set[str] = set()
+    for router in (stored.record for stored in state.all_of(Router)):
+        gateways = filter(None, (state.find(Node, node_id) for node_id in router.gateways))
+        if all(has_older_ovn(node, release) for node in gateways):
+            needed.update(router.gateways)
     return sorted(
         node.name
         for node in (stored.record for stored in state.nodes.values())
         if has_older_ovn(node, release)
         and not node.is_off
         and is_admitted(state, node)
-        and ovn_vm_count(state, node)
+        and (node.id in needed or ovn_vm_count(state, node))
     )
 
 

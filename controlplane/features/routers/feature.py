@@ -32,9 +32,9 @@ def _on_replica(setup: ReplicaSetup) -> None:
 
     def with_addresses(replica: Replica) -> Replica:
         nonlocal addresses
-        if setup.state.outside_networks():
-            with contextlib.suppress(OSError):
-                addresses = setup.ports[HostLookup].local()
+        # Also without a router: the first one must find them registered.
+        with contextlib.suppress(OSError):
+            addresses = setup.ports[HostLookup].local()
         return replace(replica, addresses=addresses)
 
     setup.registration.append(with_addresses)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.commands.network.gateways import drain_notes
-from controlplane.commands.node.drains import DRAIN, RequestDrain
+from controlplane.commands.node.drains import DRAIN, RequestDrain, draining_nodes
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.drain import DRAINING, action_when_stopped
@@ -99,7 +99,7 @@ async def plan_drain(
     }
     noted = tuple(with_copy_note(context, vm, planned[vm.id], node) for vm in here)
     plan = plan_view(DRAIN, (*noted, *await plan_copy_moves(context, node, request.skip)), revision)
-    return replace(plan, notes=drain_notes(state, node.id))
+    return replace(plan, notes=drain_notes(state, node.id, draining_nodes(state)))
 
 
 def _skip() -> DrainAction:

@@ -22,7 +22,7 @@ from controlplane.features.ovn.projection import (
     switch_ports_of,
     wiring_of,
 )
-from controlplane.features.ovn.wiring import Rewiring, Wiring, difference, rewire
+from controlplane.features.ovn.wiring import LogicalRouter, Rewiring, Wiring, difference, rewire
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import has_moved, ovn_nics
 from shared.model import AttemptState, Node, Record, Vm
@@ -56,7 +56,7 @@ class WiringWriter:
         self._changed: dict[str, set[str]] = {}
         self._being_written: Mapping[str, set[str]] = {}
         self._has_new_networks = self._has_new_policy = False
-        # The first write, and the last one for each VM that has changed since.
+        # The first write, and the last one for each VM and router that has changed since.
         self._first = 0
         self._numbers: dict[str, int] = {}
         # By name: the last write that a node has taken in, and when that was seen.
@@ -102,6 +102,17 @@ class WiringWriter:
         if vm.id in self._changed or vm.id in self._being_written:
             return False
         return self.nodes.get(node, -1) >= self._numbers.get(vm.id, self._first)
+
+    def has_applied_gateway(self, node: str, router: Router) -> bool:
+        """Return whether the node of a name knows which gateway a router's record has first."""
+        written, first = (
+            self._written.policy.get(router.id),
+            self._state.find(Node, router.gateways[0]),
+        )
+        outer = written.outer if isinstance(written, LogicalRouter) else None
+        if outer is None or first is None or outer.gateways[0] != first.name:
+            return False
+        return self.nodes.get(node, -1) >= self._numbers.get(router.id, self._first)
 
     def probe(self, node: str) -> bool:
         """Return whether a node has taken in a write just now. If not, it soon gets another."""
@@ -152,6 +163,11 @@ class WiringWriter:
             else:
                 self._numbers.pop(vm_id, None)
         self._being_written = {}
+        for key, item in change.policy.items():
+            if isinstance(item, LogicalRouter):
+                self._numbers[key] = self.number
+            else:
+                self._numbers.pop(key, None)
 
     def _change(self) -> Rewiring:
         """Return the difference for the records that have changed since the last call."""

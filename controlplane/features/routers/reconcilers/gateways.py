@@ -7,15 +7,17 @@ notices a dead uplink. So the leader moves a failed gateway off the list, and re
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Iterator
 
 from controlplane.commands.network.gateways import (
     choose_gateways,
-    gateway_fault,
+    forwarding_fault,
     gateway_loads,
     is_doubtful,
+    uplink_name,
 )
-from controlplane.commands.node.drains import DRAIN
+from controlplane.commands.node.drains import draining_nodes
 from controlplane.features.ovn.projection import is_admitted
 from controlplane.features.ovn.reconcilers.service import ServeOvn
 from controlplane.features.ovn.wiring import gateway_port
@@ -23,13 +25,14 @@ from controlplane.features.routers.commands.routers import MoveGateways
 from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.term_parts import TermParts
 from shared.model import Node
-from shared.records.networks import Network
 from shared.records.routers import Router
 
 # A node whose agent or ovn-controller is away keeps its routers for so long without applying a
 # write. That covers a restart of either, and the search for a new leader.
 DOUBT_LIMIT_S = 10.0
-# A gateway that was put first has this long to take its port from the one before.
+# A node that follows has applied a write within this time.
+ANSWER_LIMIT_S = 2.0
+# A gateway that was put first has this long to take its port, once the one before knows of it.
 TAKEOVER_LIMIT_S = 5.0
 PAUSE_S = 0.1
 
@@ -41,8 +44,10 @@ class MaintainGateways:
     def __init__(self, term: TermParts, service: ServeOvn) -> None:
         self._term = term
         self._service = service
-        # By node id: since when a doubtful gateway has not applied a write.
-        self._behind_s: dict[str, float] = {}
+        # By uplink and node id: since when a doubtful node has not applied a write.
+        self._behind_s: dict[str, dict[str, float]] = {}
+        # By uplink: when last none of its nodes followed.
+        self._outage_s: dict[str, float] = {}
         # By router id: its first gateway, and until when another one may still have its port.
         self._handover: dict[str, tuple[str, float]] = {}
 
@@ -59,18 +64,12 @@ class MaintainGateways:
             stored.record for stored in state.nodes.values() if is_admitted(state, stored.record)
         ]
         admitted = {node.id for node in nodes}
-        dead = self._dead([node for node in nodes if node.id in loads], now_s)
-        sagas = (state.operations[saga_id].record for saga_id in state.saga_ids())
-        draining = {saga.target for saga in sagas if saga.kind == DRAIN and not saga.undoing}
+        draining = draining_nodes(state)
         working: dict[str, list[Node]] = {}
         earlier, self._handover = self._handover, {}
         for router in sorted(routers, key=lambda router: router.id):
-            network = state.find(Network, router.outside)
-            uplink = network.outside.uplink if network and network.outside else ""
-            if uplink not in working:
-                working[uplink] = [
-                    n for n in nodes if n.id not in dead and not gateway_fault(n, uplink)
-                ]
+            if (uplink := uplink_name(state, router)) not in working:
+                working[uplink] = self._working(nodes, uplink, now_s)
             present = self._as_seen(router, earlier.get(router.id), now_s)
             chosen = choose_gateways(present, working[uplink], draining, loads)
             # While no node works, those that may recover stay.
@@ -79,17 +78,26 @@ class MaintainGateways:
                 loads.update(gateways)
                 yield MoveGateways(router_id=router.id, before=router.gateways, gateways=gateways)
 
-    def _dead(self, gateways: list[Node], now_s: float) -> set[str]:
-        """Return the doubtful gateways that do not follow OVN's database, if that can be seen."""
-        writer, earlier = self._service.writer, self._behind_s
-        self._behind_s = {
-            node.id: earlier.get(node.id, now_s)
-            for node in gateways
-            if writer is not None and is_doubtful(node) and not writer.probe(node.name)
+    def _working(self, nodes: list[Node], uplink: str, now_s: float) -> list[Node]:
+        """Return the nodes with an uplink, less those that are seen not to follow OVN's database.
+
+        If none follows, the fault is near the leader. Then all count as working, also while they
+        return one by one: a gateway that moved would end connections for nothing.
+        """
+        writer, earlier = self._service.writer, self._behind_s.get(uplink, {})
+        able = [node for node in nodes if not forwarding_fault(node, uplink)]
+        behind_s = self._behind_s[uplink] = {
+            node.id: -math.inf if node.ovn_behind_since else earlier.get(node.id, now_s)
+            for node in able
+            if writer is not None and is_doubtful(node)
+            if node.ovn_behind_since or not writer.probe(node.name)
         }
-        return {
-            node for node, since_s in self._behind_s.items() if now_s - since_s >= DOUBT_LIMIT_S
-        }
+        lags_s = [now_s - behind_s.get(node.id, now_s) for node in able]
+        if min(lags_s, default=0.0) >= ANSWER_LIMIT_S:
+            self._outage_s[uplink] = now_s
+        if now_s - self._outage_s.get(uplink, -math.inf) < DOUBT_LIMIT_S:
+            return able
+        return [node for node, lag_s in zip(able, lags_s, strict=True) if lag_s < DOUBT_LIMIT_S]
 
     def _as_seen(
         self, router: Router, handover: tuple[str, float] | None, now_s: float
@@ -101,8 +109,12 @@ class MaintainGateways:
         first, *others = router.gateways
         binding = writer.bindings.get(gateway_port(router.id, router.outside))
         active = None if binding is None else self._term.state.node_id_by_name(binding.node)
-        until_s = handover[1] if handover and handover[0] == first else now_s + TAKEOVER_LIMIT_S
-        self._handover[router.id] = first, now_s if active == first else until_s
+        until_s = handover[1] if handover and handover[0] == first else math.inf
+        if active == first:
+            until_s = -math.inf
+        elif binding and writer.has_applied_gateway(binding.node, router):
+            until_s = min(until_s, now_s + TAKEOVER_LIMIT_S)
+        self._handover[router.id] = first, until_s
         if active is None or active not in others or now_s < until_s:
             return router.gateways
         return active, *(node for node in others if node != active), first
