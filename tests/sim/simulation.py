@@ -496,6 +496,7 @@ def _has_imports(seed: int, every: int) -> bool:
 
 
 def _has_routers(seed: int, every: int) -> bool:
+    """Return whether a seed with overlay networks has routers: by default not the first ten."""
     return every > 0 and (seed - 10) % every == 0
 
 

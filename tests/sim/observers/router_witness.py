@@ -220,7 +220,7 @@ class RouterWitness:
                 if not self._is_admitted(node_id):
                     yield StrayGateway(f"{name} has {self._replay.names[node_id]}, which has left")
             if router.outside and can_serve and not any(map(self._has_uplink, router.gateways[:1])):
-                yield DeadUplink(f"{name} has no uplink at the first of {router.gateways}")
+                yield DeadUplink(f"{name} has no uplink at {router.gateways[:1]}")
 
     def _is_admitted(self, node_id: str) -> bool:
         node = self._replay.nodes.get(node_id)

@@ -322,13 +322,20 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         routing.group_is_forgotten_after_a_leader_change,
         routers.no_packet_passes_without_a_rule,
+        first=1,
         among=ROUTERS,
     ),
     PlantedBug(
-        routing.gateway_stays_on_a_removed_node, routers.gateways_are_admitted_nodes, among=ROUTERS
+        routing.gateway_stays_on_a_removed_node,
+        routers.gateways_are_admitted_nodes,
+        first=49,
+        among=ROUTERS,
     ),
     PlantedBug(
-        routing.uplink_faults_are_ignored, routers.active_gateway_has_an_uplink, among=ROUTERS
+        routing.uplink_faults_are_ignored,
+        routers.active_gateway_has_an_uplink,
+        first=21,
+        among=ROUTERS,
     ),
     PlantedBug(routing.gateways_fail_back, routers.gateways_do_not_fail_back, among=ROUTERS),
     PlantedBug(

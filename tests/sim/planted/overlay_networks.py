@@ -10,7 +10,7 @@ from unittest.mock import patch
 
 from msgspec.structs import replace
 
-from controlplane.commands.resources import ovn_networks
+from controlplane.commands.resources import tunnel_keys
 from controlplane.features.ovn.projection import switch_ports_of
 from controlplane.features.ovn.reconcilers import writer
 from controlplane.features.ovn.reconcilers.connections import Connections
@@ -37,7 +37,7 @@ def tunnel_keys_are_given_again() -> AbstractContextManager[Any]:
     def lowest(network_id: str, taken: Container[int]) -> int:
         return next(key for key in count(1) if key not in taken)
 
-    return patch.object(ovn_networks, "tunnel_key", lowest)
+    return patch.object(tunnel_keys, "tunnel_key", lowest)
 
 
 def migration_does_not_await_its_networks() -> AbstractContextManager[Any]:
