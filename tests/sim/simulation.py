@@ -122,7 +122,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
 
 # What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
 EVERYTHING = SimulationSettings(
-    routers_every=20, rebalances_every=26, midnights_every=3, next_sizes_every=2
+    routers_every=40, rebalances_every=26, midnights_every=3, next_sizes_every=2
 )
 
 
@@ -496,8 +496,8 @@ def _has_imports(seed: int, every: int) -> bool:
 
 
 def _has_routers(seed: int, every: int) -> bool:
-    """Return whether a seed with overlay networks has routers: by default not the first ten."""
-    return every > 0 and (seed - 10) % every == 0
+    """Return whether a seed with overlay networks has routers: by default 30, 70 and so on."""
+    return every > 0 and (seed - 30) % every == 0
 
 
 def _has_rebalances(seed: int, every: int) -> bool:

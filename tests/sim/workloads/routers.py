@@ -244,8 +244,10 @@ class Routers:
         if (router := self._any(Router, self._administrator)) is not None:
             patch = RouterPatch(gateway=node.name)
             await self._administrator.change(routers.change_router, router.id, patch)
-        await self._administrator.change(remove_node, node.name)
-        await self._readmit(node)
+        # The machine returns with its disks, on which standby copies would be strays.
+        if all(self._replay.names[s.node] != node.name for s in self._replay.series.values()):
+            await self._administrator.change(remove_node, node.name)
+            await self._readmit(node)
 
     async def _revoke(self, node: SimNode) -> None:
         await self._administrator.change(revoke, node.name, RevokeOrder())
