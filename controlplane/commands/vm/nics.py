@@ -37,6 +37,7 @@ from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import NICS_MAX, NicSpec, Node, Vm
 from shared.parts.attachments import Port
+from shared.parts.firewall import ADOPTED_IS_UNFILTERED
 from shared.parts.nic_places import NicPlaces, with_added_nic, without_nic
 from shared.parts.ovn import is_older
 from shared.text.mac_addresses import mac_fault, plain_mac
@@ -115,6 +116,8 @@ class SetNicGroups(Struct, frozen=True, kw_only=True, tag="set_nic_groups"):
         vm = transaction.vm(self.vm_id)
         if vm.deleting:
             raise StateConflict(f"{vm.name!r} is being deleted")
+        if vm.adoption is not None and self.groups:
+            raise StateConflict(f"{vm.name!r} cannot be filtered: {ADOPTED_IS_UNFILTERED}")
         index = nic_index(vm, self.nic)
         port = ports_of(vm.id, vm.spec, vm.ports)[index]
         nic = replace(vm.spec.nics[index], groups=self.groups, unfiltered=self.unfiltered)

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from controlplane.features.ovn.rows import RowSet, row_uuid
+from controlplane.features.ovn.rows import RowSet, map_of, row_uuid
 from controlplane.features.ovn.wiring import Filter
 from shared.parts.firewall import FirewallRule, IpProtocol
+
+HEALTH_CHECK_MAC = "02:6e:63:00:00:02"
 
 _ALLOW, _DROP = 1002, 1001
 _INBOUND, _OUTBOUND = "to-lport", "from-lport"
 _PORT_FIELD = {_INBOUND: "outport", _OUTBOUND: "inport"}
+# Before the load balancer, an ACL would see its address in a connection's first packet, and the
+# backend's in all others.
+_OPTIONS = {_INBOUND: map_of({}), _OUTBOUND: map_of({"apply-after-lb": "true"})}
 _PROTOCOLS = {
     IpProtocol.TCP: "tcp",
     IpProtocol.UDP: "udp",
@@ -18,8 +23,9 @@ _PROTOCOLS = {
     IpProtocol.PING: "(icmp4.type == 8 || icmp6.type == 128)",
     IpProtocol.ANY: "ip",
 }
-# OVN lets its own answers pass.
+# OVN lets the other direction of these two pass by itself.
 _DHCP_REQUEST = "ip4.dst == 255.255.255.255 && udp.src == 68 && udp.dst == 67"
+_HEALTH_CHECK_REPLY = f"eth.dst == {HEALTH_CHECK_MAC} && (tcp || icmp4)"
 _WITHOUT_SYN = "tcp.flags == 0/0x2"
 
 # Direction, priority, what it matches besides the port, and action.
@@ -34,6 +40,7 @@ def add_filter(rows: RowSet, key: str, group: Filter) -> None:
 
 def _acls(group: Filter) -> Iterator[_Acl]:
     yield _OUTBOUND, _ALLOW, _DHCP_REQUEST, "allow"
+    yield _OUTBOUND, _ALLOW, _HEALTH_CHECK_REPLY, "allow"
     for direction, rules, peer in (
         (_INBOUND, group.inbound, "src"),
         (_OUTBOUND, group.outbound, "dst"),
@@ -83,6 +90,7 @@ def _add_port_group(
             priority=priority,
             match=f"{_PORT_FIELD[direction]} == @{name} && {match}",
             action=action,
+            options=_OPTIONS[direction],
         ): None
         for direction, priority, match, action in acls
     }

@@ -7,7 +7,7 @@ from collections.abc import Container
 from typing import NamedTuple
 
 from controlplane.features.ovn import ovsdb
-from controlplane.features.ovn.filter_rows import add_filter
+from controlplane.features.ovn.filter_rows import HEALTH_CHECK_MAC, add_filter
 from controlplane.features.ovn.ovsdb import NOTHING, Connection, Operation, Row
 from controlplane.features.ovn.router_rows import add_machines, add_outside_switch, add_router
 from controlplane.features.ovn.rows import SWITCH, RowSet, map_of, row_uuid
@@ -34,7 +34,7 @@ _GLOBAL_OPTIONS = map_of(
     {
         # ovn-northd would draw these for each new database, and nodes would recompute all flows.
         "mac_prefix": "02:6e:63",
-        "svc_monitor_mac": "02:6e:63:00:00:02",
+        "svc_monitor_mac": HEALTH_CHECK_MAC,
         # A gateway counts as dead after 0.9 s, and the next one has taken over within 2 s.
         "bfd-min-rx": 300,
         "bfd-min-tx": 300,

@@ -36,7 +36,8 @@ ROUTER, WEB_1, WEB_2, BALANCED = (f"{GUEST_SUBNET}.{number}" for number in range
 INSIDE = {"web-1": "10.0.0.11", "web-2": "10.0.0.12", "db": "10.0.1.13"}
 ECHO, NEWS, CLOSED = 80, 81, 82
 OUTSIDE_PORT = 9000
-PING = struct.pack("!BBHI", 8, 0, 0xF7FF, 0)
+# Open vSwitch in user space translates no ping with the identifier 0.
+PING = struct.pack("!BBHHH", 8, 0, 0xF7FE, 1, 0)
 LIMIT_S = 60.0
 # A packet that passes is answered within milliseconds, and within this on a busy machine.
 DROPPED_AFTER_S = 2.0
@@ -67,6 +68,13 @@ class RouterCluster(OvnCell):
     def guest(self, name: str) -> ObeyingGuest:
         vm = self.vm(name)
         return ObeyingGuest(self.lab.node(node_of(vm)), vm.id)
+
+    def prepare(self, name: str) -> None:
+        """Give a guest that boots its route and its servers."""
+        self.guest(name).wait_for_agent()
+        lease = self.report(name, lambda said: said.lease).lease
+        self.guest(name).run(f"set -- {lease.router} {name}\n{_SERVE}")
+        self.start_server(name)
 
     def start_server(self, name: str) -> None:
         self.guest(name).run(
@@ -204,7 +212,7 @@ def _create_networks(cluster: RouterCluster) -> None:
     # With outbound rules, replies in both directions depend on connection tracking.
     allow_out = [
         f"tcp:{OUTSIDE_PORT}",
-        *(f"tcp:{ECHO}@{to}" for to in ("10.0.0.0/8", WEB_1, BALANCED)),
+        *(f"tcp:{ECHO}@{to}" for to in ("10.0.0.0/8", WEB_1)),
     ]
     web = {"name": "web", "allow": [f"tcp:{ECHO}-{NEWS}", "ping"], "allow_out": allow_out}
     cluster.call("POST security-groups", web)
@@ -222,11 +230,7 @@ def _create_guests(cluster: RouterCluster) -> None:
         bodies.append(replace(body, spec=spec, labels={"app": role}))
     cluster.create(*bodies)
     for name in INSIDE:
-        lease = cluster.report(name, lambda said: said.lease).lease
-        assert lease is not None
-        cluster.guest(name).wait_for_agent()
-        cluster.guest(name).run(f"set -- {lease.router} {name}\n{_SERVE}")
-        cluster.start_server(name)
+        cluster.prepare(name)
     for name in ("web-1", "web-2"):
         cluster.call("POST floating-ips", {"network": "public", "vm": name})
     cluster.call("POST floating-ips", {"network": "public"})

@@ -12,8 +12,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.lab.layout import API_PORT, GUEST_SUBNET, MACHINE_ON_GUEST_LAN, UPLINK
+from tests.lab.layout import API_PORT, GUEST_SUBNET, MACHINE_ON_GUEST_LAN, UPLINK, LabError
 from tests.lab.outside_host import OUTSIDE_ADDRESS
+from tests.lab.scenarios.ovn_cell import MIGRATION_TRIES_MAX
 from tests.lab.scenarios.router_cluster import (
     BALANCED,
     CLOSED,
@@ -211,9 +212,8 @@ def open_connections(cluster: RouterCluster, stack: ExitStack) -> dict[str, sock
     return connections
 
 
-@pytest.mark.parametrize("count", [2, pytest.param(20, marks=pytest.mark.long)])
-def test_migrations_drop_no_connection(cluster: RouterCluster, count: int) -> None:
-    calls: Counter[str] = Counter()
+def migrate_with_connections(cluster: RouterCluster, count: int, calls: Counter[str]) -> None:
+    """Migrate web-1 until ``calls`` has counted so many migrations; it also counts answers."""
     with ExitStack() as stack:
         connections = open_connections(cluster, stack)
 
@@ -229,13 +229,30 @@ def test_migrations_drop_no_connection(cluster: RouterCluster, count: int) -> No
             time.sleep(0.2)
 
         with repeating(keep_busy), repeating(call_balancer):
-            for number in range(count):
+            while calls["migrations"] < count:
                 cluster.act("web-1", "migrate")
                 for name in ("inbound idle", "outbound idle", "relayed idle"):
-                    assert echoes(connections[name]), (name, number)
+                    assert echoes(connections[name]), (name, calls)
                 cluster.announce("web-1")
                 for name in ("inbound news", "outbound news"):
-                    assert connections[name].recv(99) == b"news\n", (name, number)
-    print(f"\nanswers of the balancer in {count} migrations: {dict(calls)}")
-    assert calls.keys() == {"web-1", "web-2"}
+                    assert connections[name].recv(99) == b"news\n", (name, calls)
+                calls["migrations"] += 1
+
+
+@pytest.mark.parametrize("count", [2, pytest.param(20, marks=pytest.mark.long)])
+def test_migrations_drop_no_connection(cluster: RouterCluster, count: int) -> None:
+    calls: Counter[str] = Counter()
+    while calls["migrations"] < count:
+        boot = cluster.boot_id("web-1")
+        try:
+            migrate_with_connections(cluster, count, calls)
+        except (AssertionError, OSError, LabError):
+            # An emulated guest that crashes as it migrates says nothing about networks.
+            has_crashed = cluster.revive_if_spoilt("web-1") or cluster.boot_id("web-1") != boot
+            if not has_crashed or cluster.crashed_guests == MIGRATION_TRIES_MAX:
+                raise
+            cluster.crashed_guests += 1
+            cluster.prepare("web-1")
+    print(f"\n{dict(calls)}; crashed guests: {cluster.crashed_guests}")
+    assert calls.keys() == {"migrations", "web-1", "web-2"}
     assert cluster.greeting(WEB_1, CLOSED) == ""
