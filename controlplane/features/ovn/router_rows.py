@@ -188,8 +188,8 @@ def _add_balancer(rows: RowSet, balancer: Balancer) -> Reference:
         protocol=balancer.protocol.value,
         vips=map_of({frontend: ",".join(targets)}),
         selection_fields=("set", fields),
-        # Without a backend, clients are refused at once.
-        options=map_of({"reject": "true"}),
+        # While all backends fail, clients retry: a migration makes a check fail for a moment.
+        options=map_of({"reject": "false" if balancer.backends else "true"}),
         health_check=("set", tuple(checks)),
         ip_port_mappings=map_of(sources),
     )

@@ -36,7 +36,9 @@ def test_takeover_from_a_dead_gateway_is_recorded_and_does_not_fail_back(how: st
             dead.lose_power()
         else:
             cut_off(bench, [dead.name], [*bench.cluster.nodes, *bench.cluster.replicas])
-        await bench.until(lambda: bench.gateways[0] == successor, 2)
+        await asyncio.sleep(2)
+        await bench.stays_reachable(1)
+        await bench.until(lambda: bench.gateways[0] == successor, TAKEOVER_LIMIT_S)
 
         bench.cluster.network.heal_all()
         if how == "killed":
@@ -44,6 +46,18 @@ def test_takeover_from_a_dead_gateway_is_recorded_and_does_not_fail_back(how: st
         await asyncio.sleep(4)
         await bench.stays_reachable(10)
         assert (bench.moves, bench.gateways[-1]) == ([successor], dead.name)
+
+    run(story)
+
+
+def test_gateway_that_has_the_port_for_a_moment_does_not_keep_it() -> None:
+    async def story(bench: RouterBench) -> None:
+        await bench.begin_routed()
+        cut_off(bench, [bench.third.name], [*bench.cluster.nodes])
+        await asyncio.sleep(TAKEOVER_LIMIT_S - 1)
+        bench.cluster.network.heal_all()
+        await asyncio.sleep(10)
+        assert bench.moves == []
 
     run(story)
 

@@ -32,8 +32,9 @@ from shared.records.routers import Router
 DOUBT_LIMIT_S = 10.0
 # A node that follows has applied a write within this time.
 ANSWER_LIMIT_S = 2.0
-# A gateway that was put first has this long to take its port, once the one before knows of it.
-TAKEOVER_LIMIT_S = 5.0
+# Another gateway than the first has taken over once it has had the port for this long. One that
+# joins may take it for a moment, until its BFD session with the first is up.
+TAKEOVER_LIMIT_S = 3.0
 PAUSE_S = 0.1
 
 
@@ -111,7 +112,7 @@ class MaintainGateways:
         active = None if binding is None else self._term.state.node_id_by_name(binding.node)
         until_s = handover[1] if handover and handover[0] == first else math.inf
         if active == first:
-            until_s = -math.inf
+            until_s = math.inf
         elif binding and writer.has_applied_gateway(binding.node, router):
             until_s = min(until_s, now_s + TAKEOVER_LIMIT_S)
         self._handover[router.id] = first, until_s

@@ -40,6 +40,8 @@ class RecordBackendHealth:
                 vm.id: result
                 for vm, port in backends_of(state, balancer, behind[balancer.router])
                 if port.ovn and (result := writer.health.get((port.ovn.port, *check))) is not None
+                # OVN calls a backend offline while its port changes nodes.
+                if result or vm.status.migration is None or balancer.health.get(vm.id) is False
             }
             if health != balancer.health:
                 notes.append(
