@@ -35,7 +35,7 @@ def _read_rules(_: click.Context, option: click.Parameter, texts: tuple[str, ...
         if len(set(texts)) > 1:
             raise click.BadParameter(f"{_NONE} cannot be combined with rules", param=option)
         return []
-    rules = []
+    rules: list[str] = []
     for text in texts:
         found = _PORT_LIST.fullmatch(text)
         rules += [found[1] + port + found[3] for port in found[2].split(",")] if found else [text]

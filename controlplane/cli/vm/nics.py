@@ -14,7 +14,7 @@ from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.network import firewall
-from controlplane.cli.network.changes import given, naming_fields, warn
+from controlplane.cli.network.changes import given, naming_fields
 from controlplane.cli.vm.options import Document, NicOption
 from shared.errors import NotFound
 
@@ -43,7 +43,8 @@ def list_nics(invocation: Invocation, vm: str, form: str | None) -> None:
         output.names([each.mac for each in found])
     else:
         output.table(_table(found))
-        warn(invocation, [_hint(seen) for seen in found])
+        for hint in filter(None, map(_hint, found)):
+            invocation.terminal.tell(hint)
 
 
 @nic.command("add")

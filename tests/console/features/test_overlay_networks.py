@@ -83,7 +83,7 @@ def test_operator_of_a_tenant_adds_and_deletes_only_overlay_networks(
     page = open_page(teams, NETWORKS, cookie=member(teams, Role.OPERATOR))
     form, row = page.get_by_role("dialog"), page.get_by_role("row").filter(has_text="back")
     page.get_by_role("button", name="Add network").click()
-    expect(form.get_by_role("option")).to_have_text([re.compile("Overlay")])
+    expect(form.get_by_label(WAY).get_by_role("option")).to_have_text([re.compile("Overlay")])
 
     form.get_by_label("Name", exact=True).fill("app")
     form.get_by_label("MTU", exact=True).fill("9000")
@@ -124,7 +124,7 @@ def test_administrator_has_all_kinds_and_learns_how_to_install_ovn(
     page = open_page(teams, NETWORKS)
     form = page.get_by_role("dialog")
     page.get_by_role("button", name="Add network").click()
-    expect(form.get_by_role("option")).to_have_count(3)
+    expect(form.get_by_role("option")).to_have_count(4)
     form.get_by_label("Name", exact=True).fill("lab")
     form.get_by_label("Bridge", exact=True).fill("br0")
     form.get_by_label("VLAN", exact=True).fill("7")

@@ -19,6 +19,7 @@ from tests.console.conftest import Open
 from tests.console.samples.overlays import OVN, report_ovn
 from tests.console.samples.routing import fill_routing
 from tests.console.served_world import ServedWorld, furnished
+from tests.worlds.console.pages import NARROW
 
 
 @pytest.fixture
@@ -55,7 +56,7 @@ def test_removing_a_rule_shows_what_it_cuts_off_first(
     routed: ServedWorld, open_page: Open, expected: list[str]
 ) -> None:
     expected.append("422 for PATCH")
-    page = open_page(routed, "/networks?tab=security-group")
+    page = open_page(routed, "/networks?tab=security-group", viewport=NARROW)
     press(page, "default")
     press(page, "Edit")
     form = page.get_by_role("dialog").last
@@ -67,6 +68,7 @@ def test_removing_a_rule_shows_what_it_cuts_off_first(
     submit(page, "Save", {"Inbound rule 2: ports": "80, 443"})
 
     expect(form.get_by_role("status")).to_contain_text("ping to web-1, web-2")
+    expect(form.get_by_role("status")).to_be_in_viewport(ratio=0.9)
     assert "ping" in map(str, record(routed, SecurityGroup, "default").inbound)
     press(form, "Cut off and save")
     expect(page.get_by_role("dialog", name="default", exact=True)).to_contain_text(
@@ -81,7 +83,8 @@ def test_new_group_opens_a_floating_ip_and_a_copy_keeps_it(
     page = open_page(routed, "/networks?tab=floating-ip")
     press(page, "Add floating IP")
     submit(page, "Add", {"Outside network": "public", "VM": "web-1"})
-    expect(row(page, "192.0.2.101")).to_contain_text(re.compile("Warning.*web-1.*only ping"))
+    expect(row(page, "192.0.2.101")).to_contain_text(re.compile("web-1.*only ping"))
+    expect(page.get_by_role("img", name="Warning")).to_be_visible()
     page.get_by_role("link", name="Security groups").click()
     press(page, "Add security group")
     press(page, "Add inbound rule")

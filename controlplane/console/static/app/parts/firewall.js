@@ -1,11 +1,12 @@
 /** Shows what security groups allow, and what a change of them would cut off. */
 
-import { h, useState } from "../../vendor/ui.js";
+import { h, useEffect, useRef, useState } from "../../vendor/ui.js";
 import { send } from "../core/api.js";
 import { libraryPath } from "./events.js";
 import { Band } from "./page.js";
 
 /** @import { CutOffView, FirewallPlan, NicPatchInput, SecurityGroupPatchInput } from "../api" */
+/** @import { NicView } from "../api" */
 
 const VMS_SHOWN_MAX = 10;
 
@@ -37,12 +38,12 @@ export function links(kind, names) {
   ]);
 }
 
-/** @param {{subject: string, groups: readonly string[]}} props */
-export function ClosedBand({ subject, groups }) {
+/** Closed ports are a fault only behind a floating IP. @param {{nic: NicView}} props */
+export function ClosedBand({ nic: { network, groups, floating_ip } }) {
   return h(
     Band,
-    { look: "warn" },
-    `No port of ${subject} is open to clients. Add an inbound rule to the security group `,
+    { look: floating_ip ? "warn" : "info" },
+    `No port of the NIC in ${network} is open to clients. Add an inbound rule to the security group `,
     links("security-group", groups),
     ", or give the NIC another group.",
   );
@@ -68,7 +69,9 @@ export function useCutOff(path, patch) {
     }
     return send("PATCH", path, patch, { key });
   };
-  const plan = h(
+  const shown = useRef(/** @type {HTMLElement | null} */ (null));
+  useEffect(() => shown.current?.scrollIntoView({ block: "nearest" }), [planned]);
+  const band = h(
     Band,
     { look: "warn" },
     h("strong", null, "This change cuts off:"),
@@ -78,7 +81,8 @@ export function useCutOff(path, patch) {
       cuts.map((cut) => h("li", null, cutOffText(cut))),
     ),
   );
-  return { save, verb: cuts.length ? "Cut off and save" : "Save", plan: cuts.length > 0 && plan };
+  const plan = cuts.length > 0 && h("div", { ref: shown }, band);
+  return { save, verb: plan ? "Cut off and save" : "Save", plan };
 }
 
 /** @param {CutOffView} cut */

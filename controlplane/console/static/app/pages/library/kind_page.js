@@ -62,7 +62,7 @@ function Objects({ kind }) {
       h(ListTools, {
         key: "tools",
         value: search,
-        label: `Search ${kind.title.toLowerCase()}`,
+        label: `Search ${kind.noun}s`,
         onChange: (q) => setQuery({ q }),
       }),
     h(ProblemBand, {

@@ -7,8 +7,9 @@ import { table } from "../../core/store.js";
 import { Badge } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
 import { tenantOf } from "../../parts/events.js";
+import { Icon } from "../../parts/icon.js";
 import { Dialog, openDialog } from "../../parts/overlay.js";
-import { Band, Words } from "../../parts/page.js";
+import { Band } from "../../parts/page.js";
 import { NAME } from "../library/kind.js";
 
 /** @import { Children } from "../../../vendor/ui.js" */
@@ -40,7 +41,7 @@ export function editable(kind) {
       return h(
         Dialog,
         { title: row.name, onClose: close, actions: edit },
-        kind.warnings(row).map((text) => h(Band, { look: "warn" }, h(Words, { text }))),
+        kind.warnings(row).map((text) => h(Band, { look: "warn" }, `Warning: ${text}`)),
         kind.details(row),
       );
     });
@@ -50,7 +51,11 @@ export function editable(kind) {
     tenant.value === "*" && h("span", { class: "quiet" }, ` ${tenantOf(row)}`),
     kind.warnings(row).length > 0 && [
       " ",
-      h(Badge, { look: "warn", icon: "alert", title: kind.warnings(row).join("; ") }, "Warning"),
+      h(
+        Badge,
+        { look: "warn", title: kind.warnings(row).join("; ") },
+        h(Icon, { name: "alert", label: "Warning" }),
+      ),
     ],
   ];
   return {

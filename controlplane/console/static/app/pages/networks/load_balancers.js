@@ -70,7 +70,7 @@ export const LOAD_BALANCER = editable({
     row.backends.length > 0 &&
       h(
         Table,
-        { titles: ["VM", "Address", "State"], label: "Backends" },
+        { wraps: true, titles: ["VM", "Address", "State"], label: "Backends" },
         row.backends.map(backendRow),
       ),
   ],

@@ -48,9 +48,7 @@ export function Nics({ vm, facts }) {
     h(ProblemBand, { problem, retry: reload }),
     h(Connecting, { vm }),
     nic && added && h(GuestNotes, { nic, before: added.before }),
-    data?.items
-      .filter(isClosed)
-      .map(({ network, groups }) => h(ClosedBand, { subject: `the NIC in ${network}`, groups })),
+    data?.items.filter(isClosed).map((closed) => h(ClosedBand, { nic: closed })),
     data ? h(List, { vm, nics: data.items, facts, not }) : !problem && h(Loading, { rows: 2 }),
   );
 }
