@@ -114,7 +114,7 @@ class HoldingReplay:
                 self._records.pop(record_id, None)
                 touched[record_id] = None
             elif kind is Node:
-                self._node(record_id, record if isinstance(record, Node) else None, at_s)
+                self._node(record_id, record if isinstance(record, Node) else None, date_s, at_s)
                 touched |= {i: None for i, span in self._open.items() if span.had.node == record_id}
             elif isinstance(record, Cluster):
                 self._cluster(record)
@@ -187,7 +187,7 @@ class HoldingReplay:
             return False
         return attempt.node in self._nodes and self._nodes[attempt.node].boot_id == attempt.boot_id
 
-    def _node(self, node_id: str, node: Node | None, at_s: int) -> None:
+    def _node(self, node_id: str, node: Node | None, date_s: int, at_s: int) -> None:
         before = self._nodes.pop(node_id, None)
         if node is not None:
             self._nodes[node_id] = node
@@ -195,7 +195,8 @@ class HoldingReplay:
             return
         was_silent = before.state is NodeState.SILENT
         if node is not None and node.boot_id != before.boot_id and node_id not in self._out:
-            silent_s = int(before.state_since.timestamp()) if was_silent else at_s
+            # Both are dates by a leader's clock, which the ledger's time may be ahead of.
+            silent_s = int(before.state_since.timestamp()) if was_silent else date_s or at_s
             start_s = min(at_s, max(silent_s, self._back_s.get(node_id, 0)))
             late = {
                 day: closed.age_s if node_id in closed.silent else NEVER
