@@ -229,7 +229,7 @@ class RouterWitness:
 
     def _has_uplink(self, node_id: str) -> bool:
         node = self._replay.nodes.get(node_id)
-        facts = node and node.inventory and node.inventory.ovn
+        facts = node.inventory.ovn if node and node.inventory else None
         if node is None or facts is None or node.is_off or facts.switch_down:
             return False
         return any(not uplink.fault for uplink in facts.uplinks)
