@@ -1,6 +1,6 @@
 """Prepares a node's kernel for security groups on bridges. Runs once, as root; can be repeated.
 
-libvirt's filters have four defects, which these rules repair; see docs/bridge-firewall.md.
+The rules repair defects of libvirt's own; see docs/decisions/0065-bridge-firewall.md.
 """
 
 from __future__ import annotations

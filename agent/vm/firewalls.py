@@ -23,8 +23,9 @@ from shared.runtime.tracing import bound
 
 log = logging.getLogger(__name__)
 
-RETRY_S = 5.0
-# A typical change takes two seconds, and is not worth a condition on its VM.
+# The delay doubles with each failure, since an attempt may occupy libvirt for long.
+RETRY_FIRST_S, RETRY_MAX_S = 1.0, 30.0
+# A typical change takes a second or two, and is not worth a condition on its VM.
 OVERDUE_AFTER_S = 10.0 * TIMEOUT_FACTOR
 _OVERDUE = "the node is still applying the last change"
 _GUEST_INTENTS = frozenset({Intent.RUN, Intent.PAUSE, Intent.STOP, Intent.RECEIVE})
@@ -38,6 +39,7 @@ class _VmFirewalls:
         self.applied: tuple[NicFirewall, ...] | None = None
         self.changed_s: float | None = None
         self.fault: str | None = None
+        self.retry_s = RETRY_FIRST_S
 
 
 class FirewallSync:
@@ -109,9 +111,10 @@ class FirewallSync:
                 vm.fault = str(error)
                 self._queue.add(desired.vm_id)
             else:
-                self._queue.add_after(desired.vm_id, RETRY_S)
+                self._queue.add_after(desired.vm_id, vm.retry_s)
+                vm.retry_s = min(2 * vm.retry_s, RETRY_MAX_S)
             return
-        vm.applied, vm.fault = desired.firewalls, ""
+        vm.applied, vm.fault, vm.retry_s = desired.firewalls, "", RETRY_FIRST_S
         if vm.desired.firewalls == desired.firewalls:
             vm.changed_s = None
         if self.fault(desired.vm_id) != before:

@@ -126,6 +126,11 @@ class LibvirtProcess:
             self._program = ("chroot", str(debian_root), "libvirtd")
         self._entered: subprocess.Popen[bytes] | None = None
 
+    @property
+    def pid(self) -> int:
+        """The process that holds its namespaces."""
+        return self._first
+
     def start(self) -> None:
         """Start libvirtd and wait until its socket answers."""
         assert self._entered is None, "one libvirtd at a time"

@@ -59,4 +59,5 @@ def test_the_first_steps_end_with_a_link(
 
     assert "novacron vm ls" in terminal.stdout
     assert "backup run" not in terminal.stdout
+    assert f"sudo {python} -m agent filter-bridges" in terminal.stdout
     assert terminal.stdout.splitlines()[-1] == line

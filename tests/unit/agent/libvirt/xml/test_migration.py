@@ -11,6 +11,7 @@ from agent.libvirt.xml.migration import destination_xml, disk_targets, migration
 from shared.errors import HypervisorError
 from shared.messages.protocol import DestinationLayout
 from shared.model import BootSpec
+from shared.parts.firewall import NicFirewall
 from tests.worlds.agent.migration_xml import ARRIVING, DEFINITION, HERE, THERE, VM_ID
 
 
@@ -144,3 +145,12 @@ def test_migration_needs_include_machine_cpu_and_host_devices() -> None:
     etree.SubElement(devices, "hostdev", mode="subsystem", type="pci")
     assert migration_needs(etree.tostring(root, encoding="unicode")).host_devices == 1
     assert migration_needs("<domain/>").machine == ""
+
+
+def test_guest_arrives_with_the_filters_that_its_groups_need_now() -> None:
+    ports = tuple(replace(port, guarded=True) for port in DEFINITION.ports)
+    first, second = (NicFirewall(mac=port.mac, inbound=(), outbound=()) for port in ports)
+    xml = build_domain_xml(replace(DEFINITION, ports=ports, firewalls=(first,)), HERE)
+    arriving = destination_xml(xml, replace(ARRIVING, ports=ports, firewalls=(second,)), THERE)
+    filters = [reference.get("filter") for reference in etree.XML(arriving).iter("filterref")]
+    assert filters == ["novacron-mac", f"novacron-nic-{VM_ID}-{second.mac.replace(':', '')}"]

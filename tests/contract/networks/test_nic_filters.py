@@ -1,0 +1,220 @@
+"""Tests which packets the filter of a NIC with security groups passes, with libvirt's nwfilter."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import sys
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+import libvirt
+import pytest
+
+from agent.libvirt.node.networks import ensure_filters
+from agent.libvirt.xml.nic_filter import nic_filter_xml
+from shared.parts.attachments import Port
+from shared.parts.firewall import FirewallRule, IpProtocol, NicFirewall, parse_rule
+from tests.contract.libvirt_process import BRIDGE, LibvirtProcess, libvirt_process
+from tests.contract.networks import frames, probes
+from tests.contract.networks.probes import Host, answers_bare_syn, connect, passes, ping, tcp, udp
+from tests.lab.commands import run
+from tests.source_tree import ROOT
+
+pytestmark = pytest.mark.libvirt
+
+VERSIONS = (4, 6)
+NAT = """
+<network><name>{0}</name><forward mode='nat'/><bridge name='{0}' stp='off'/>
+  <ip address='{1}.1' prefix='24'/></network>
+"""
+
+
+class Lan:
+    """A node with the bridge firewall on; ``guest`` is filtered by ``allow``, ``peer`` is not."""
+
+    def __init__(self, node: LibvirtProcess, stack: contextlib.ExitStack) -> None:
+        self.node, self.stack = node, stack
+        self.connection = stack.enter_context(contextlib.closing(libvirt.open(node.uri)))
+        ensure_filters(self.connection)
+        self.guest, self.peer = self.host(10), self.host(20)
+        self._bound: set[str] = set()
+
+    def host(self, number: int, bridge: str = BRIDGE, subnet: str = "192.0.2") -> Host:
+        return self.stack.enter_context(probes.host(self.node, bridge, number, subnet))
+
+    def filter_bridges(self) -> None:
+        command = (sys.executable, "-m", "agent", "filter-bridges")
+        run(*self.node.inside, "env", f"PYTHONPATH={ROOT}", *command)
+
+    def call_iptables(self, value: int) -> None:
+        for name in ("iptables", "ip6tables"):
+            path = f"/proc/sys/net/bridge/bridge-nf-call-{name}"
+            run(*self.node.inside, "sh", "-c", f"echo {value} >{path}")
+
+    def allow(
+        self,
+        inbound: Sequence[str | FirewallRule],
+        outbound: Sequence[str] = (),
+        *,
+        host: Host | None = None,
+        moved: bool = False,
+        guarded: bool = False,
+    ) -> None:
+        host = host or self.guest
+        firewall = NicFirewall(
+            mac=host.mac,
+            inbound=tuple(parse_rule(rule) if isinstance(rule, str) else rule for rule in inbound),
+            outbound=tuple(map(parse_rule, outbound)),
+            moved=moved,
+        )
+        port = Port(network="lan", mac=host.mac, guarded=guarded, address=host.addresses[4])
+        self.connection.nwfilterDefineXML(nic_filter_xml(host.port, port, firewall))
+        if host.port not in self._bound:
+            self._bound.add(host.port)
+            binding = probes.BINDING.format(port=host.port, mac=host.mac, name=host.port)
+            self.connection.nwfilterBindingCreateXML(binding)
+
+
+@contextlib.contextmanager
+def new_lan(debian_root: Path | None) -> Iterator[Lan]:
+    with libvirt_process(debian_root, disk_leases=False) as node, contextlib.ExitStack() as stack:
+        yield Lan(node, stack)
+
+
+@pytest.fixture(scope="module")
+def lan(debian_root: Path | None) -> Iterator[Lan]:
+    with new_lan(debian_root) as made:
+        made.filter_bridges()
+        yield made
+
+
+def test_rules_allow_their_connections_and_nothing_else(lan: Lan) -> None:
+    guest, peer = lan.guest, lan.peer
+    inexpressible = (parse_rule("any@web"), FirewallRule(protocol=IpProtocol.UNKNOWN))
+    near = ("tcp:22@192.0.2.0/24", "tcp:23@2001:db8::/64", "tcp:24@198.51.100.0/24")
+    lan.allow(["tcp:80-81", "udp:53", "ping", *near, *inexpressible], ["tcp:443@192.0.2.20"])
+    for version in VERSIONS:
+        reached = {port for port in (22, 23, 24, 80, 81, 82) if tcp(peer, guest, port, version)}
+        assert reached == {80, 81, 22 if version == 4 else 23}
+        assert (udp(peer, guest, 53, version), udp(peer, guest, 80, version)) == (True, False)
+        assert (ping(peer, guest, version), ping(guest, peer, version)) == (True, False)
+        assert tcp(guest, peer, 443, version) is (version == 4)
+        assert not tcp(guest, peer, 80, version)
+    assert udp(guest, peer, 67, source=68), "DHCP"
+    assert udp(guest, peer, 547, 6, source=546), "DHCPv6"
+
+
+def test_change_of_rules_opens_no_port_and_ends_only_removed_connections(lan: Lan) -> None:
+    guest, peer = lan.guest, lan.peer
+    lan.allow(["tcp:80", "tcp:81", "udp:53"], ["udp:123"])
+    kept, removed = connect(peer, guest, 80), connect(peer, guest, 81)
+    assert kept is not None
+    assert removed is not None
+    with (
+        probes.datagram_stream(peer, guest, 53) as allowed,
+        probes.datagram_stream(peer, guest, 54) as inbound,
+        probes.datagram_stream(guest, peer, 54) as outbound,
+    ):
+        lan.allow(["tcp:80", "udp:53"], ["udp:123"], guarded=True)
+    assert allowed[0] == allowed[1] > 100
+    assert (inbound[1], outbound[1]) == (0, 0)
+    with kept[0], kept[1], removed[0], removed[1]:
+        assert (passes(*kept), passes(*removed)) == (True, False)
+
+    with guest.socket(4, socket.SOCK_DGRAM) as asking:
+        asking.connect((peer.addresses[4], 123))
+        asking.send(b"x")
+        with pytest.raises(ConnectionRefusedError):  # by a related ICMP error
+            asking.recv(9)
+    assert guest.run("ip address add 192.0.2.11/24 dev eth0").returncode == 0
+    assert udp(guest, peer, 123)
+    assert not udp(Host(guest.pid, "", "", {4: "192.0.2.11"}), peer, 123), "anti-spoofing"
+
+
+def test_moved_guest_keeps_untracked_connections_and_gets_no_new_ones(lan: Lan) -> None:
+    guest, peer = lan.guest, lan.peer
+    lan.allow(["tcp:80"], ["any"], moved=True)
+    with contextlib.ExitStack() as stack:
+        stack.callback(lan.call_iptables, 1)
+        lan.call_iptables(0)  # as if they were opened on another node
+        directions = []
+        for version in VERSIONS:
+            for client, server, port in ((peer, guest, 80), (guest, peer, 443)) * 2:
+                ends = connect(client, server, port, version, limit_s=5)
+                assert ends is not None
+                opened = [stack.enter_context(end) for end in ends]
+                directions.append(opened[::-1] if len(directions) % 4 < 2 else opened)
+        lan.call_iptables(1)
+        assert [passes(*ends) and passes(*ends[::-1]) for ends in directions] == [True] * 8
+        lan.call_iptables(0)  # the guest leaves, and comes back to stale entries
+        for sender, receiver in directions:
+            receiver.settimeout(None)
+            for _ in range(1000):
+                sender.sendall(bytes(10_000))
+                receiver.recv(10_000, socket.MSG_WAITALL)
+        lan.call_iptables(1)
+        assert [passes(*ends[::-1]) and passes(*ends) for ends in directions] == [True] * 8
+    for version in VERSIONS:
+        assert (tcp(peer, guest, 80, version), tcp(peer, guest, 22, version)) == (True, False)
+        assert not answers_bare_syn(peer, guest, 22, version)
+        assert answers_bare_syn(peer, guest, 80, version)
+
+
+@pytest.mark.long
+def test_two_filtered_guests_on_one_node_need_both_their_rules(lan: Lan) -> None:
+    other = lan.host(30)
+    lan.allow([], ["tcp:80-81"])
+    lan.allow(["tcp:81-82"], host=other)
+    assert {port for port in (80, 81, 82) if tcp(lan.guest, other, port)} == {81}
+
+
+@pytest.mark.long
+def test_vlan_tags_hide_no_packet_from_the_rules(lan: Lan) -> None:
+    lan.allow(["udp:53"])
+    datagram = frames.udp4("192.0.2.20", 1000, 54)
+    sent = {
+        "allowed": frames.udp4("192.0.2.20", 1000, 53),
+        "plain": datagram,
+        "one tag": frames.tagged(frames.udp4("192.0.2.20", 1001, 54)),
+        "service tag": frames.tagged(frames.udp4("192.0.2.20", 1002, 54), service=True),
+        "two tags": frames.tagged(frames.tagged(frames.udp4("192.0.2.20", 1003, 54))),
+    }
+    lan.node.ip("link", "add", "other-port", "type", "veth", "peer", "name", "neighbour")
+    lan.node.ip("link", "set", "other-port", "master", BRIDGE, "up")
+    lan.node.ip("link", "set", "neighbour", "up")
+    assert frames.arrived(lan.node.inside, "neighbour", lan.guest.port, sent) == {"allowed"}
+
+
+@pytest.mark.long
+def test_nat_networks_stay_apart_and_their_node_obeys_the_rules(debian_root: Path | None) -> None:
+    with new_lan(debian_root) as lan:
+        lan.filter_bridges()
+        hosts = []
+        for number, subnet in ((40, "198.51.100"), (50, "203.0.113")):
+            lan.connection.networkCreateXML(NAT.format(f"nat{number}", subnet))
+            hosts.append(lan.host(number, f"nat{number}", subnet))
+        guest, stranger = hosts
+        lan.node.ip("address", "add", "192.0.2.1/24", "dev", BRIDGE)
+        node = Host(lan.node.pid, "", "", {4: "198.51.100.1"})
+        lan.allow(["tcp:22"], ["tcp:80"], host=guest)
+        assert (tcp(guest, lan.peer, 80), tcp(guest, lan.peer, 81)) == (True, False)
+        assert not tcp(guest, stranger, 80)
+        assert (tcp(node, guest, 22), tcp(node, guest, 23)) == (True, False)
+        assert (tcp(guest, node, 80), tcp(guest, node, 81)) == (True, False)
+
+
+@pytest.mark.long
+def test_unfiltered_hosts_lose_nothing_under_a_policy_of_drop(debian_root: Path | None) -> None:
+    with new_lan(debian_root) as lan:
+        lan.call_iptables(0)
+        run(*lan.node.inside, "iptables", "-P", "FORWARD", "DROP")
+        idle = connect(lan.guest, lan.peer, 80, limit_s=5)
+        assert idle is not None
+        with idle[0], idle[1], probes.datagram_stream(lan.peer, lan.guest, 53) as counts:
+            lan.filter_bridges()
+            rules = run(*lan.node.inside, "iptables", "-S")
+            lan.filter_bridges()
+            assert run(*lan.node.inside, "iptables", "-S") == rules
+            assert passes(*reversed(idle))
+        assert counts[0] == counts[1] > 100
