@@ -50,17 +50,6 @@ def wait_for_ovn(site: Site, node: FullNode) -> None:
     wait_until(is_offered, f"{node.name} to offer OVN", limit_s=REST_LIMIT_S)
 
 
-def wait_for_uplinks(site: Site, node: FullNode, *names: str) -> None:
-    """Return once a node reports exactly these uplinks, without a fault."""
-
-    def are_offered() -> bool:
-        uplinks = site.asked(f"node show {node.name}")["inventory"]["ovn"].get("uplinks", ())
-        faults = {uplink["name"]: uplink.get("fault", "") for uplink in uplinks}
-        return faults == dict.fromkeys(names, "")
-
-    wait_until(are_offered, f"{node.name} to offer the uplinks {names}", limit_s=REST_LIMIT_S)
-
-
 def is_connected(node: FullNode) -> bool:
     asked = node.attempt("ovn-appctl --timeout=5 -t ovn-controller connection-status")
     return asked.stdout == "connected\n"

@@ -159,7 +159,7 @@ class Site:
         self.name_version(VERSION)
 
     def play(self, playbook: str, *options: str, limit_s: float = PLAYBOOK_LIMIT_S) -> Outcome:
-        """Run a playbook of the collection, to its end or its failure."""
+        """Run a playbook of the collection, or a file, to its end or its failure."""
         process = self._started(playbook, options)
         text, _ = process.communicate(timeout=limit_s)
         return self._outcome(process.returncode, text)
@@ -235,7 +235,7 @@ class Site:
 
     def _words(self, playbook: str, options: tuple[str, ...]) -> list[str]:
         program = Path(sys.executable).with_name("ansible-playbook")
-        name = f"novacron.cluster.{playbook}"
+        name = playbook if "/" in playbook else f"novacron.cluster.{playbook}"
         return [str(program), "--inventory", str(self.inventory), name, *options]
 
     def _environment(self) -> dict[str, str]:

@@ -1,8 +1,8 @@
 """OVN from Debian's packages and under their units: set up, tormented, and taken away again.
 
 n1 to n3 have etcd and a replica. n2 has an Open vSwitch and an ovn-central of somebody else. Faults
-hit n3, which also has an uplink, and guests on its bridge and behind NAT. n4 comes and goes. Each
-test begins where the one before has ended.
+hit n3, which also has guests on a bridge and behind NAT. n4 comes and goes. Each test begins where
+the one before has ended.
 """
 
 from __future__ import annotations
@@ -25,11 +25,10 @@ from tests.lab.containers.full_ovn import (
     main_pids,
     talk,
     wait_for_ovn,
-    wait_for_uplinks,
 )
 from tests.lab.containers.site import REST_LIMIT_S, Outcome, Site, guests_of
 from tests.lab.guests.talking_guest import Talk, talking
-from tests.lab.layout import GUEST_BRIDGE, GUEST_SUBNET, UPLINK, VETH_PREFIX, tunnel_address
+from tests.lab.layout import GUEST_BRIDGE, GUEST_SUBNET, VETH_PREFIX, tunnel_address
 from tests.lab.link import wait_until
 from tests.release.kept import put_archives
 
@@ -48,7 +47,7 @@ TRACES = (
     "openvswitch-switch ovn-host ovn-central 2>/dev/null | grep -v ^not-installed; "
     "find /etc/systemd/system /etc/novacron /usr/local/lib -name '*ovn*' ! -type d "
     "-o -path '*/ov*/novacron.conf'; grep -s ovn /etc/novacron/agent.toml; "
-    "nft list ruleset | grep -E '6081|6642|6651'; ls /sys/class/net | grep -E 'br-i|^nc[ub]'; true"
+    "nft list ruleset | grep -E '6081|6642|6651'; ip -brief link | grep br-int; true"
 )
 
 
@@ -151,30 +150,6 @@ def test_guests_of_an_overlay_network_talk_across_nodes(site: Site) -> None:
     settle(site)
 
 
-def test_an_uplink_comes_and_goes_unnoticed_by_the_guests_on_its_bridge(site: Site) -> None:
-    n3 = site.nodes[2]
-    identity = f"cat /sys/class/net/{GUEST_BRIDGE}/{{address,mtu}}"
-    before = n3.run(identity), n3.run(TRACES)
-
-    def play_with(uplinks: dict[str, str], *options: str) -> None:
-        site.set_for(n3, agent_uplinks=uplinks)
-        site.play("site", "--limit", "n3", "--tags", "agent", *options).checked()
-
-    with losing_nothing(*bystanders(site)):
-        play_with({UPLINK: GUEST_BRIDGE}, "--check", "--diff")
-        assert n3.run(TRACES) == before[1]
-        play_with({UPLINK: GUEST_BRIDGE})
-        wait_for_uplinks(site, n3, UPLINK)
-        play_with({})
-        wait_for_uplinks(site, n3)
-        assert (n3.run(identity), n3.run(TRACES)) == before
-        # It stays for all faults that follow.
-        play_with({UPLINK: GUEST_BRIDGE})
-        wait_for_uplinks(site, n3, UPLINK)
-    assert n3.run(identity) == before[0]
-    assert "limit=" in n3.run("ovs-appctl dpctl/ct-get-limits").partition("zone=")[2]
-
-
 def test_another_run_changes_nothing_and_restarts_no_daemon(site: Site) -> None:
     before = [main_pids(node, *DAEMONS) for node in site.nodes[:3]]
     for options in ((), ("--check", "--diff", "--tags", "agent,controlplane")):
@@ -252,7 +227,6 @@ def test_a_node_boots_and_starts_guests_while_open_vswitch_hangs(
     with losing_nothing(*bystanders(site)):
         n3.run(f"rm {hang} && systemctl daemon-reload")
         wait_for_ovn(site, n3)
-        wait_for_uplinks(site, n3, UPLINK)
         overlay_talks(site)[1].mark(REST_LIMIT_S)
 
 
@@ -370,8 +344,6 @@ def test_a_node_is_added_with_ovn_and_removed_without_a_trace(site: Site) -> Non
 def test_ovn_is_not_taken_away_from_under_a_vm(site: Site) -> None:
     n1, _, n3, _ = site.nodes
     site.set_for(n3, agent_ovn=False)
-    assert "n3 has agent_uplinks, which need OVN" in site.play("site", "--limit", "n3").text
-    site.set_for(n3, agent_uplinks={})
 
     def refusal() -> str:
         outcome = site.play("site", "--limit", "n3", "--tags", "agent")

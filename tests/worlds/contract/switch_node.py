@@ -38,11 +38,11 @@ _ANSWER_LIMIT_S = 2.0
 
 
 class Host:
-    """A network namespace, which ends with ``stack``."""
+    """An address in the network namespace of a process."""
 
-    def __init__(self, stack: ExitStack, address: str) -> None:
+    def __init__(self, pid: int, address: str) -> None:
         self.address = address
-        self.pid = stack.enter_context(network_namespace())
+        self.pid = pid
         self.inside = ("nsenter", f"--target={self.pid}", "--net", "--mount", "--")
         self.devices = Path(f"/proc/{self.pid}/root/sys/class/net")
 
@@ -60,7 +60,7 @@ class Host:
 
 class SwitchNode(Host):
     def __init__(self, stack: ExitStack) -> None:
-        super().__init__(stack, "192.0.2.1")
+        super().__init__(stack.enter_context(network_namespace()), "192.0.2.1")
         self._stack = stack
         self._programs: dict[str, subprocess.Popen[bytes]] = {}
         stack.callback(lambda: [self.kill(name) for name in list(self._programs)])
@@ -73,7 +73,7 @@ class SwitchNode(Host):
 
     def connect(self, port: str, number: int) -> Host:
         """Return a new host behind a port of the node."""
-        host = Host(self._stack, f"192.0.2.{number}")
+        host = Host(self._stack.enter_context(network_namespace()), f"192.0.2.{number}")
         self.sh(
             f"ip link add {port} mtu {JUMBO} up type veth peer eth0 mtu {JUMBO} netns {host.pid}"
         )
@@ -144,7 +144,7 @@ def reaches(asker: Host, answerer: Host, size: int = 8) -> bool:
 
 @contextmanager
 def losing_nothing(*pairs: tuple[Host, Host]) -> Iterator[None]:
-    """Exchange jumbo frames between each pair about every millisecond; none may be lost."""
+    """Exchange large datagrams between each pair about every millisecond; none may be lost."""
     results: list[bool] = []
     ended = threading.Event()
     with ExitStack() as stack:
