@@ -85,8 +85,7 @@ def test_router_leads_out_and_in_through_groups_and_a_balancer(
     names = {"web-1": M1, "web-2": M2}
     for name, machine in names.items():
         options = f"{tiny_guest('nova.talk=5 nova.dhcp=eth0')} --nic app --label app=web"
-        cluster.create_vm(name, machine, options)
-        cluster.novacron(f"vm nic set {name} app --group web")
+        cluster.create_vm(name, machine, f"{options} --group web")
     guests = [cluster.guest(name) for name in names]
     for guest in guests:
         guest.run("until ip route add default via 10.0.0.1; do sleep 1; done")
