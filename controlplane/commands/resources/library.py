@@ -32,12 +32,17 @@ def make_named(transaction: Transaction, record: Record, by: Author) -> str:
     return made.id
 
 
-def change_named(transaction: Transaction, record: Record, by: Author) -> str:
-    """Put a record that has ``updated_at``, unless it is unchanged, and return its id."""
+def change_named(transaction: Transaction, subject: str, record: Record, by: Author) -> str:
+    """Put a tenant's record that has ``updated_at``, unless it is unchanged, and return its id.
+
+    ``subject`` begins the kinds of its event and audit record.
+    """
     if record != transaction.find(type(record), record.id):
         moment = {"updated_at": transaction.now}
         transaction.put(replace(record, **moment))
-        _record_change(transaction, record, by, "change", "changed")
+        _, tenant, name = name_of(record)
+        transaction.audit(f"{subject}.change", record.id, by, tenant)
+        transaction.event(f"{subject}.changed", record.id, by, tenant=tenant, name=name)
     return record.id
 
 

@@ -116,7 +116,7 @@ class RouteNetwork(Struct, frozen=True, kw_only=True, tag="route_network"):
             changed = _with_router(transaction, network, self.router)
         if network.router and changed.router != network.router:
             check_detachable(transaction, network)
-        return change_named(transaction, changed, self.by)
+        return change_named(transaction, "tenant_network", changed, self.by)
 
 
 def _with_router(transaction: Transaction, network: Network, reference: str) -> Network:

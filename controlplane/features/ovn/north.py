@@ -35,9 +35,9 @@ _GLOBAL_OPTIONS = map_of(
         # ovn-northd would draw these for each new database, and nodes would recompute all flows.
         "mac_prefix": "02:6e:63",
         "svc_monitor_mac": HEALTH_CHECK_MAC,
-        # A gateway counts as dead after 0.9 s, and the next one has taken over within 2 s.
-        "bfd-min-rx": 300,
-        "bfd-min-tx": 300,
+        # A gateway counts as dead after 0.6 s, and the next one announces its addresses 1 s later.
+        "bfd-min-rx": 200,
+        "bfd-min-tx": 200,
         "bfd-mult": 3,
         # Otherwise one filtered NIC makes its whole switch drop what connection tracking finds
         # invalid, such as the one-way traffic of a virtual router. Filters still drop that.

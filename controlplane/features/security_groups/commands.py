@@ -104,7 +104,7 @@ class ChangeSecurityGroup(Struct, frozen=True, kw_only=True, tag="change_securit
         )
         if faults:
             raise ValidationFailed(faults)
-        change_named(transaction, changed, self.by)
+        change_named(transaction, "security_group", changed, self.by)
         _ensure_peers(transaction, changed, self.by)
         return group.id
 

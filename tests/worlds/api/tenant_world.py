@@ -133,7 +133,10 @@ class Cluster:
         self.nodes = [self.world.join(name, ovn=OVN) for name in ("n1", "n2")]
         self.tenants = {name: self._tenant(name) for name in ("red", "blue")}
         self.provider = self._provider()
-        self.ids = {name: self._furnish(name) for name in self.tenants}
+        self.ids = {
+            name: self._furnish(name) | add_routing(self.world, name, tenant)
+            for name, tenant in self.tenants.items()
+        }
         make = {"hand": self._user, "group": self._person, "trust": self._program}[by]
         self.keys: dict[str, str] = {}
         self.tokens: dict[str, str] = {}
@@ -302,7 +305,6 @@ class Cluster:
             "service_account": program_id,
             "api_key": key_id_of(token_of(world, program_id, f"{name}-api-key")),
             "tenant": tenant,
-            **add_routing(world, name, tenant),
         }
 
     def _cell(self) -> dict[str, str]:

@@ -74,7 +74,7 @@ class AttachFloatingIp(Struct, frozen=True, kw_only=True, tag="attach_floating_i
         if faults:
             raise ValidationFailed(tuple(faults))
         changed = replace(floating_ip, vm="" if vm is None else vm.id)
-        return change_named(transaction, changed, self.by)
+        return change_named(transaction, "floating_ip", changed, self.by)
 
 
 class DeleteFloatingIp(Struct, frozen=True, kw_only=True, tag="delete_floating_ip"):

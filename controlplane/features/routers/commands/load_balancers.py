@@ -79,7 +79,7 @@ class ChangeLoadBalancer(Struct, frozen=True, kw_only=True, tag="change_load_bal
             raise ValidationFailed(faults)
         if changed.target_port != balancer.target_port or not changed.check_s:
             changed = replace(changed, health={})
-        return change_named(transaction, changed, self.by)
+        return change_named(transaction, "load_balancer", changed, self.by)
 
 
 class DeleteLoadBalancer(Struct, frozen=True, kw_only=True, tag="delete_load_balancer"):

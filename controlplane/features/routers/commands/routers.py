@@ -78,7 +78,7 @@ class ChangeRouter(Struct, frozen=True, kw_only=True, tag="change_router"):
             _check_unused(transaction, router, {})
         if self.gateway:
             changed = _with_gateway(transaction, changed, transaction.node(self.gateway))
-        return change_named(transaction, changed, self.by)
+        return change_named(transaction, "router", changed, self.by)
 
 
 class DeleteRouter(Struct, frozen=True, kw_only=True, tag="delete_router"):

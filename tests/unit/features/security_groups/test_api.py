@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.services.spec.vm_copies import copied_spec
+from shared.parts.adoption import Adoption
 from shared.parts.firewall import GROUPS_PER_NIC_MAX, RULES_MAX
 from tests.worlds.api.world import new_vm
 from tests.worlds.features.routing_api_world import RoutingApiWorld
@@ -150,6 +151,12 @@ async def test_running_vm_gets_no_group_that_its_node_cannot_enforce(
     inventory = replace(node.inventory, filters_bridges=True)
     world.state.put(replace(node, inventory=inventory), world.state.revision)
     await world.call("PATCH vms/a/nics/lan", {"groups": ["web"]})
+
+
+async def test_adopted_vm_gets_no_group(world: RoutingApiWorld) -> None:
+    vm = await world.member("a")
+    world.state.put(replace(vm, adoption=Adoption()), world.state.revision)
+    assert "adopted" in await world.conflict("PATCH vms/a/nics/app", {"groups": ["default"]})
 
 
 async def test_dry_run_names_what_no_other_rule_keeps_open(world: RoutingApiWorld) -> None:
