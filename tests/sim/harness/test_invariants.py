@@ -66,7 +66,16 @@ from tests.sim.observers.events import (
     WrongCopy,
 )
 from tests.sim.observers.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
-from tests.sim.observers.overlay_events import EarlyTransfer, StrayPacket, StrayPort
+from tests.sim.observers.overlay_events import (
+    AddressTwice,
+    DeadUplink,
+    EarlyTransfer,
+    Failback,
+    ForbiddenPacket,
+    StrayGateway,
+    StrayPacket,
+    StrayPort,
+)
 from tests.sim.observers.sign_on_replay import Acted, Entered, Given, Guessed, Taken, TurnedAway
 from tests.worlds.sim.invariants import (
     ATTEMPT,
@@ -242,6 +251,11 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "packets_stay_in_their_network": ((), StrayPacket("db gets a broadcast of web")),
     "nic_is_in_one_place": ((), StrayPort("web may be on a and b")),
     "destination_can_connect": ((), EarlyTransfer("b does not await web")),
+    "no_packet_passes_without_a_rule": ((), ForbiddenPacket("web gets tcp:22")),
+    "gateways_are_admitted_nodes": ((), StrayGateway("edge has a, which has left")),
+    "active_gateway_has_an_uplink": ((), DeadUplink("edge has no uplink at a")),
+    "gateways_do_not_fail_back": ((), Failback("edge leaves a, which works")),
+    "outside_addresses_are_unique": ((), AddressTwice("198.51.100.10 is assigned 2 times")),
     "ended_sign_ons_are_refused": (
         (Given("a rule"), ACTED, Taken("a rule", 10.0), replace(ACTED, time_s=15.0)),
         replace(ACTED, time_s=16.0),
