@@ -24,7 +24,7 @@ from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
 from tests.lab.guests.guest_image import QUICK_BOOT
 from tests.lab.guests.obeying_guest import AGENT_LIMIT_S, CMDLINE, MEMORY_MIB, ObeyingGuest
-from tests.lab.layout import GUEST_SUBNET, replica_address
+from tests.lab.layout import GUEST_SUBNET, LabError, replica_address
 from tests.lab.link import wait_until
 from tests.lab.nodes import entering
 from tests.lab.novacron import Novacron
@@ -43,6 +43,7 @@ WEB = {4: f"{GUEST_SUBNET}.77", 6: "2001:db8::77"}
 OUTSIDE = {4: OUTSIDE_ADDRESS, 6: "2001:db8::2"}
 BYSTANDERS = {"n1": f"{GUEST_SUBNET}.78", "n2": f"{GUEST_SUBNET}.79"}
 ECHO, CLOSED, FIRST_IDLE = 80, 22, 8000
+LIST_RULES = "iptables -S && ip6tables -S && ebtables -t nat -L"
 TEMPORARY_CHAIN = re.compile(r"[FH][JP]-vnet|libvirt-[JP]-vnet")
 QUIETLY = ">/dev/null 2>&1 &"
 
@@ -110,7 +111,10 @@ class Site:
         """Wait until libvirt has finished the change, since a slow guest may seem closed."""
 
         def is_applied() -> bool:
-            rules = self.on_node("n1", "sh", "-c", "iptables -S; ip6tables -S; ebtables -t nat -L")
+            try:
+                rules = self.on_node("n1", "sh", "-c", LIST_RULES)
+            except LabError:
+                return False  # a listing can fail while the rules change
             is_allowed = "-N FO-" not in rules or f"--dport {port} " in rules
             return is_allowed is is_open and not TEMPORARY_CHAIN.search(rules)
 
