@@ -16,7 +16,7 @@ from shared.model import Operation
 
 
 class Checks(Struct, frozen=True, kw_only=True):
-    """A feature's findings for ``novacron cluster doctor`` and the console.
+    """A feature's findings for ``novacron doctor`` and the console.
 
     ``cluster`` runs for callers who may see the whole cluster. ``tenant`` runs for the caller's
     scope, and is told whether the caller may see nodes. Both results are cached and shared between

@@ -81,7 +81,9 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
         network_id = await context.execute(_overlay(context.state, principal, new))
     elif new.uplink is not None and NETWORKS.writes in principal.permissions:
         require_level(context.state, TOPOLOGY_LEVEL, OUTSIDE_NETWORKS)
-        network_id = await context.execute(outside_command(context, principal, new, new.uplink))
+        network_id = await context.execute(
+            outside_command(context, principal.author, new, new.uplink)
+        )
     elif NETWORKS.writes in principal.permissions:
         require_level(context.state, IMAGES_LEVEL, "networks")
         network = _checked(context, new)

@@ -11,7 +11,8 @@ from controlplane.commands.resources.outside_networks import (
     CreateOutsideNetwork,
     uplink_faults,
 )
-from controlplane.services.context import Context, Principal
+from controlplane.commands.transaction import Author
+from controlplane.services.context import Context
 from controlplane.services.schemas.networks import NewNetwork
 from controlplane.services.spec.validation import name_faults
 from shared.errors import FieldError, ValidationFailed
@@ -19,7 +20,7 @@ from shared.records.networks import Network
 
 
 def outside_command(
-    context: Context, principal: Principal, new: NewNetwork, uplink: str
+    context: Context, by: Author, new: NewNetwork, uplink: str
 ) -> CreateOutsideNetwork:
     """Return the command for a new outside network. Raises ValidationFailed."""
     nodes = [stored.record for stored in context.state.nodes.values()]
@@ -37,7 +38,7 @@ def outside_command(
     now = context.clock.now()
     network = Network(id="", name=new.name, created_at=now, updated_at=now, vlan=new.vlan)
     network = replace(network, **addresses)
-    return CreateOutsideNetwork(network=network, uplink=uplink, by=principal.author)
+    return CreateOutsideNetwork(network=network, uplink=uplink, by=by)
 
 
 def _addresses(new: NewNetwork, faults: list[FieldError]) -> dict[str, str | None]:
