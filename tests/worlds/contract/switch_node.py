@@ -63,7 +63,7 @@ class SwitchNode(Host):
         super().__init__(stack.enter_context(network_namespace()), "192.0.2.1")
         self._stack = stack
         self._programs: dict[str, subprocess.Popen[bytes]] = {}
-        stack.callback(lambda: [self.kill(name) for name in list(self._programs)])
+        stack.callback(self._kill_all)
         self.outside, self.guest = self.connect("eth0", 2), self.connect("vnet0", 3)
         self.sh(
             f"ip link set eth0 address {CARD_MAC}; ip link set vnet0 address fe:ff:00:00:00:02; "
@@ -113,6 +113,10 @@ class SwitchNode(Host):
         program = self._programs.pop(name)
         program.kill()
         program.wait()
+
+    def _kill_all(self) -> None:
+        for name in list(self._programs):
+            self.kill(name)
 
     def signal(self, name: str, number: int) -> None:
         os.kill(self._programs[name].pid, number)
