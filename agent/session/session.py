@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from agent.fence import Fence
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.inventory import NodeFacts, inventory_of
-from agent.node_health import NodeHealth
+from agent.node_health import POLL_PERIOD_S, NodeHealth
 from agent.vm.reconciler import VmReconciler
 from shared.derived.problems import problem_of
 from shared.errors import (
@@ -364,17 +364,29 @@ class Session:
                 raise
 
     async def _send_inventory(self, channel: LeaderChannel, sent: InventoryReport) -> None:
-        while True:
-            await self._until_inventory_is_due()
-            # A switch that hangs holds up libvirt's list of domains, so its state goes first.
+        async def send_ovn() -> None:
+            nonlocal sent
             if (ovn := await self._health.read_ovn()) != sent.inventory.ovn:
                 sent = replace(sent, inventory=replace(sent.inventory, ovn=ovn))
                 await channel.send(sent)
+
+        while True:
+            await self._until_inventory_is_due()
+            # A busy libvirt can hold up the inventory for minutes, and so can a switch that hangs.
+            # Gateways fail over by the state of OVN, so that goes first, and also meanwhile.
+            await send_ovn()
+            reading = asyncio.ensure_future(self._read_inventory())
             try:
-                report, _ = await self._read_inventory()
+                while not (await asyncio.wait([reading], timeout=POLL_PERIOD_S))[0]:
+                    await send_ovn()
+                report, _ = await reading
+            except Disconnected:
+                raise
             except NovacronError as error:
                 log.warning("the inventory cannot be read: %s", error)
                 report = replace(sent, faults=self._health.faults)
+            finally:
+                reading.cancel()
             if report != sent:
                 await channel.send(report)
                 sent = report

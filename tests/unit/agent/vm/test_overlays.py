@@ -128,6 +128,22 @@ async def test_leader_learns_of_a_fault_and_its_end_within_two_seconds(libvirtd_
 
 
 @pytest.mark.virtual_clock
+async def test_leader_learns_of_an_uplink_s_fault_while_libvirt_holds_up_the_inventory(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with site() as it:
+        install(it.state)
+        leader, _ = await it.welcome()
+        monkeypatch.setattr(it.driver, "facts", asyncio.Event().wait)
+        for fault in ("bridge br0 is down", "", "bridge br0 has no link on eth0"):
+            await asyncio.sleep(1.3)
+            it.state.uplink_fault = fault
+            async with asyncio.timeout(2):
+                report = await leader.expect(InventoryReport)
+            assert report.inventory.ovn.uplinks[0].fault == fault
+
+
+@pytest.mark.virtual_clock
 async def test_stopped_vm_with_other_nics_has_no_drift_and_starts_with_them() -> None:
     seeded = {"seeded": True, "seed": Seed(hostname="web")}
     async with node() as it:
