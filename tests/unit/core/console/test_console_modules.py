@@ -12,7 +12,7 @@ APP = ROOT / "controlplane" / "console" / "static" / "app"
 IMPORT = re.compile(r"""\b(?:from|import)\s*\(?\s*"(\.[^"]+\.js)\"""")
 
 # The type `any` in a comment, and not the word.
-ANY = re.compile(r"(?:[{<(\[:|,]|=>)\s*any\b(?!\s+\w)")
+ANY = re.compile(r"(?:\*|//).*(?:[{<(\[:|,]|=>)\s*any\b(?!\s+\w)")
 ANY_LINES_MAX = 6
 
 # A folder, and what it may import besides itself and the libraries. The modules beside the folders
