@@ -278,6 +278,7 @@ _CODES: dict[str, tuple[str, str]] = {
     "maxLength": ("too_long", "must have at most {} characters"),
     "minItems": ("too_short", "must have at least {} items"),
     "maxItems": ("too_long", "must have at most {} items"),
+    "minProperties": ("too_short", "must have at least {} entries"),
     "maxProperties": ("too_long", "must have at most {} entries"),
     "pattern": ("bad_format", "must match {}"),
 }

@@ -218,6 +218,7 @@ async def test_balancer_shows_failing_and_blocked_backends(world: RoutingApiWorl
 async def test_selector_without_a_match_gets_the_nearest_label(world: RoutingApiWorld) -> None:
     await world.member("a", app="www")
     await floating_ip(world)
+    assert "/selector" in await world.faults("POST load-balancers", BALANCER | {"selector": {}})
     (warning,) = (await world.call("POST load-balancers", BALANCER))["warnings"]
     assert warning.endswith("has the labels app=web: did you mean app=www?")
 
