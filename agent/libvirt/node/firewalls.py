@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Collection
 from functools import cached_property, partial
 from typing import TYPE_CHECKING
@@ -29,13 +30,15 @@ class LibvirtFirewalls:
 
     def __init__(self, link: LibvirtLink, settings: LibvirtSettings) -> None:
         self._link = link
-        self._sysctls = [settings.bridge_sysctl_dir / name for name in BRIDGE_SYSCTLS]
+        # The one for VLANs is off by default, so most nodes read only that one.
+        names = sorted(BRIDGE_SYSCTLS, key=lambda name: "vlan" not in name)
+        self._sysctls = [str(settings.bridge_sysctl_dir / name) for name in names]
         self._pool = link.add_connection_pool("filter", 1)
         self._vm_ids: frozenset[str] = frozenset()
 
     def filters_bridges(self) -> bool:
         try:
-            return all(path.read_bytes().strip() == b"1" for path in self._sysctls)
+            return all(map(_is_on, self._sysctls))
         except OSError:
             return False  # br_netfilter is not loaded
 
@@ -87,3 +90,12 @@ class LibvirtFirewalls:
                 self.read_names(connection)
 
         await self._link.call(self._pool, call, APPLY_TIMEOUT_S)
+
+
+def _is_on(sysctl: str) -> bool:
+    """Read without a file object, which costs an idle agent measurable CPU time once a second."""
+    descriptor = os.open(sysctl, os.O_RDONLY)
+    try:
+        return os.read(descriptor, 1) == b"1"
+    finally:
+        os.close(descriptor)
