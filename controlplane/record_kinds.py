@@ -28,6 +28,7 @@ from shared.records.imports import Import, ImportSource
 from shared.records.ledger_head import LedgerHead
 from shared.records.networks import Network
 from shared.records.placement_rules import PlacementRule
+from shared.records.pools import Pool
 from shared.records.price_lists import PriceList
 from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
@@ -103,6 +104,7 @@ REGISTERED: dict[type[Record], Registration] = {
     Router: Registration("router", _VIEWERS, _OPERATORS),
     FloatingIp: Registration("floating-ip", _VIEWERS, _OPERATORS),
     LoadBalancer: Registration("load-balancer", _VIEWERS, _OPERATORS),
+    Pool: Registration("pool", _VIEWERS, _CELL_ADMINS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (

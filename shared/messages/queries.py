@@ -26,6 +26,7 @@ class QueryKind(OpenEnum):
     FILES = "files"  # an order of ``shared/messages/file_orders.py``; from schema level 5 on
     STANDBY = "standby"  # an order of ``shared/messages/standby_orders.py``; the same
     DISK_MOVE = "disk_move"  # a question of ``shared/messages/disk_move_queries.py``; the same
+    POOL = "pool"  # a query of ``shared/messages/pools.py``; from schema level 6 on
     UNKNOWN = "unknown"
 
 

@@ -1,0 +1,27 @@
+"""Records storage pools."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from shared.model import Record
+from shared.parts.pools import CephSource, PoolLimits
+
+
+class Pool(Record, frozen=True, kw_only=True):
+    """A ``directory`` or a ``ceph`` pool, on the nodes that have all of ``node_labels``.
+
+    With neither, nodes have the pool by their own configuration, and the record only adds its
+    limits and identity. ``secret`` is the Ceph key, encrypted with the key ``key_id``.
+    """
+
+    name: str
+    created_at: datetime
+    updated_at: datetime
+    directory: str = ""
+    ceph: CephSource | None = None
+    shared: bool = False
+    node_labels: dict[str, str] = {}
+    limits: PoolLimits = PoolLimits()
+    key_id: str = ""
+    secret: bytes = b""
