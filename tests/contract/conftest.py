@@ -24,6 +24,7 @@ from tests.contract.store.store_worlds import (
     newer_three,
     real_three,
 )
+from tests.lab.ceph import Ceph, shared_ceph
 
 # Modules whose tests start a libvirtd have one of these, or the fixture of another module.
 _STARTERS = frozenset({"libvirtd", "libvirt_process", "libvirt_pair", "pair"})
@@ -76,6 +77,15 @@ def _other_debian() -> Path:
     if isinstance(found, debian.MirrorOutOfReach):
         pytest.skip(str(found))
     return found
+
+
+@pytest.fixture(scope="session")
+def ceph() -> Ceph:
+    """Return a Ceph cluster.
+
+    QEMU reaches it after ``ceph.connect(libvirtd.pid)``, any other program behind ``ceph.inside``.
+    """
+    return shared_ceph()
 
 
 @pytest.fixture(scope="session")
