@@ -76,6 +76,7 @@ class DomainLayout(Struct, frozen=True, kw_only=True):
     drives and NICs, in the same order. Without a ``console_log_path`` nothing logs the serial
     console. ``devices`` are the node's addresses of the PCI devices that
     the guest gets. ``direct_disks`` says for each disk whether it uses direct I/O.
+    ``shared_pools`` are the pools that other nodes use too.
     """
 
     domain_type: str
@@ -90,6 +91,7 @@ class DomainLayout(Struct, frozen=True, kw_only=True):
     cdrom_paths: tuple[str | None, ...] = ()
     devices: tuple[str, ...] = ()
     direct_disks: tuple[bool, ...] = ()
+    shared_pools: frozenset[str] = frozenset()
 
 
 class DomainMetadata(Struct, frozen=True):
@@ -181,16 +183,17 @@ def given_hugepages(metadata: str) -> tuple[int, int] | None:
 
 
 def disk_element(
-    target: str, path: str, name: str, limits: IoLimits, *, lazy: bool = False
+    target: str, path: str, name: str, limits: IoLimits, *, remote: bool = False
 ) -> etree._Element:
     """Return a disk that a guest writes to, and sees as ``/dev/disk/by-id/virtio-NAME``.
 
-    ``lazy``: it reads from a vault, so any error pauses the guest, which can go on later.
+    ``remote``: it is in a shared pool or reads from a vault. Errors there are mostly temporary, so
+    they pause the guest instead of making its file systems read-only.
     """
     disk = etree.Element("disk", type="file", device="disk")
     # The format is explicit: libvirt must never guess it from data that a guest wrote.
     driver = etree.SubElement(disk, "driver", name="qemu", type="qcow2", discard="unmap")
-    if lazy:
+    if remote:
         driver.set("error_policy", "stop")
         driver.set("rerror_policy", "stop")
     etree.SubElement(disk, "source", file=path)
@@ -348,8 +351,8 @@ def _devices(root: etree._Element, definition: DomainDefinition, layout: DomainL
     etree.SubElement(devices, "controller", type="pci", model="pcie-root")
     disks = []
     for index, (path, disk) in enumerate(zip(layout.disk_paths, spec.disks, strict=True)):
-        lazy = disk.name in definition.disks.lazy
-        disks.append(disk_element(disk_target(index), path, disk.name, disk.limits, lazy=lazy))
+        remote = disk.name in definition.disks.lazy or disk.pool in layout.shared_pools
+        disks.append(disk_element(disk_target(index), path, disk.name, disk.limits, remote=remote))
     devices.extend(disks)
     connect_disks(devices, disks, spec)
     for element, is_direct in zip(disks, layout.direct_disks, strict=False):

@@ -152,6 +152,17 @@ def test_only_a_disk_that_reads_from_a_vault_pauses_its_guest_on_errors() -> Non
         assert root.xpath("./devices/disk[2]/driver/@rerror_policy") == policies
 
 
+def test_only_disks_in_shared_pools_pause_the_guest_on_errors() -> None:
+    plain = definition()
+    local, other = plain.spec.disks
+    wanted = replace(plain, spec=replace(plain.spec, disks=(local, replace(other, pool="nfs"))))
+    shared = replace(layout(), shared_pools=frozenset({"nfs"}))
+    root = etree.fromstring(build_domain_xml(wanted, shared))
+    drivers = root.findall("./devices/disk/driver")
+    policies = [(driver.get("error_policy"), driver.get("rerror_policy")) for driver in drivers]
+    assert policies == [(None, None), ("stop", "stop")]
+
+
 def test_domain_xml_omits_an_unset_initrd_and_cmdline() -> None:
     root = etree.fromstring(build_domain_xml(definition(cmdline=""), layout(initrd_path=None)))
     assert root.find("./os/initrd") is None
