@@ -67,6 +67,7 @@ from controlplane.reconcilers.placement.own_reboots import ArmReboots
 from controlplane.reconcilers.placement.placement import PlaceVms
 from controlplane.reconcilers.placement.starts import PermitStarts
 from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
+from controlplane.reconcilers.resources.ceph_images import DeleteBaseImages
 from controlplane.reconcilers.resources.image_release import ReleaseImages
 from controlplane.reconcilers.resources.saved_firmware import PruneSavedFirmware
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
@@ -352,6 +353,7 @@ class Leader:
             ArmReboots(term, capacity),
             Recover(term),
             DeleteVolumes(term),
+            DeleteBaseImages(term),
             ReencryptSecrets(term, SECRETS),
             RotateSigningKeys(term),
             ForgetOldLogins(term),

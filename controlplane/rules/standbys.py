@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from msgspec.structs import replace
+
 from controlplane.rules.masks import PlacementRules
 from controlplane.scheduler.moves import standby_request
 from controlplane.scheduler.planner import Planner
@@ -16,6 +18,7 @@ from controlplane.scheduler.standbys import (
     place_standby,
 )
 from controlplane.state import ClusterState
+from shared.derived.ceph_images import ceph_pools_of
 from shared.derived.sharing import may_use
 from shared.derived.standby_rules import (
     StandbyCopyRef,
@@ -26,6 +29,7 @@ from shared.derived.standby_rules import (
 from shared.model import Node, Power, Vm
 from shared.parts.node_power import NodeLoss
 from shared.records.identity import Share, Tenant
+from shared.records.pools import Pool
 from shared.records.standbys import Standby, gib_by_pool
 
 
@@ -64,6 +68,9 @@ def node_search(
     grouped = [each for each in _bound_to(state, own) if memberships_of(each)]
     others = [start for start in next_starts(state, own) if start.vm.id != vm.id]
     request = copies_request(vm, gib_by_pool(disks_to_copy(standby, vm, own, ())))
+    # A capture that fits into no local pool is staged in its disk's own pool.
+    pools = (stored.record for stored in state.all_of(Pool))
+    request = replace(request, source_pools=ceph_pools_of(pools, vm.spec.disks))
     restarts = standby.on_node_loss is NodeLoss.RESTART
     preference = StandbyPreference(node=standby.node, excluded=excluded, restarts=restarts)
 

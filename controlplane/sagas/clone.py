@@ -25,6 +25,7 @@ from controlplane.commands.clone.clones import (
     image_faults,
     is_held,
     journal_of,
+    local_images,
     name_files,
     placed,
     reason_to_queue,
@@ -75,7 +76,7 @@ async def _place(context: StepContext) -> Outcome:
     clone, named = _clone(context), journal_of(context.operation).node
     if clone.status.node is not None:
         node = context.state.nodes[clone.status.node].record
-        if why := "; ".join(image_faults(clone, node.shared_pools)):
+        if why := "; ".join(image_faults(clone, _original(context), node.shared_pools)):
             raise StepFailed(problem("unschedulable", why))
         return Done(placed)
     if context.is_over_limit(PLACE_LIMIT) or (named and named not in context.state.nodes):
@@ -259,7 +260,7 @@ def _copies(context: StepContext, original: Vm, clone: Vm) -> Iterator[FileCopy]
     """Yield a copy order for each file, from the base of each backing chain to its top."""
     read = {chain.disk: chain.files for chain in journal_of(context.operation).files}
     pools = {disk.name: disk.pool for disk in original.spec.disks}
-    images = {origin.disk: origin.image for origin in clone.origins}
+    images = local_images(clone, original)
     for disk, made_of in zip(clone.spec.disks, clone.disks.files, strict=True):
         original_below = below = None
         for name, copy in zip(read[disk.name], made_of.files, strict=True):

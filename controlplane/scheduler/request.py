@@ -149,7 +149,7 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     device, by name. ``hugepages_mib`` is the size of the pages that its memory consists of.
     ``policy`` is the VM's own or None; ``policies.policy_of`` says which counts. ``rules``: None if
     no rule refuses a node. ``mix`` and ``busy`` are for the policies that preserve capacity for
-    typical VMs, or avoid busy nodes.
+    typical VMs, or avoid busy nodes. ``source_pools`` are Ceph pools that the node must copy from.
     """
 
     vm_id: str
@@ -174,6 +174,7 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     anti_affinity: tuple[GroupRule, ...] = ()
     bound_to: str | None = None
     disks_in: tuple[str, ...] = ()
+    source_pools: tuple[str, ...] = ()
     keeps_reservation: bool = False
     from_copies: bool = False
     left_behind: tuple[str, ...] = ()
@@ -262,6 +263,7 @@ def request_of(vm: Vm) -> PlacementRequest:
         anti_affinity=spec.placement.anti_affinity,
         bound_to=bound_to,
         disks_in=() if bound_to is None or not may_have_disks(vm) else tuple(disks_by_pool(vm)),
+        source_pools=() if status.backup is None else status.backup.source_pools,
         keeps_reservation=keeps_reservation(vm),
         left_behind=tuple(left_behind),
         devices=devices_by_name(spec),

@@ -16,7 +16,8 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     With a TPM or Secure Boot, they are in the ``SavedFirmware`` with the id ``firmware`` instead.
     ``clones``: the operation is a clone, which reads the VM's disks or, with ``restores``, makes
     them. ``moves``: it moves one of them to another pool.
-    ``migrates``: it copies the disks of the stopped VM to another node.
+    ``migrates``: it copies the disks of the stopped VM to another node. ``source_pools`` are the
+    Ceph pools that a clone's disks are copied from.
     """
 
     operation: str
@@ -27,6 +28,7 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     moves: bool = False
     migrates: bool = False
     firmware: str = ""
+    source_pools: tuple[str, ...] = ()
 
     @property
     def verb(self) -> str:

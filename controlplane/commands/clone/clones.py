@@ -32,6 +32,7 @@ from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.commands.vm.disks import changeable
 from controlplane.commands.vm.snapshots import check_snapshot_firmware, firmware_of, snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
+from shared.derived.ceph_images import ceph_pools_of
 from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import (
     PLACED,
@@ -46,7 +47,8 @@ from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim
 from shared.journals.clones import CloneJournal
 from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
-from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, VmSnapshot
+from shared.parts.attachments import DiskFiles, DiskState, VmSnapshot
+from shared.records.pools import Pool
 from shared.records.tpm import TpmVersion
 
 CLONE = "vm.clone"
@@ -97,13 +99,11 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
         transaction.event(
             "vm.clone_requested", original.id, by, tenant=vm.tenant, clone=vm.id, clone_name=vm.name
         )
-        claim = BackupClaim(operation=operation.id, restores=True, clones=True)
         # The scheduler gives a node to each VM that should run, and to no other.
         spec = replace(vm.spec, power=Power.STOPPED if self.node_id else Power.RUNNING)
         source = transaction.node(original.status.node or "")
-        origins = origins_of_clone(original, source, spec.disks)
-        status = replace(vm.status, backup=claim)
-        put_vm(transaction, replace(vm, spec=spec, origins=origins, status=status))
+        vm = as_clone(vm, original, source, transaction.all_of(Pool), operation.id)
+        put_vm(transaction, replace(vm, spec=spec))
         return operation.id
 
     def _operation(self, transaction: Transaction, vm: Vm, notes: tuple[str, ...]) -> Operation:
@@ -167,20 +167,38 @@ def cloned_disks(vm: Vm, snapshot_id: str) -> tuple[DiskSpec, ...]:
     return tuple(disk for disk in vm.spec.disks if disk.name in saved)
 
 
-def origins_of_clone(
-    original: Vm, source: Node, disks: Iterable[DiskSpec]
-) -> tuple[DiskOrigin, ...]:
-    """Return the images that a clone's disks lie over: disks in shared pools lie over none."""
-    local = {disk.name for disk in original.spec.disks if disk.pool not in source.shared_pools}
-    names = local & {disk.name for disk in disks}
-    return tuple(
-        origin for origin in original.origins if origin.disk in names and not origin.copied
-    )
+def as_clone(
+    vm: Vm, original: Vm, source: Node, pools: Iterable[Pool], operation_id: str = ""
+) -> Vm:
+    """Return a new VM with the claim of a clone, and with the images that back its disks.
+
+    A disk in a shared directory has no backing image, and one that leaves a Ceph pool is flattened.
+    """
+    new_pools = {disk.name: disk.pool for disk in vm.spec.disks}
+    disks = [disk for disk in original.spec.disks if disk.name in new_pools]
+    ceph_pools = ceph_pools_of(pools, disks)
+    backed = {
+        disk.name
+        for disk in disks
+        if disk.pool not in {*source.shared_pools, *ceph_pools}
+        or (disk.pool in ceph_pools and disk.pool == new_pools[disk.name])
+    }
+    origins = (origin for origin in original.origins if origin.disk in backed and not origin.copied)
+    claim = BackupClaim(operation=operation_id, restores=True, clones=True, source_pools=ceph_pools)
+    return replace(vm, origins=tuple(origins), status=replace(vm.status, backup=claim))
 
 
-def image_faults(clone: Vm, shared_pools: frozenset[str]) -> Iterator[str]:
+def local_images(clone: Vm, original: Vm) -> dict[str, str]:
+    """Return, by disk, the images of which a clone needs a copy on its node."""
+    assert clone.status.backup is not None, "it is being cloned"
+    ceph_pools = clone.status.backup.source_pools
+    in_ceph = {disk.name for disk in original.spec.disks if disk.pool in ceph_pools}
+    return {origin.disk: origin.image for origin in clone.origins if origin.disk not in in_ceph}
+
+
+def image_faults(clone: Vm, original: Vm, shared_pools: frozenset[str]) -> Iterator[str]:
     """Yield a fault for each disk of a clone that would lie over an image in a shared pool."""
-    over_images = {origin.disk for origin in clone.origins}
+    over_images = local_images(clone, original)
     for disk in clone.spec.disks:
         if disk.name in over_images and disk.pool in shared_pools:
             yield (

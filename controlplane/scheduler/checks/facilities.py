@@ -102,7 +102,7 @@ def secure_boot(
 
 
 def pools(request: PlacementRequest, node: NodeView, context: PlacementContext) -> Reason | None:
-    missing = [name for name in sorted(request.disks_gib) if name not in node.pools]
+    missing = sorted({*request.disks_gib, *request.source_pools} - node.pools.keys())
     if not missing or not node.known:
         return None
     return Reason(ReasonCode.MISSING_POOL, f"the node has no {listed('storage pool', missing)}")

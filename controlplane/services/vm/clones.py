@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from controlplane.commands.clone.clones import (
     CLONE,
     CloneVm,
+    as_clone,
     check_cloneable,
     cloned_disks,
     image_faults,
-    origins_of_clone,
 )
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.snapshots import snapshot_of
@@ -41,6 +41,7 @@ from shared.derived.unpinned_vms import is_stopped
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.records.cloud_init import SealedSeed
+from shared.records.pools import Pool
 from shared.text.names import Name, Reference
 
 _SAME_WITH_CLOUD_INIT = (
@@ -136,9 +137,9 @@ def _checked(context: Context, principal: Principal, reference: str, order: Clon
     acting = replace(principal, scope=Scope(tenant=original.tenant))
     new = _new_vm(context, original, snapshot_id, order)
     source = find_node(context, original.status.node or "").record
-    origins = origins_of_clone(original, source, new.spec.disks)
-    vm = replace(hypothetical_vm(context, acting, new), origins=origins)
-    faults += _faults(context, new, vm, order)
+    pools = (stored.record for stored in context.state.all_of(Pool))
+    vm = as_clone(hypothetical_vm(context, acting, new), original, source, pools)
+    faults += _faults(context, new, vm, original, order)
     if faults:
         raise ValidationFailed(tuple(dict.fromkeys(faults)))
     check_capacity(context)
@@ -180,7 +181,9 @@ def _new_vm(context: Context, original: Vm, snapshot_id: str, order: CloneOrder)
     )
 
 
-def _faults(context: Context, new: NewVm, vm: Vm, order: CloneOrder) -> Iterator[FieldError]:
+def _faults(
+    context: Context, new: NewVm, vm: Vm, original: Vm, order: CloneOrder
+) -> Iterator[FieldError]:
     """Yield the faults of a clone, with pointers into the order where that can correct them."""
     for fault in new_vm_faults(context.state, vm.tenant, new):
         if fault.pointer.startswith("/spec/disks/"):
@@ -191,7 +194,8 @@ def _faults(context: Context, new: NewVm, vm: Vm, order: CloneOrder) -> Iterator
     if order.pool is not None:
         nodes = (stored.record for stored in context.state.nodes.values())
         shared = frozenset(pool for node in nodes for pool in node.shared_pools)
-        yield from (FieldError("/pool", "not_allowed", why) for why in image_faults(vm, shared))
+        for why in image_faults(vm, original, shared):
+            yield FieldError("/pool", "not_allowed", why)
 
 
 async def _planned_clone(

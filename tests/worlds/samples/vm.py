@@ -158,6 +158,7 @@ VM = model.Vm(
         crashes=1,
         locked_since=AT,
         backup=backup_work.BackupClaim(
+            source_pools=("fast",),
             firmware="tpm-1",
             operation="op-1",
             node="node-1",

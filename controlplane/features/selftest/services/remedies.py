@@ -20,9 +20,10 @@ _REFUSED_MIGRATION = (
 _BY_CODE = {
     codes.NODE_UNUSABLE: "run novacron-agent doctor on {node}",
     codes.POOL_UNUSABLE: (
-        "check pool {pool} on {node} with df and mount; an NFS export needs no_root_squash"
+        "check pool {pool} on {node} with df and mount, or with ceph status; an NFS export needs "
+        "no_root_squash"
     ),
-    codes.DISK_ERROR: "check the storage of pool {pool} on {node} (dmesg, df)",
+    codes.DISK_ERROR: "check the storage of pool {pool} on {node} (dmesg, df, ceph status)",
     codes.DISK_CHECKSUM: (
         f"data was lost or changed: do not use this operation with pool {{pool}}, check the "
         f"storage, and {_BUG}"
