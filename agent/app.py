@@ -35,6 +35,7 @@ from agent.migration.file_fetch import FileFetches
 from agent.migration.image_disks import ImageDisks
 from agent.migration.migrations import Migrations
 from agent.node_health import NodeHealth
+from agent.pools.queries import answer_pool_query
 from agent.relay.port import Relays, VaultExports
 from agent.relay.reach import Reach, answer_probe, cannot_reach
 from agent.session.session import Answering, Dial, Joined, ReportQueue, Session
@@ -217,7 +218,8 @@ class Agent:
         self._consoles: ConsoleStreams | None = None
         self._guest_monitor: GuestMonitor | None = None
         others: dict[QueryKind, Answering] = {
-            QueryKind.RELAY_PORT: partial(answer_probe, ports.reach)
+            QueryKind.RELAY_PORT: partial(answer_probe, ports.reach),
+            QueryKind.POOL: partial(answer_pool_query, ports.hypervisor.pools, ports.disks),
         }
         if ports.guests is not None:
             guests = ports.guests

@@ -22,6 +22,8 @@ PciAddress = Annotated[
         pattern=r"^[0-9a-f]{4}:[0-9a-f]{2}:[01][0-9a-f]\.[0-7]$",
     ),
 ]
+AbsolutePath = Annotated[str, Meta(description="absolute paths", pattern=r"^/")]
+POOL_ROOTS = ("/data", "/mnt", "/srv", "/tank")
 
 
 class TlsConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -45,6 +47,9 @@ class HypervisorConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     ``auto`` runs guests under KVM if a tiny guest, started once per boot of the node, shows that it
     works, and emulates them otherwise. ``probe_kvm``: false is an older name of ``emulated``.
     ``qemu_tls_dir``: contains the certificates that encrypt migrations, as in QEMU's qemu.conf.
+    ``pool_roots``: ``novacron pool create`` may use directories below these. ``disk_leases``:
+    whether qemu.conf has ``lock_manager = "lockd"``, which ``pool create --shared`` requires; by
+    default true if there are ``shared_pools``.
     """
 
     driver: Literal["libvirt"] = "libvirt"
@@ -52,6 +57,8 @@ class HypervisorConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     artefact_dir: Path = Path("/var/lib/novacron/artefacts")
     pools: tuple[str, ...] = ("default",)
     shared_pools: tuple[str, ...] = ()
+    pool_roots: tuple[AbsolutePath, ...] = POOL_ROOTS
+    disk_leases: bool | None = None
     console_pool: str = "novacron-console"
     image_pool: str = "novacron-images"
     virtualization: Literal["auto", "kvm", "emulated"] = "auto"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from pathlib import Path
 from typing import Protocol
 
 from agent.config import AgentConfig
@@ -64,12 +65,16 @@ class Driver(Hypervisor, Protocol):
 
 def open_driver(config: AgentConfig, boot_id: str, clock: Clock, rng: random.Random) -> Driver:
     hypervisor = config.hypervisor
+    leases = hypervisor.disk_leases  # only root may read qemu.conf
     settings = LibvirtSettings(
         uri=hypervisor.uri,
         node=config.node_name,
         artefact_dir=hypervisor.artefact_dir,
         pools=hypervisor.pools,
         shared_pools=hypervisor.shared_pools,
+        pool_roots=tuple(map(Path, hypervisor.pool_roots)),
+        disk_leases=bool(hypervisor.shared_pools) if leases is None else leases,
+        pools_file=config.state_dir / "recorded-pools.json",
         console_pool=hypervisor.console_pool,
         image_pool=hypervisor.image_pool,
         mounts_file=config.state_dir / "pools.json",

@@ -3,12 +3,22 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from pathlib import PurePath
 from typing import Protocol
 
+from shared.errors import FieldError
 from shared.messages.pools import DesiredPool, PoolTrial
+
+MARKER = "novacron-pool.json"
+MARKER_BYTES_MAX = 4096
 
 
 class NodePools(Protocol):
+    @property
+    def shared(self) -> frozenset[str]:
+        """The names of the shared pools that the node offers."""
+        ...
+
     async def configure(self, pools: Sequence[DesiredPool]) -> None:
         """Use these pools besides those of the node's configuration; waits for no storage.
 
@@ -25,3 +35,24 @@ class NodePools(Protocol):
     async def create_marker(self, pool: str, content: bytes) -> None:
         """Write a pool's marker, unless it has one."""
         ...
+
+
+def settings_errors(
+    pool: DesiredPool, roots: Sequence[str], *, disk_leases: bool
+) -> tuple[FieldError, ...]:
+    """Return why a node's configuration forbids a directory pool."""
+    errors = []
+    directory = PurePath(pool.directory)
+    if ".." in directory.parts or not any(directory.is_relative_to(root) for root in roots):
+        message = (
+            f"{pool.directory} is not below the node's pool roots ({', '.join(roots) or 'none'}): "
+            "choose another directory, or extend agent_pool_roots (hypervisor.pool_roots)"
+        )
+        errors.append(FieldError("/directory", "outside_roots", message))
+    if pool.shared and not disk_leases:
+        message = (
+            "a shared directory needs disk leases, which are off: set agent_disk_leases, drain "
+            "the node, and run the site playbook"
+        )
+        errors.append(FieldError("/shared", "no_disk_leases", message))
+    return tuple(errors)

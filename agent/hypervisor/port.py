@@ -13,6 +13,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from agent.hypervisor.pools import NodePools
 from agent.hypervisor.tpms import GuestTpms
 from shared.derived.vm_properties import written_files
 from shared.errors import FieldError, HypervisorError
@@ -125,6 +126,9 @@ class HypervisorFacts(Struct, frozen=True, kw_only=True):
     numa: tuple[NumaCell, ...]
     pools: tuple[PoolFacts, ...]
     pool_faults: dict[str, str] = {}
+    pool_roots: tuple[str, ...] = ()
+    configured_pools: dict[str, str] = {}
+    disk_leases: bool = False
     networks: tuple[str, ...]
     bridges: tuple[BridgeFacts, ...]
     subnets: tuple[UsedSubnet, ...] = ()
@@ -239,6 +243,9 @@ class Hypervisor(Protocol):
 
     @property
     def tpm(self) -> GuestTpms: ...
+
+    @property
+    def pools(self) -> NodePools: ...
 
     @property
     def firewalls(self) -> GuestFirewalls: ...

@@ -62,7 +62,7 @@ from agent.libvirt.storage import volumes as storage
 from agent.libvirt.storage.disk_domains import is_internal
 from agent.libvirt.storage.file_users import FileUsers
 from agent.libvirt.storage.images import LibvirtImages
-from agent.libvirt.storage.pool_mounts import PoolMounts
+from agent.libvirt.storage.node_pools import LibvirtNodePools
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.unused_files import delete_unused
 from agent.libvirt.xml.domain import build_domain_xml
@@ -108,9 +108,8 @@ class LibvirtDriver:
         self._own_guests = OwnGuests(self._link, settings)
         self._sample_reader = SampleReader()
         self._facts_reader = FactsReader(settings)
-        self._pools = LibvirtPools(
-            self._link, settings.pool_targets(), PoolMounts(settings.mounts_file)
-        )
+        self._pools = LibvirtPools(self._link, settings)
+        self.pools = LibvirtNodePools(self._pools, settings)
         self._networks = networks.NodeNetworks(settings)
         self.firewalls = LibvirtFirewalls(self._link, settings)
         self._switch = OpenVswitch(settings)
@@ -123,9 +122,7 @@ class LibvirtDriver:
         self.guest_agents = LibvirtGuestAgents(self._link, clock)
         self.disks = LibvirtDisks(self._link, self._pools, settings.image_pool, self.guest_agents)
         self.backups = LibvirtBackups(self._link, self._pools, settings, self.guest_agents)
-        self.standbys = LibvirtStandbys(
-            self._link, self._pools, settings, self.backups, self._file_users
-        )
+        self.standbys = LibvirtStandbys(self._link, self._pools, self.backups, self._file_users)
         self.restores = LibvirtRestores(self._link, self._pools)
         self._releases = LibvirtReleases(
             self._link, self._pools, settings, self._devices, self._lay_out
@@ -158,11 +155,18 @@ class LibvirtDriver:
         read = functools.partial(
             self._facts_reader.read,
             kvm=kvm,
-            pools=await self._pools.facts(sorted(settings.pools), settings.shared_pools),
+            pools=await self._pools.facts(),
             devices=self._devices,
         )
         facts = await self._link.read(read)
-        return replace(facts, pool_faults=dict(self._pools.faults), ovn=await self.ovn())
+        return replace(
+            facts,
+            pool_faults=dict(self._pools.faults),
+            pool_roots=tuple(map(str, settings.pool_roots)),
+            configured_pools=self._pools.configured(),
+            disk_leases=settings.disk_leases,
+            ovn=await self.ovn(),
+        )
 
     async def ovn(self) -> OvnFacts | None:
         return await self._switch.facts()
@@ -331,7 +335,9 @@ class LibvirtDriver:
         return await read_samples(self._link, self._sample_reader, at)
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
-        return await discover_domains(self._link, self._settings, self.disks, self._file_users)
+        return await discover_domains(
+            self._link, self._settings, self._pools.offered, self.disks, self._file_users
+        )
 
     async def mark(self, definition: DomainDefinition) -> None:
         await self._link.act(functools.partial(foreign.mark, definition=definition))

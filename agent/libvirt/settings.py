@@ -31,7 +31,8 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     earlier probe in the same boot, or set by the configuration; without it, KVM is probed.
     ``devices`` are addresses of PCI devices by the name that VMs ask for. ``qemu_dir`` has a
     directory for each running domain. ``mounts_file`` remembers which pools are mounted, and
-    ``definition_dir`` has copies of the definitions of adopted domains.
+    ``definition_dir`` has copies of the definitions of adopted domains. ``pools`` are only those of
+    the configuration; ``pools_file`` stores those of the control plane.
     """
 
     uri: str = "qemu:///system"
@@ -40,6 +41,9 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     pools: tuple[str, ...] = (_DEFAULT_POOL,)
     shared_pools: tuple[str, ...] = ()
     pool_dirs: Mapping[str, Path] = {}
+    pool_roots: tuple[Path, ...] = ()
+    disk_leases: bool = False
+    pools_file: Path | None = None
     console_pool: str = "novacron-console"
     console_dir: Path = Path("/var/lib/novacron/console")
     image_pool: str = "novacron-images"
@@ -71,6 +75,12 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
         targets[self.console_pool] = self.console_dir
         targets[self.image_pool] = self.image_dir
         return targets
+
+    def internal_dirs(self) -> tuple[Path, ...]:
+        """Return the directories with state of NovaCron and libvirt, where no pool may be."""
+        state = () if self.pools_file is None else (self.pools_file.parent,)
+        libvirts = (self.qemu_dir, self.swtpm_dir, self.qemu_tls_dir)
+        return (Path("/etc"), Path("/var/lib/novacron"), self.artefact_dir, *state, *libvirts)
 
     def artefact(self, name: str) -> Path:
         return self.artefact_dir / name

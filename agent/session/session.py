@@ -33,6 +33,7 @@ from shared.errors import (
 )
 from shared.messages.batches import split_by_size
 from shared.messages.foreign_domains import ForeignDomains
+from shared.messages.pools import DesiredPools
 from shared.messages.protocol import (
     TOGETHER_MAX,
     AgentMessage,
@@ -325,6 +326,8 @@ class Session:
                 elif isinstance(message, DesiredTogether):
                     for desired in message.desired:
                         self._reconciler.take(desired)
+                elif isinstance(message, DesiredPools):
+                    await self._take_pools(message)
                 elif isinstance(message, InSync):
                     await self._reconciler.drop_all_but(message.vm_ids)
                 elif isinstance(message, Query):
@@ -336,6 +339,12 @@ class Session:
         finally:
             for answer in answers:
                 answer.cancel()
+
+    async def _take_pools(self, desired: DesiredPools) -> None:
+        if desired.term < self._fence.term:
+            raise StaleTerm(f"the leader of term {desired.term} has been replaced by a newer one")
+        await self._hypervisor.pools.configure(desired.pools)
+        self._health.changed.set()
 
     def _take_heartbeat(self, seen: HeartbeatSeen) -> None:
         if seen.term < self._fence.term:

@@ -33,6 +33,7 @@ from agent.simulated.guest import SimulatedDomain, active, check_generation
 from agent.simulated.images import SimulatedImages
 from agent.simulated.migration import SimulatedMigration
 from agent.simulated.node import SimulatedNodeState
+from agent.simulated.pools import SimulatedPools
 from agent.simulated.restores import SimulatedRestores
 from agent.simulated.standbys import SimulatedStandbys
 from agent.simulated.tpms import SimulatedTpms
@@ -88,8 +89,8 @@ class SimulatedDriver:
         self._clock = clock
         self._hooks: SimulatedHooks = NoHooks() if hooks is None else hooks
         self._listeners: list[DomainListener] = []
-        shared_pools = frozenset(pool.name for pool in state.facts.pools if pool.shared)
-        self.images = SimulatedImages(state.storage, state.domains, shared_pools, self._call)
+        self.pools = SimulatedPools(state, self._call)
+        self.images = SimulatedImages(state.storage, state.domains, self.pools, self._call)
         self.disks = SimulatedDisks(
             state.domains, state.storage, state.fabric, state.address, self._call
         )

@@ -150,6 +150,7 @@ class SimulatedFabric:
         self._shared_pools: dict[str, dict[str, int]] = {}
         self.shared_layers: dict[tuple[str, str], str] = {}
         self.shared_contents: dict[tuple[str, str], VolumeContent] = {}
+        self.shared_markers: dict[tuple[str, str], bytes] = {}
         self.merged: dict[tuple[str, str], None] = {}
         self.vaults: VaultEnd | None = None
         self.open_disks: dict[str, OpenDisk] = {}

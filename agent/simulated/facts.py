@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from agent.config import POOL_ROOTS
 from agent.hypervisor.port import HypervisorFacts
 from shared.parts.attachments import BridgeFacts
 from shared.parts.inventory import CpuFacts, NumaCell, PoolFacts
@@ -40,6 +41,9 @@ def simulated_facts(
             )
             for name in sorted(pools)
         ),
+        pool_roots=POOL_ROOTS,
+        configured_pools={name: f"/{name}" for name in sorted(pools)},
+        disk_leases=True,
         networks=tuple(sorted(networks)),
         bridges=(BridgeFacts(name="br0", vlans=True),),
         artefacts=tuple(sorted(artefacts)),

@@ -10,6 +10,7 @@ from hashlib import sha256
 from typing import Protocol, TypeVar
 
 from agent.hypervisor.image_pool import DiskFacts, ImageDisk, PoolContent
+from agent.hypervisor.pools import NodePools
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
 from shared.errors import HypervisorError, HypervisorUnavailable
@@ -30,17 +31,17 @@ class SimulatedImages:
         self,
         storage: SimulatedStorage,
         domains: Mapping[str, SimulatedDomain],
-        shared_pools: frozenset[str],
+        pools: NodePools,
         call: Call,
     ) -> None:
         self._storage = storage
         self._domains = domains
-        self._shared_pools = shared_pools
+        self._pools = pools
         self._call = call
 
     @property
     def shared_pools(self) -> frozenset[str]:
-        return self._shared_pools
+        return self._pools.shared
 
     async def content(self) -> PoolContent:
         def read() -> PoolContent:

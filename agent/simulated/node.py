@@ -22,9 +22,11 @@ from agent.simulated.storage import SimulatedStorage, VolumeMap
 from agent.simulated.tpms import NodeTpms
 from shared.errors import HypervisorError
 from shared.journals.migration import MigrationFigures
+from shared.messages.pools import DesiredPool
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.parts.firewall import NicFirewall
+from shared.parts.inventory import PoolFacts
 from shared.parts.ovn import OvnFacts
 from shared.parts.spec_parts import DEVICE
 from shared.text.units import GIB
@@ -64,16 +66,18 @@ class SimulatedNodeState:
         self.address = address
         self.fabric.nodes[address] = self
         self.domains: dict[str, SimulatedDomain] = {}
-        shared_pools = frozenset(pool.name for pool in facts.pools if pool.shared)
+        # The pools in which this node sees the fabric's volumes.
+        self._mounted: set[str] = set()
         self.storage = SimulatedStorage(
-            {
-                pool.name: self.fabric.shared_pool(pool.name) if pool.shared else {}
-                for pool in facts.pools
-            },
-            VolumeMap(self.fabric.shared_layers, shared_pools),
-            VolumeMap(self.fabric.shared_contents, shared_pools),
+            {},
+            VolumeMap(self.fabric.shared_layers, self._mounted),
+            VolumeMap(self.fabric.shared_contents, self._mounted),
         )
         self.pools = self.storage.pools
+        self.markers = VolumeMap(self.fabric.shared_markers, self._mounted)
+        self.recorded_pools: dict[str, DesiredPool] = {}
+        for pool in facts.pools:
+            self.add_pool(pool)
         self.seeds: dict[str, bytes] = {}
         self.uefi_variables: dict[str, bytes] = {}
         self.tpms = NodeTpms(self.domains)
@@ -92,6 +96,15 @@ class SimulatedNodeState:
         self.backups: dict[str, OpenBackup] = {}
         self.captures: dict[str, OpenCapture] = {}
         self._observer: Callable[[str], None] = _ignore
+
+    def add_pool(self, pool: PoolFacts) -> None:
+        """Give the node a pool's storage; one that it already has keeps its volumes."""
+        if pool.shared:
+            self._mounted.add(pool.name)
+            self.pools[pool.name] = self.fabric.shared_pool(pool.name)
+        elif pool.name in self._mounted or pool.name not in self.pools:
+            self._mounted.discard(pool.name)
+            self.pools[pool.name] = {}
 
     def observe(self, observer: Callable[[str], None]) -> None:
         """Send changes to ``observer`` from now on; a node has only one agent."""

@@ -5,7 +5,7 @@ It outlives domains and drivers, as files do. Nodes that share a pool have the s
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, MutableMapping
+from collections.abc import Container, Iterable, Iterator, MutableMapping
 from typing import TypeVar
 
 from msgspec import Struct
@@ -36,7 +36,7 @@ class VolumeMap(MutableMapping[VolumeKey, T]):
     """Values of volumes, by pool and name: for the node's own pools, and for ``shared`` ones."""
 
     def __init__(
-        self, shared: dict[VolumeKey, T] | None = None, shared_pools: frozenset[str] = frozenset()
+        self, shared: dict[VolumeKey, T] | None = None, shared_pools: Container[str] = ()
     ) -> None:
         self._own: dict[VolumeKey, T] = {}
         self._shared = {} if shared is None else shared

@@ -12,6 +12,7 @@ from msgspec import Struct
 from shared.errors import FieldError
 from shared.firmware.variable_store import PACKED_BYTES_MAX_IN_0_6
 from shared.journals.migration import EndState, MigrationFigures, MigrationStage
+from shared.messages.pools import DesiredPools
 from shared.messages.queries import Answer, Query
 from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.parts.attachments import DiskOrigin, DiskState, PoolFile, Port
@@ -435,5 +436,13 @@ class DesiredTogether(Struct, frozen=True, kw_only=True, tag="desired_together")
 
 
 LeaderMessage = (
-    Welcome | NotLeader | Rejected | Desired | DesiredTogether | InSync | Query | HeartbeatSeen
+    Welcome
+    | NotLeader
+    | Rejected
+    | Desired
+    | DesiredTogether
+    | InSync
+    | Query
+    | HeartbeatSeen
+    | DesiredPools
 )

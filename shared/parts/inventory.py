@@ -108,7 +108,9 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     other tools' overlay files. ``ovn`` is set if it can carry overlay networks. ``tpm``: it has
     swtpm. ``secure_boot``: it has UEFI firmware with Secure Boot. ``addresses`` are the machine's
     own IPv4 addresses, which routers close to tenants. ``filters_bridges``: security groups work on
-    its bridges.
+    its bridges. ``manages_pools``: its agent accepts pools from the control plane, with directories
+    below ``pool_roots``; shared directories only with ``disk_leases``. ``configured_pools`` has the
+    directory of each pool in its own configuration, usable or not.
     """
 
     cpus: int
@@ -140,3 +142,7 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     secure_boot: bool = False
     addresses: tuple[str, ...] = ()
     filters_bridges: bool = False
+    manages_pools: bool = False
+    pool_roots: tuple[str, ...] = ()
+    configured_pools: dict[str, str] = {}
+    disk_leases: bool = False

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+from collections.abc import Iterable
 
 from agent.hypervisor.disk_plan import PoolVolumes
 from agent.libvirt.adoption import foreign
@@ -15,10 +16,14 @@ from shared.messages.foreign_domains import ForeignDomain
 
 
 async def discover_domains(
-    link: LibvirtLink, settings: LibvirtSettings, disks: LibvirtDisks, file_users: FileUsers
+    link: LibvirtLink,
+    settings: LibvirtSettings,
+    pools: Iterable[str],
+    disks: LibvirtDisks,
+    file_users: FileUsers,
 ) -> tuple[ForeignDomain, ...]:
     contents: dict[str, PoolVolumes] = {}
-    for pool in settings.pools:
+    for pool in pools:
         try:
             contents[pool] = await disks.content(pool)
         except PoolSilent:

@@ -57,7 +57,7 @@ class DomainLayouts:
                 self._pools.takes_direct_io(file.pool, settings.image_pool)
                 for file in definition.volumes()
             ),
-            shared_pools=frozenset(settings.shared_pools),
+            shared_pools=self._pools.shared,
             bridges=tuple(self._networks.bridge_of(connection, port) for port in definition.ports),
             console_log_path=str(console_dir / volumes.console_log_name(definition.name)),
             seed_path=str(console_dir / volumes.seed_name(definition.name))

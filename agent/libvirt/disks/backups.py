@@ -178,7 +178,7 @@ class LibvirtBackups:
         for name in await self._link.read(lambda connection: sorted({*_leftovers(connection)})):
             log.warning("%s: aborting a backup from before the agent's restart", name)
             await self._close(name, None)
-        for pool in self._settings.pools:
+        for pool in self._pools.offered:
             try:
                 names = await self._pools.call(
                     pool, functools.partial(volumes.list_volumes, pool=pool)

@@ -30,7 +30,6 @@ from agent.libvirt.disks.backups import CAPTURE_HELPER_PREFIX, LibvirtBackups
 from agent.libvirt.disks.capture_jobs import is_captured
 from agent.libvirt.disks.checkpoints import LiveDisk
 from agent.libvirt.domains.lifecycle import find_domain, metadata_of
-from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.disk_domains import end_leftover
 from agent.libvirt.storage.file_claims import Use
@@ -56,20 +55,18 @@ class LibvirtStandbys:
         self,
         link: LibvirtLink,
         pools: LibvirtPools,
-        settings: LibvirtSettings,
         backups: LibvirtBackups,
         users: FileUsers,
     ) -> None:
         self._link = link
         self._connections = link.add_connection_pool("capture", CALLS_AT_ONCE_MAX)
         self._pools = pools
-        self._settings = settings
         self._backups = backups
         self._users = users
 
     @property
     def pools(self) -> Mapping[str, bool]:
-        return {pool: pool in self._settings.shared_pools for pool in self._settings.pools}
+        return self._pools.offered
 
     async def prepare_capture(self, source: CaptureSource) -> Mapping[str, DiskNeed]:
         if not source.generation:

@@ -119,7 +119,7 @@ class FileUsers:
         ``needed`` pool, or with ``all_pools`` in any of the node's own, and then HypervisorError
         for one that does not answer.
         """
-        own, pools = self._settings.pools, dict[str, PoolPlace]()
+        own, pools = self._pools.offered, dict[str, PoolPlace]()
         # Without ``all_pools``, a pool that does not answer is skipped.
         limit_s = None if all_pools else POOL_LIMIT_S
         try:
@@ -208,7 +208,7 @@ class FileUsers:
             # file, even if an image's header names one.
             copies = await self._layers(pool, refresh=False)
             return {path: replace(copy, below="") for path, copy in copies.items()}, True
-        is_own = pool in self._settings.pools
+        is_own = pool in self._pools.offered
         try:
             return await self._layers(pool, refresh=is_own), is_own
         except PoolAtWork:

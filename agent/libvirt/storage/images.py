@@ -64,11 +64,10 @@ class LibvirtImages:
         self._link = link
         self._pools = pools
         self._pool = settings.image_pool
-        self._shared_pools = frozenset(settings.shared_pools)
 
     @property
     def shared_pools(self) -> frozenset[str]:
-        return self._shared_pools
+        return self._pools.shared
 
     async def content(self) -> PoolContent:
         return await self._pools.call(self._pool, functools.partial(_content, pool=self._pool))
@@ -157,7 +156,7 @@ class LibvirtImages:
     def _up_to_date(self, connection: libvirt.virConnect, pool: str) -> libvirt.virStoragePool:
         """Return a pool after libvirt has read the changes that other nodes made to it."""
         found = find_pool(connection, pool)
-        if pool in self._shared_pools:
+        if pool in self._pools.shared:
             refresh(found)
         return found
 

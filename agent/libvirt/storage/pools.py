@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import functools
 import logging
-from collections.abc import Container, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from concurrent.futures import wait
 from pathlib import Path
 from typing import TypeVar
@@ -22,11 +22,13 @@ from msgspec.structs import replace
 
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import ConnectionPool, LibvirtCall
-from agent.libvirt.storage import volumes
+from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.storage import directory_pools, volumes
 from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
 from agent.libvirt.storage.pool_check import write_fault
 from agent.libvirt.storage.pool_mounts import PoolMounts
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
+from shared.messages.pools import DesiredPool
 from shared.parts.inventory import PoolFacts
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -38,6 +40,8 @@ UNRESPONSIVE_AFTER_S = 10.0 * TIMEOUT_FACTOR
 GREETING_WAIT_S = 3.0
 # Not stretched on slow machines: the greeting has a fixed time limit.
 FIRST_FACTS_WAIT_S = 10.0
+
+_TRIALS = "(new)"
 
 _log = logging.getLogger("agent.libvirt.pools")
 
@@ -51,22 +55,20 @@ class _Pool(Struct, frozen=True):
 
 
 class LibvirtPools:
-    """``targets`` are the directories for pools that do not exist yet.
-
-    ``faults`` say why a pool could not be used when its facts were read last.
+    """``offered`` has the node's pools for disks, configured and recorded, and whether each is
+    shared. ``faults`` say why a pool could not be used when its facts were read last.
     """
 
-    def __init__(
-        self, link: LibvirtLink, targets: Mapping[str, Path], mounts: PoolMounts | None = None
-    ) -> None:
+    def __init__(self, link: LibvirtLink, settings: LibvirtSettings) -> None:
         self.faults: dict[str, str] = {}
         self._link = link
-        self._mounts = mounts or PoolMounts()
-        self._targets = dict(targets)
-        self._pools = {
-            name: _Pool(name, link.add_connection_pool(f"pool-{name}", 1), asyncio.Lock())
-            for name in targets
-        }
+        self._settings = settings
+        self._mounts = PoolMounts(settings.mounts_file)
+        self._targets = settings.pool_targets()
+        self._configured = {name: name in settings.shared_pools for name in settings.pools}
+        self._recorded: dict[str, DesiredPool] = {}
+        self.offered: Mapping[str, bool] = self._configured
+        self._pools = {name: self._new_pool(name) for name in self._targets}
         self._all = _Pool("(any)", link.add_connection_pool("pools", 1), asyncio.Lock())
         self._last_facts: dict[str, PoolFacts] = {}
         self._directories: dict[str, Path] = {}
@@ -74,6 +76,41 @@ class LibvirtPools:
         # Pools that have taken a new volume, and in which nothing has failed since.
         self._writable: set[str] = set()
         self._write_faults: dict[str, str] = {}
+
+    @property
+    def shared(self) -> frozenset[str]:
+        return frozenset(name for name, is_shared in self.offered.items() if is_shared)
+
+    def configured(self) -> dict[str, str]:
+        """Return the directories of the pools in the node's configuration."""
+        directories = self._targets | self._directories
+        return {name: str(directories[name]) for name in self._configured}
+
+    def configure(self, pools: Iterable[DesiredPool]) -> None:
+        """Offer these recorded pools too; libvirt learns of each with its first call.
+
+        A pool of the node's configuration takes precedence over a record of the same name.
+        """
+        before = self._recorded
+        self._recorded = {pool.name: pool for pool in pools if pool.name not in self._targets}
+        self.offered = self._configured | {
+            name: pool.shared for name, pool in self._recorded.items()
+        }
+        for name in self._recorded.keys() - self._pools.keys():
+            self._pools[name] = self._new_pool(name)
+        for name in before.keys() | self._recorded.keys():
+            old, new = before.get(name), self._recorded.get(name)
+            if old and new and (old.directory, old.shared) == (new.directory, new.shared):
+                continue
+            for known in (self._directories, self._last_facts, self._write_faults, self.faults):
+                known.pop(name, None)
+            self._writable.discard(name)
+            if new is None:
+                remove = functools.partial(directory_pools.remove, name=name)
+                self._pools[name].connections.submit(remove)
+
+    def _new_pool(self, name: str) -> _Pool:
+        return _Pool(name, self._link.add_connection_pool(f"pool-{name}", 1), asyncio.Lock())
 
     def ensure(self) -> None:
         """Create and start each missing pool; blocks, but not for a pool that does not answer.
@@ -116,6 +153,9 @@ class LibvirtPools:
 
         def mounted(connection: libvirt.virConnect) -> T:
             directory = self._directories.get(pool)
+            if directory is None and (recorded := self._recorded.get(pool)) is not None:
+                directory_pools.ensure(connection, self._settings, recorded)
+                directory = self._locate(connection, pool)
             if directory is not None:
                 self._mounts.check(connection, pool, directory)
             return function(connection)
@@ -125,6 +165,12 @@ class LibvirtPools:
         except HypervisorError:
             self._writable.discard(pool)
             raise
+
+    async def call_apart(self, pool: str, function: LibvirtCall[T]) -> T:
+        """Run ``function``, which tries a new pool, without delaying calls on existing pools."""
+        if _TRIALS not in self._pools:
+            self._pools[_TRIALS] = self._new_pool(_TRIALS)
+        return await self._call(replace(self._pools[_TRIALS], name=pool), function)
 
     async def ask_all(self, function: LibvirtCall[T]) -> T:
         """Run ``function``, which uses all of libvirt's pools, in a thread. Raises PoolSilent."""
@@ -153,12 +199,20 @@ class LibvirtPools:
                 await self.target(pool)
         return dict(self._directories)
 
-    async def facts(self, pools: Iterable[str], shared: Container[str]) -> tuple[PoolFacts, ...]:
-        """Return the facts of pools, in this order; pools that libvirt does not know are
-        left out.
+    async def facts(self) -> tuple[PoolFacts, ...]:
+        """Return the facts of the offered pools, by name.
+
+        A local pool that was never read is left out. A shared pool is always listed, or the
+        control plane would take its disks for local ones.
         """
-        found = await asyncio.gather(*(self._facts(name, name in shared) for name in pools))
-        return tuple(each for each in found if each is not None)
+        offered = sorted(self.offered.items())
+        found = await asyncio.gather(*(self._facts(name, shared) for name, shared in offered))
+        self.faults = {name: why for name, why in self.faults.items() if name in self.offered}
+        return tuple(
+            facts or PoolFacts(name=name, capacity_gib=0.0, free_gib=0.0, shared=True)
+            for (name, shared), facts in zip(offered, found, strict=True)
+            if facts or shared
+        )
 
     async def _facts(self, name: str, shared: bool) -> PoolFacts | None:
         read = functools.partial(self._read, name=name, shared=shared)

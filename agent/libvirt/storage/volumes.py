@@ -47,15 +47,19 @@ class Backing(Struct, frozen=True):
     format: str
 
 
-def ensure_pool(connection: libvirt.virConnect, name: str, target: Path) -> None:
+def ensure_pool(connection: libvirt.virConnect, name: str, target: Path, uuid: str = "") -> None:
     """Create a pool if it does not exist, and start it."""
     try:
         pool = connection.storagePoolLookupByName(name)
     except libvirt.libvirtError as error:
         if error.get_error_code() != libvirt.VIR_ERR_NO_STORAGE_POOL:
             raise
-        pool = connection.storagePoolDefineXML(pool_xml(name, target), 0)
-        pool.build(0)
+        pool = connection.storagePoolDefineXML(pool_xml(name, target, uuid), 0)
+        try:
+            pool.build(0)
+        except libvirt.libvirtError:
+            pool.undefine()  # so that the next attempt creates the directory again
+            raise
     _start(pool)
 
 
@@ -381,9 +385,11 @@ def known_volume(pool: libvirt.virStoragePool, name: str) -> libvirt.virStorageV
     return volume
 
 
-def pool_xml(name: str, target: Path) -> str:
+def pool_xml(name: str, target: Path, uuid: str = "") -> str:
     root = etree.Element("pool", type="dir")
     etree.SubElement(root, "name").text = name
+    if uuid:
+        etree.SubElement(root, "uuid").text = uuid
     etree.SubElement(etree.SubElement(root, "target"), "path").text = str(target)
     return str(etree.tostring(root, encoding="unicode"))
 

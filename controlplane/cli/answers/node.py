@@ -133,6 +133,10 @@ class Inventory(Struct, frozen=True):
     secure_boot: bool = False
     addresses: tuple[str, ...] = ()
     filters_bridges: bool = False
+    manages_pools: bool = False
+    pool_roots: tuple[str, ...] = ()
+    configured_pools: dict[str, str] = {}
+    disk_leases: bool = False
 
 
 class NodeOff(Struct, frozen=True):

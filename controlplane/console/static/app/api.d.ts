@@ -2411,7 +2411,10 @@ export interface InsertCdOrderInput {
  * `merges`: it can merge other tools' overlay files. `ovn` is set if it can carry overlay
  * networks. `tpm`: it has swtpm. `secure_boot`: it has UEFI firmware with Secure Boot.
  * `addresses` are the machine's own IPv4 addresses, which routers close to tenants.
- * `filters_bridges`: security groups work on its bridges.
+ * `filters_bridges`: security groups work on its bridges. `manages_pools`: its agent accepts
+ * pools from the control plane, with directories below `pool_roots`; shared directories only
+ * with `disk_leases`. `configured_pools` has the directory of each pool in its own
+ * configuration, usable or not.
  */
 export interface Inventory {
   cpus: number;
@@ -2443,6 +2446,10 @@ export interface Inventory {
   secure_boot: boolean;
   addresses: string[];
   filters_bridges: boolean;
+  manages_pools: boolean;
+  pool_roots: string[];
+  configured_pools: Record<string, string>;
+  disk_leases: boolean;
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */
@@ -3816,7 +3823,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "price-list" | "router" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume" | "webhook";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
