@@ -25,6 +25,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.parts.node_rules",
         "shared.parts.ovn",
         "shared.parts.placement_policies",
+        "shared.parts.pools",
+        "shared.records.pools",
         "shared.journals.rebalancing",
         "shared.derived.sharing",
         "shared.parts.spec_parts",

@@ -27,8 +27,9 @@ Measure = Callable[[PlacementRequest, "Nodes"], Floats]
 
 # Rows of the array of figures: of vCPUs and then of memory what is taken, and their limits; CPUs.
 _VCPUS, _MEMORY, _ALLOCATED, _LIMITS, _CPUS = 0, 1, slice(0, 2), slice(2, 4), 4
-# Rows of each pool's array: its own free space, and what a shared one's follows from.
-_FREE, _CAPACITY, _REPORTED_FREE, _IS_SHARED = range(4)
+# Rows of each pool's array: its own free space, what a shared one's follows from, and the fraction
+# of its size that is really free.
+_FREE, _CAPACITY, _NEW_DISKS_MAX, _IS_SHARED, _UNUSED = range(5)
 # Rows of the array of each name of devices, in thousandths of one, or size of huge pages, in MiB.
 _DEVICES, _FREE_DEVICES = range(2)
 # Rows of each group's array.
@@ -143,7 +144,7 @@ class Columns:
 
     def pool(self, name: str) -> Floats:
         if name not in self._pools:
-            self._pools[name] = _table([_pool_figures(view, name) for view in self.views], 4)
+            self._pools[name] = _table([_pool_figures(view, name) for view in self.views], 5)
             self._sharing[name] = any(name in view.shared_pools for view in self.views)
         return self._pools[name]
 
@@ -156,7 +157,7 @@ class Columns:
         if not self._sharing[name]:
             return pool[_FREE]
         left = pool[_CAPACITY] - self._shared_gib.get(name, 0)
-        return np.where(pool[_IS_SHARED] > 0, np.minimum(pool[_REPORTED_FREE], left), pool[_FREE])
+        return np.where(pool[_IS_SHARED] > 0, np.minimum(pool[_NEW_DISKS_MAX], left), pool[_FREE])
 
     def is_shared(self, pool: str) -> bool:
         """Whether an allocation on one node reduces the space available to others."""
@@ -282,8 +283,14 @@ class Nodes:
             self._free_gib[pool] = self._of_these(self._columns.free_gib(pool))
         return self._free_gib[pool]
 
-    def capacity_gib(self, pool: str) -> Floats:
-        return self._of_these(self._columns.pool(pool)[_CAPACITY])
+    def free_fraction(self, pool: str, size_gib: int) -> Floats:
+        """Return the fraction of a pool that is neither allocated nor used, with one more disk."""
+        figures = self._columns.pool(pool)
+        if self._rows is not None:
+            figures = figures.take(self._rows, 1)
+        unallocated = (self.free_gib(pool) - size_gib) / figures[_CAPACITY]
+        fraction: Floats = np.minimum(unallocated, figures[_UNUSED])
+        return fraction
 
     def all_devices(self, name: str | int) -> Floats:
         """Return the same as ``free_devices`` for all of them, free or not."""
@@ -375,13 +382,14 @@ def _figures(view: NodeView) -> tuple[float, ...]:
 def _pool_figures(view: NodeView, name: str) -> tuple[float, ...]:
     pool = view.pools.get(name)
     if pool is None:
-        return _ANY_GIB, _ANY_GIB, _ANY_GIB, 0.0
-    capacity_gib = pool.capacity_gib or _NO_LIMIT
-    return _free_gib(pool), capacity_gib, pool.reported_free_gib, name in view.shared_pools
+        return _ANY_GIB, _ANY_GIB, _ANY_GIB, 0.0, 1.0
+    capacity_gib = pool.allocatable_gib or _NO_LIMIT
+    unused = min(1.0, pool.reported_free_gib / (pool.capacity_gib or _NO_LIMIT))
+    return _free_gib(pool), capacity_gib, pool.new_disks_max_gib, name in view.shared_pools, unused
 
 
 def _free_gib(pool: PoolView) -> float:
-    return min(pool.reported_free_gib, pool.capacity_gib - pool.promised_gib)
+    return min(pool.new_disks_max_gib, pool.allocatable_gib - pool.promised_gib)
 
 
 def _device_figures(view: NodeView, name: str | int) -> tuple[float, ...]:

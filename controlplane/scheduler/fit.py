@@ -190,7 +190,7 @@ def _own_free_gib(view: NodeView, pool: str) -> float:
     found = view.pools.get(pool)
     if found is None or pool in view.shared_pools:
         return _ANY_GIB
-    return found.capacity_gib - found.promised_gib
+    return found.allocatable_gib - found.promised_gib
 
 
 def _shared_limit(
@@ -202,7 +202,7 @@ def _shared_limit(
     """
     able = [view for view, can in zip(planner.views, fits.tolist(), strict=True) if can]
     sharing = {
-        view.id: {name: view.pools[name].capacity_gib for name in pools}
+        view.id: {name: view.pools[name].allocatable_gib for name in pools}
         for view in able
         if (pools := request.disks_gib.keys() & view.shared_pools)
     }

@@ -18,6 +18,7 @@ from shared.parts.attachments import UsedSubnet
 from shared.parts.inventory import CpuFacts, MigrationFacts, PoolFacts
 from shared.parts.node_faults import NodeFault
 from shared.parts.ovn import OvnFacts
+from shared.parts.pools import DEFAULT_LIMITS, PoolLimits
 from shared.parts.spec_parts import DEVICE
 from shared.parts.taints import Taint
 from shared.text.names import Labels
@@ -30,12 +31,19 @@ class PoolView(Struct, frozen=True):
 
     For a shared pool that is the node's part; the whole is ``Snapshot.promised_gib``. ``fault``
     says why the pool takes no new disks; it then reports no free space.
+
+    ``allocatable_gib`` limits the allocation, and ``new_disks_max_gib`` is what the free space
+    allows for one request. Both follow from ``limits``; they are stored because each placement
+    reads them.
     """
 
     capacity_gib: float
     reported_free_gib: float
+    allocatable_gib: float
+    new_disks_max_gib: float
     promised_gib: int = 0
     fault: str = ""
+    limits: PoolLimits = DEFAULT_LIMITS
 
 
 class DeviceView(Struct, frozen=True):
@@ -172,7 +180,10 @@ def empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         secure_boot=inventory.secure_boot,
         filters_bridges=inventory.filters_bridges,
         pools={
-            pool.name: _pool_view(pool, node, inventory.pool_faults) for pool in inventory.pools
+            pool.name: _pool_view(
+                pool, node, inventory.pool_faults, settings.pool_limits(pool.name)
+            )
+            for pool in inventory.pools
         },
         shared_pools=frozenset(pool.name for pool in inventory.pools if pool.shared),
         devices={
@@ -191,9 +202,21 @@ def empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
     )
 
 
-def _pool_view(pool: PoolFacts, node: Node, faults: dict[str, str]) -> PoolView:
-    promised_gib = node.standby_gib.get(pool.name, 0)
-    return PoolView(pool.capacity_gib, pool.free_gib, promised_gib, faults.get(pool.name, ""))
+def _pool_view(pool: PoolFacts, node: Node, faults: dict[str, str], limits: PoolLimits) -> PoolView:
+    allocatable_gib = pool.capacity_gib * limits.overcommit
+    writable_gib = max(0.0, pool.free_gib - limits.keep_free_gib(pool.capacity_gib))
+    return PoolView(
+        capacity_gib=pool.capacity_gib,
+        reported_free_gib=pool.free_gib,
+        allocatable_gib=allocatable_gib,
+        # In an overcommitted pool, a disk may be larger than the free space.
+        new_disks_max_gib=allocatable_gib
+        if writable_gib and limits.is_overcommitted
+        else writable_gib,
+        promised_gib=node.standby_gib.get(pool.name, 0),
+        fault=faults.get(pool.name, ""),
+        limits=limits,
+    )
 
 
 def with_load(view: NodeView, load: Load, sign: int) -> NodeView:

@@ -27,8 +27,8 @@ def is_only_fuller(before: NodeView, after: NodeView) -> bool:
         and has_same_facts(before, after)
         and all(
             pool.promised_gib >= before.pools[name].promised_gib
-            and pool.reported_free_gib <= before.pools[name].reported_free_gib
-            and pool.capacity_gib <= before.pools[name].capacity_gib
+            and pool.new_disks_max_gib <= before.pools[name].new_disks_max_gib
+            and pool.allocatable_gib <= before.pools[name].allocatable_gib
             for name, pool in after.pools.items()
         )
         and _have_no_more_free(before.devices, after.devices)

@@ -6,7 +6,7 @@ logging.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from msgspec import Struct
 from msgspec.structs import asdict, replace
@@ -26,8 +26,10 @@ from shared.parts.cluster_settings import LimitGroup
 from shared.parts.inventory import CpuFacts
 from shared.parts.node_rules import NodeRule
 from shared.parts.placement_policies import POLICY_NAMES, PlacementPolicy, SpareNodes
+from shared.parts.pools import DEFAULT_LIMITS, PoolLimits
 from shared.parts.spec_parts import Firmware, GroupRule, PlacementSpec
 from shared.parts.taints import Toleration
+from shared.records.pools import Pool
 from shared.text.names import Labels
 
 # A tenant and its group. With a node label as well: those VMs of the group that keep all others out
@@ -75,11 +77,18 @@ class SchedulerSettings(Struct, frozen=True, kw_only=True):
         """Return the settings for a node with these labels."""
         return self
 
+    def pool_limits(self, name: str) -> PoolLimits:
+        return DEFAULT_LIMITS
+
 
 class GroupedSettings(SchedulerSettings, frozen=True, kw_only=True):
-    """Settings with other limits on some nodes; the first group that fits a node counts."""
+    """Settings with other limits on some nodes or pools; a node's first matching group counts."""
 
     groups: tuple[LimitGroup, ...]
+    pools: dict[str, PoolLimits] = {}
+
+    def pool_limits(self, name: str) -> PoolLimits:
+        return self.pools.get(name, DEFAULT_LIMITS)
 
     def on(self, labels: Labels) -> SchedulerSettings:
         for group in self.groups:
@@ -88,8 +97,10 @@ class GroupedSettings(SchedulerSettings, frozen=True, kw_only=True):
         return self
 
 
-def scheduler_settings(cluster: Cluster | None, file: SchedulerSettings) -> SchedulerSettings:
-    """Return a replica's settings, with those of the cluster's record in their place."""
+def scheduler_settings(
+    cluster: Cluster | None, file: SchedulerSettings, pools: Iterable[Pool] = ()
+) -> SchedulerSettings:
+    """Return a replica's settings, overridden by the records of the cluster and its pools."""
     if cluster is None:
         return file
     set_ones = {name: v for name, v in asdict(cluster.scheduler).items() if v is not None}
@@ -97,7 +108,10 @@ def scheduler_settings(cluster: Cluster | None, file: SchedulerSettings) -> Sche
     # A newer release may have set what this one does not know.
     unknown = (PlacementPolicy.UNKNOWN, SpareNodes.UNKNOWN)
     settings = replace(file, **{name: v for name, v in set_ones.items() if v not in unknown})
-    return GroupedSettings(**asdict(settings), groups=groups) if groups else settings
+    limits = {pool.name: pool.limits for pool in pools if pool.limits != DEFAULT_LIMITS}
+    if not (groups or limits):
+        return settings
+    return GroupedSettings(**asdict(settings), groups=groups, pools=limits)
 
 
 class Move(Struct, frozen=True, kw_only=True):

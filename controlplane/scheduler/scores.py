@@ -125,12 +125,8 @@ def taints(request: PlacementRequest, nodes: Nodes) -> Floats:
 
 def pool_room(request: PlacementRequest, nodes: Nodes) -> Floats:
     """Prefer free space in the fullest pool of the VM's disks."""
-    shares = [
-        (nodes.free_gib(name) - size_gib) / nodes.capacity_gib(name)
-        for name, size_gib in request.disks_gib.items()
-    ]
-    least = functools.reduce(np.minimum, shares)
-    return np.minimum(np.maximum(least, ZERO), ONE)
+    shares = [nodes.free_fraction(name, size_gib) for name, size_gib in request.disks_gib.items()]
+    return np.maximum(functools.reduce(np.minimum, shares), ZERO)
 
 
 def scores_for(request: PlacementRequest, columns: Columns) -> list[Score]:

@@ -106,10 +106,24 @@ class Snapshot(Struct, frozen=True):
         """Return the space that may still be allocated in a node's pool. Raises KeyError.
 
         Disks are thin-provisioned: the reported free space ignores their future growth, and the
-        allocated space ignores foreign files. The smaller of the two counts.
+        allocated space ignores foreign files. Both limit the result; see ``PoolView``.
         """
         facts = node.pools[pool]
-        return min(facts.reported_free_gib, facts.capacity_gib - self.promised_gib(node, pool))
+        return min(facts.new_disks_max_gib, facts.allocatable_gib - self.promised_gib(node, pool))
+
+    def shortage(self, node: NodeView, pool: str) -> str:
+        """Return which limit bounds ``free_gib``, as a clause for a message. Raises KeyError."""
+        facts, free_gib = node.pools[pool], self.free_gib(node, pool)
+        keep_gib = facts.limits.keep_free_gib(facts.capacity_gib)
+        if keep_gib and free_gib == facts.new_disks_max_gib < facts.allocatable_gib:
+            unused_gib = facts.reported_free_gib
+            return f"only {unused_gib:.1f} GiB are free, and {keep_gib:.1f} must stay free"
+        ratio = (
+            f" (overcommit {facts.limits.overcommit:g})" if facts.limits.is_overcommitted else ""
+        )
+        return (
+            f"only {max(free_gib, 0):.1f} of {facts.allocatable_gib:.1f} GiB are unallocated{ratio}"
+        )
 
     def with_placement(self, request: PlacementRequest, node_id: str) -> Snapshot:
         """Return the cluster with ``request`` placed on a node; raises KeyError."""

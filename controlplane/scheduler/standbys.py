@@ -82,7 +82,7 @@ def place_standby(
             fits,
             view.id == preference.node,
             not share_rack(home.labels, view.labels),
-            left_gib(view),
+            min(left_gib(view), *(view.pools[p].reported_free_gib for p in request.disks_gib)),
         )
 
     best = max((each for each in able if left_gib(each[0]) >= 0), key=rank, default=None)

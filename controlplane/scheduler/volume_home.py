@@ -9,11 +9,11 @@ from shared.model import NodeState
 def volume_home(snapshot: Snapshot, pool: str, size_gib: int) -> str | None:
     """Return the node with the most free space in a pool; None if none has enough."""
     free = [
-        (snapshot.free_gib(node, pool), node.id)
+        (min(free_gib, node.pools[pool].reported_free_gib), node.id)
         for node in snapshot.nodes.values()
         if node.state is NodeState.READY
         and not (node.cordoned or node.faults)
         and pool in node.pools
+        and (free_gib := snapshot.free_gib(node, pool)) >= size_gib
     ]
-    free_gib, node_id = max(free, default=(0.0, ""))
-    return node_id if node_id and free_gib >= size_gib else None
+    return max(free)[1] if free else None

@@ -25,6 +25,7 @@ from shared.model import AttemptState, Cluster, Node, NodeState, Operation, Reco
 from shared.parts.cpu_models import CpuSettings
 from shared.records.identity import Share, Tenant
 from shared.records.placement_rules import PlacementRule
+from shared.records.pools import Pool
 from shared.runtime.executor import Offload
 
 # With ten VMs each, this many nodes are read in 7 ms.
@@ -89,7 +90,8 @@ class SnapshotCache:
     def _settings(self) -> SchedulerSettings:
         cluster = self._state.cluster()
         if cluster is not self._known_settings[0]:
-            self._known_settings = cluster, scheduler_settings(cluster, self._file_settings)
+            pools = (stored.record for stored in self._state.all_of(Pool))
+            self._known_settings = cluster, scheduler_settings(cluster, self._file_settings, pools)
         return self._known_settings[1]
 
     async def build(self, offload: Offload) -> None:
@@ -234,6 +236,8 @@ class SnapshotCache:
             self._read_again(record.id)
         elif isinstance(record, Share | Tenant | Cluster):
             self._has_new_rules = True
+        elif isinstance(record, Pool):
+            self._known_settings = None, self._file_settings
         elif isinstance(record, PlacementRule):
             self._relief += 1
         elif isinstance(record, Vm):

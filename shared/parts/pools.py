@@ -5,6 +5,10 @@ from __future__ import annotations
 from msgspec import Struct
 
 OVERCOMMIT_MAX = 20
+# Copies leave at least this much of any pool to running guests.
+COPY_RESERVE_GIB = 2
+# So do new disks in an overcommitted pool; in a small pool, they leave this fraction of its size.
+_SMALL_POOL_RESERVE = 0.1
 
 
 class CephSource(Struct, frozen=True, kw_only=True, gc=False):
@@ -26,3 +30,21 @@ class PoolLimits(Struct, frozen=True, kw_only=True, gc=False):
 
     overcommit: float = 1.0
     keep_free_percent: float = 0.0
+
+    @property
+    def is_overcommitted(self) -> bool:
+        return self.overcommit > 1
+
+    def keep_free_gib(self, size_gib: float) -> float:
+        """Return the free space below which a pool of this size gets no new disks."""
+        least_gib = min(COPY_RESERVE_GIB, size_gib * _SMALL_POOL_RESERVE)
+        return max(
+            size_gib * self.keep_free_percent / 100, least_gib if self.is_overcommitted else 0
+        )
+
+    def copy_reserve_gib(self, size_gib: float) -> float:
+        """Return the space that copies leave free in a pool of this size."""
+        return max(self.keep_free_gib(size_gib), COPY_RESERVE_GIB)
+
+
+DEFAULT_LIMITS = PoolLimits()

@@ -23,6 +23,7 @@ from controlplane.scheduler.request import (
     PlacementRequest,
     ReservedCapacity,
     request_of,
+    scheduler_settings,
 )
 from controlplane.scheduler.reserved_capacity import reserved_capacity
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
@@ -32,6 +33,7 @@ from shared.errors import StateConflict
 from shared.journals.rebalancing import REBALANCE
 from shared.model import Node, Vm
 from shared.records.identity import Share
+from shared.records.pools import Pool
 
 
 class DoesNotFit(StateConflict):
@@ -125,6 +127,9 @@ class Capacity(SnapshotCache):
         """
         self._refresh()
         stored, settings = self._state.nodes.get(node.id), self._settings
+        if any(transaction.changes_of(Pool)):
+            pools = transaction.all_of(Pool)
+            settings = scheduler_settings(transaction.cluster(), self._file_settings, pools)
         is_unchanged = stored is not None and stored.record is transaction.find(Node, node.id)
         if not is_unchanged or has_others(node) or self._planner.snapshot.settings != settings:
             return build_snapshot([node], transaction.vms_on(node.id), settings)

@@ -110,8 +110,8 @@ def disk_space(
             ReasonCode.INSUFFICIENT_DISK,
             node.pools[name].fault
             or (
-                f"the VM needs {needed_gib} GiB in {which} {name}, but only {free_gib:.1f} of "
-                f"{node.pools[name].capacity_gib:.1f} GiB are unallocated"
+                f"the VM needs {needed_gib} GiB in {which} {name}, but "
+                f"{context.snapshot.shortage(node, name)}"
             ),
             needed_gib,
             free_gib,

@@ -9,10 +9,9 @@ from msgspec import Struct
 from controlplane.commands.vm.disk_removal import RemoveDisk
 from controlplane.commands.vm.disks import EjectCd, GrowDisk, InsertCd
 from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot, snapshot_of
-from controlplane.scheduler.reserved_capacity import reserved_capacity
-from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.operation_starts import start_operation
+from controlplane.services.placement.placement import snapshot_now
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import (
     EjectCdOrder,
@@ -25,6 +24,7 @@ from controlplane.services.scope import find_vm, needs
 from shared.errors import NotFound, StateConflict
 from shared.model import Vm
 from shared.parts.attachments import VmSnapshot
+from shared.parts.pools import DEFAULT_LIMITS
 
 
 class SnapshotView(Struct, frozen=True, kw_only=True):
@@ -55,7 +55,7 @@ async def grow_disk(
     known = next((each for each in vm.spec.disks if each.name == disk), None)
     if known is None:
         raise NotFound(f"{vm.name!r} has no disk {disk!r}")
-    check_capacity(context, principal, vm, known.pool, order.size_gib - known.size_gib)
+    await check_capacity(context, principal, vm, known.pool, order.size_gib - known.size_gib)
     command = GrowDisk(vm_id=vm.id, disk=disk, size_gib=order.size_gib, by=principal.author)
     return await start_operation(context, command)
 
@@ -144,23 +144,29 @@ async def revert_vm(
     return await start_operation(context, command)
 
 
-def check_capacity(
-    context: Context, principal: Principal, vm: Vm, pool: str, more_gib: int
+async def check_capacity(
+    context: Context,
+    principal: Principal,
+    vm: Vm,
+    pool: str,
+    more_gib: int,
+    *,
+    exists: bool = False,
 ) -> None:
     """Raise StateConflict unless the pool on the VM's node can allocate ``more_gib`` more.
 
-    A VM without a node is not checked: the scheduler will consider all its disks.
+    A VM without a node is not checked: the scheduler will consider all its disks. A disk that
+    ``exists`` writes nothing, so the space that a pool keeps free does not count against it.
     """
-    stored = context.state.nodes.get(vm.status.node or "")
-    if stored is None:
+    snapshot = await snapshot_now(context)
+    node = snapshot.nodes.get(vm.status.node or "")
+    if node is None:
         return
-    vms = [each.record for each in context.state.vms_on(stored.record.id)]
-    held = reserved_capacity(context.state, context.state.saga_ids())
-    snapshot = build_snapshot([stored.record], vms, context.scheduler).with_held(held)
-    node = snapshot.nodes[stored.record.id]
     if pool not in node.pools:
         raise StateConflict(f"node {node.name!r} has no storage pool {pool!r}")
-    free_gib = snapshot.free_gib(node, pool)
+    free_gib, facts = snapshot.free_gib(node, pool), node.pools[pool]
+    if exists and facts.limits != DEFAULT_LIMITS and not facts.fault:
+        free_gib = facts.allocatable_gib - snapshot.promised_gib(node, pool)
     if more_gib > free_gib and not principal.sees_cell:
         raise StateConflict(
             f"needs {more_gib} GiB more in pool {pool}, but its node does not have enough free "
@@ -168,8 +174,8 @@ def check_capacity(
         )
     if more_gib > free_gib:
         raise StateConflict(
-            f"needs {more_gib} GiB more in pool {pool} of {node.name}, where only {free_gib:.1f} "
-            "GiB are unallocated"
+            f"needs {more_gib} GiB more in pool {pool} of {node.name}, where "
+            f"{snapshot.shortage(node, pool)}"
         )
 
 

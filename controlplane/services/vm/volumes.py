@@ -127,7 +127,9 @@ async def attach_volume(
     """
     volume = find_item(context, principal, VOLUMES, reference).record
     vm = find_vm(context, principal, order.vm).record
-    check_capacity(context, principal, vm, volume.pool, volume.size_gib)
+    await check_capacity(
+        context, principal, vm, volume.pool, volume.size_gib, exists=bool(volume.files)
+    )
     _check_reach(context, principal, vm, volume)
     command = AttachVolume(
         vm_id=vm.id,

@@ -114,8 +114,8 @@ async def restore_backup(
         seed = encrypted_seed(context, found.principal, new) if has_seed else None
         return await start_operation(context, _as_vm(found, order, new, seed))
     if order.into is RestoreInto.SAME_VM:
-        return await start_operation(context, _restore_in_place(context, found, order))
-    return await start_operation(context, _as_volume(context, found, order))
+        return await start_operation(context, await _restore_in_place(context, found, order))
+    return await start_operation(context, await _as_volume(context, found, order))
 
 
 @needs(Permission.VMS_WRITE)
@@ -140,13 +140,13 @@ async def plan_restore(
         plan = replace(planned_vm(context, vm, "restore", placement), made_as=made_as, notes=notes)
         return plan_view(RESTORE, (plan,), revision)
     if order.into is RestoreInto.SAME_VM:
-        in_place = _restore_in_place(context, found, order)
+        in_place = await _restore_in_place(context, found, order)
         await dry_run(context, in_place)
         notes += in_place.course.notes
         vm = context.state.vms[found.series.vm].record
         plan = replace(planned_vm(context, vm, "restore", None), notes=notes)
         return plan_view(RESTORE, (plan,), revision)
-    command = _as_volume(context, found, order)
+    command = await _as_volume(context, found, order)
     await dry_run(context, command)
     return plan_view(RESTORE_VOLUME, (await _planned_volume(context, command),), revision)
 
@@ -291,7 +291,7 @@ def _with_remedy(fault: FieldError, order: RestoreOrder) -> FieldError:
 # Over the VM itself.
 
 
-def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> RestoreOver:
+async def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> RestoreOver:
     """Return the command. Raises NotFound, ValidationFailed, StateConflict if out of space."""
     stored = context.state.vms.get(found.series.vm)
     if stored is None or stored.record.deleting:
@@ -315,7 +315,7 @@ def _restore_in_place(context: Context, found: _Found, order: RestoreOrder) -> R
         if disk.name in names:
             needed[disk.pool] = needed.get(disk.pool, 0) + then[disk.name].size_gib
     for pool, size_gib in needed.items():
-        check_capacity(context, found.principal, vm, pool, size_gib)
+        await check_capacity(context, found.principal, vm, pool, size_gib)
     return RestoreOver(
         source=found.source,
         sizes_gib={name: then[name].size_gib for name in names},
@@ -341,7 +341,7 @@ def _deleted(state: ClusterState, series: BackupSeries) -> str:
 # One disk as a volume.
 
 
-def _as_volume(context: Context, found: _Found, order: RestoreOrder) -> RestoreDisk:
+async def _as_volume(context: Context, found: _Found, order: RestoreOrder) -> RestoreDisk:
     """Return the command. Raises NotFound, ValidationFailed, StateConflict if out of space."""
     state, disks = context.state, found.backup.disks
     wanted = order.disk or (disks[0] if len(disks) == 1 else "")
@@ -355,7 +355,7 @@ def _as_volume(context: Context, found: _Found, order: RestoreOrder) -> RestoreD
         raise ValidationFailed(tuple(faults))
     vm = None if order.attach_to is None else find_vm(context, found.principal, order.attach_to)
     if vm is not None:
-        check_capacity(context, found.principal, vm.record, pool, spec.size_gib)
+        await check_capacity(context, found.principal, vm.record, pool, spec.size_gib)
     return RestoreDisk(
         source=found.source,
         disk=wanted,
