@@ -17,7 +17,7 @@ from standalone.cell import QEMU_GROUP
 RULE_FILES = ("local/abstractions/libvirt-qemu", "abstractions/libvirt-qemu.d/novacron")
 RULES = (
     f"{QEMU_SOCKETS_DIR}/* rw,",
-    "/{data,mnt,srv,var/lib}/**/novacron-*.@{profile_name} rk,",
+    "/{data,mnt,srv,tank,var/lib}/{,**/}novacron-*.@{profile_name} rk,",
 )
 
 

@@ -23,8 +23,12 @@ _SYSTEM_PACKAGES = (
     *("systemd-sysv", "dbus", "udev", "kmod", "linux-image-amd64", "initramfs-tools", "zstd"),
     *("apparmor", "openssh-server", "sudo", "iproute2", "procps", "pciutils", "ca-certificates"),
     *("nftables", "nfs-kernel-server", "e2fsprogs", "python3-apt"),
+    *("lvm2", "thin-provisioning-tools"),
 )
-_ROLE_PACKAGES = ("openvswitch-switch", "ovn-host", "ovn-central", "etcd-client")
+_ROLE_PACKAGES = (
+    *("openvswitch-switch", "ovn-host", "ovn-central", "etcd-client"),
+    *("qemu-block-extra", "python3-rbd", "ceph-common"),
+)
 _MASKED = (
     *("apt-daily.timer", "apt-daily-upgrade.timer", "dpkg-db-backup.timer", "man-db.timer"),
     *("logrotate.timer", "fstrim.timer", "e2scrub_all.timer", "e2scrub_reap.service"),

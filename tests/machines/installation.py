@@ -40,6 +40,7 @@ from tests.machines.sources import copy_sources
 SETTINGS: dict[str, object] = {
     "agent_pools": ["default", "shared"],
     "agent_shared_pools": ["shared"],
+    "agent_ceph": True,
     "agent_ovn": True,
     "agent_uplinks": {UPLINK: GUEST_BRIDGE},
     "agent_bridge_firewall": True,

@@ -24,8 +24,17 @@ agent_pools:
   - default
 # The pools on storage that is shared with other nodes.
 agent_shared_pools: []
-# Turns on virtlockd, which prevents two nodes from using the same disk. Only shared pools need it.
+# Turns on virtlockd, which prevents two nodes from using the same disk. Shared directories need it: set it to true
+# before `novacron pool create --directory … --shared`.
 agent_disk_leases: "{{ agent_shared_pools | length > 0 }}"
+# `novacron pool create --directory` may use directories below these.
+agent_pool_roots: [/data, /mnt, /srv, /tank]
+# NFS and CephFS shares to mount for pools: [{path: /mnt/vms, source: "nas:/vms", type: nfs, options: vers=4.2}].
+agent_pool_mounts: []
+# Installs what QEMU and the agent need for Ceph RBD pools.
+agent_ceph: false
+# Installs LVM, and a service that tells the agent how full the thin pools are.
+agent_lvm_thin: false
 # CPUs and memory available to VMs; null allows the whole machine.
 agent_cpus: null
 agent_memory_mib: null

@@ -67,6 +67,41 @@ argument_specs:
           Whether virtlockd prevents two nodes from using the same disk; by default if a pool is shared. It is turned on
           only while no guest runs on the node.
         type: bool
+      agent_pool_roots:
+        description: C(novacron pool create --directory) may use directories below these.
+        type: list
+        elements: str
+        default: [/data, /mnt, /srv, /tank]
+      agent_pool_mounts:
+        description: NFS and CephFS shares to mount for pools. The role never unmounts one.
+        type: list
+        elements: dict
+        default: []
+        options:
+          path:
+            description: The mount point.
+            type: str
+            required: true
+          source:
+            description: The share, as C(mount) takes it.
+            type: str
+            required: true
+          type:
+            description: The type of file system.
+            type: str
+            choices: [nfs, ceph]
+            default: nfs
+          options:
+            description: Mount options, separated by commas.
+            type: str
+      agent_ceph:
+        description: Whether to install what QEMU and the agent need for Ceph RBD pools.
+        type: bool
+        default: false
+      agent_lvm_thin:
+        description: Whether to install LVM, and a service that tells the agent how full the thin pools are.
+        type: bool
+        default: false
       agent_guests_shutdown_s:
         description: Seconds that a machine waits at shutdown for its guests; 0 waits without limit.
         type: int

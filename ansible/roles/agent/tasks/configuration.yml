@@ -5,6 +5,14 @@
     agent_ovn_state: unchanged
   when: agent_ovn_tunnel is not defined
 
+# The agent may not read that file.
+- name: Check whether libvirt uses disk leases
+  ansible.builtin.find:
+    paths: /etc/libvirt
+    patterns: qemu.conf
+    contains: 'lock_manager = "lockd"'
+  register: agent_leases
+
 - name: Write the agent's configuration
   ansible.builtin.template:
     src: agent.toml.j2

@@ -158,7 +158,10 @@
     marker: "# {mark} NovaCron"
     block: |
       /run/novacron/disks/* rw,
-      /{data,mnt,srv,var/lib}/**/novacron-*.@{profile_name} rk,
+      /{data,mnt,srv,tank,var/lib}/{,**/}novacron-*.@{profile_name} rk,
+      {% for root in agent_pool_roots | reject('match', '/(data|mnt|srv|tank|var/lib)(/|$)') %}
+      {{ root }}/{,**/}novacron-*.@{profile_name} rk,
+      {% endfor %}
   loop:
     - local/abstractions/libvirt-qemu
     - abstractions/libvirt-qemu.d/novacron

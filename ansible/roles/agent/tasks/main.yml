@@ -2,6 +2,9 @@
 - name: Check the OVN prerequisites
   ansible.builtin.include_tasks: ovn_check.yml
 
+- name: Check the storage settings
+  ansible.builtin.import_tasks: storage_check.yml
+
 - name: Install libvirt and QEMU
   ansible.builtin.include_role:
     name: novacron.cluster.release
@@ -17,6 +20,9 @@
       - ovmf
       - swtpm
       - swtpm-tools
+
+- name: Set up storage
+  ansible.builtin.import_tasks: storage.yml
 
 - name: Check for libvirt
   ansible.builtin.stat:

@@ -42,3 +42,11 @@ agent_ovn_replicas: >-
   {%- set _ = found.append({'name': name, 'address': hostvars[name].novacron_address, 'port': port}) -%}
   {%- endfor -%}
   {{ found }}
+agent_mount_types: "{{ agent_pool_mounts | map(attribute='type', default='nfs') | list }}"
+agent_storage_packages: >-
+  {{ (['qemu-block-extra', 'python3-rbd'] if agent_ceph | bool else [])
+  + (['lvm2', 'thin-provisioning-tools'] if agent_lvm_thin | bool else [])
+  + (['nfs-common'] if 'nfs' in agent_mount_types else []) + (['ceph-common'] if 'ceph' in agent_mount_types else []) }}
+# The name of the units for `agent_mount`, as systemd-escape derives it from the path.
+agent_escaped_dash: '\x2d'
+agent_mount_unit: "{{ agent_mount.path[1:] | replace('-', agent_escaped_dash) | replace('/', '-') }}"
