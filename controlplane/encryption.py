@@ -20,10 +20,12 @@ from typing import Protocol
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.tokens import random_bytes
 from shared.errors import RecordUnreadable, Unavailable
 from shared.parts.tpm import EncryptedFirmware, EncryptedTpm, FirmwareState, tpm_digest
+from shared.records.pools import Pool
 from shared.text.text_files import read_text
 
 KEY_BYTES = 32
@@ -85,6 +87,19 @@ def encrypt_firmware(encryptor: Encryptor | None, firmware: FirmwareState) -> En
 def decrypt_firmware(encryptor: Encryptor | None, firmware: EncryptedFirmware) -> FirmwareState:
     tpm = b"" if firmware.tpm is None else decrypt_tpm(encryptor, firmware.tpm)
     return FirmwareState(tpm=tpm, uefi_variables=firmware.uefi_variables)
+
+
+def with_pool_key(encryptor: Encryptor | None, pool: Pool, key: str) -> Pool:
+    encrypted = available(encryptor, "Ceph keys").encrypt(key.encode(), pool.id)
+    return replace(pool, key_id=encrypted.key_id, secret=encrypted.data)
+
+
+def pool_key(encryptor: Encryptor | None, pool: Pool) -> str:
+    """Return a pool's Ceph key; empty if it has none."""
+    if not pool.secret:
+        return ""
+    encrypted = Ciphertext(pool.key_id, pool.secret)
+    return available(encryptor, "Ceph keys").decrypt(encrypted, pool.id).decode()
 
 
 class KeyRing:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from controlplane.api.route import BASE, Route, patch, post
+from controlplane.services.pools.changes import POOLS
 from controlplane.services.resource_kinds import CORE_KINDS
 from controlplane.services.resources.images import IMAGES
 from controlplane.services.resources.named_resources import (
@@ -60,12 +61,12 @@ def resource_routes(kind: ResourceKind[Any, Any, Any]) -> Iterator[Route]:
         )
 
 
-# Images and volumes have more routes: see ``image_routes.py`` and ``disk_routes.py``.
+# Images, volumes and pools are in ``image_routes.py``, ``disk_routes.py`` and ``pool_routes.py``.
 ROUTES: tuple[Route, ...] = (
     *(
         route
         for kind in CORE_KINDS
-        if kind not in (IMAGES, VOLUMES)
+        if kind not in (IMAGES, VOLUMES, POOLS)
         for route in resource_routes(kind)
     ),
     patch(

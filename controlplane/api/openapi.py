@@ -225,6 +225,9 @@ def _success(route: Route) -> Schema:
 
 def _done_at_once(route: Route) -> Schema:
     """Return the answer 200 of an asynchronous write: the finished operation, or a plan."""
+    if route.status == 201 and route.plans:
+        plan = _json({"$ref": _VIEWS.format(name=_name(route.plan_view))})
+        return {"200": {"description": "The plan (dry_run)", "content": plan}}
     if route.status != 202:
         return {}
     views = [_VIEWS.format(name=_name(OperationView))]

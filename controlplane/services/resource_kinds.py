@@ -6,6 +6,7 @@ from typing import Any
 
 from controlplane.services.identity.accounts import SERVICE_ACCOUNTS, USERS
 from controlplane.services.identity.tenants import TENANTS
+from controlplane.services.pools.changes import POOLS
 from controlplane.services.resources.flavors import FLAVORS
 from controlplane.services.resources.images import IMAGES
 from controlplane.services.resources.named_resources import ResourceKind
@@ -26,4 +27,5 @@ CORE_KINDS: tuple[ResourceKind[Any, Any, Any], ...] = (
     USERS,
     SERVICE_ACCOUNTS,
     PLACEMENT_RULES,
+    POOLS,
 )

@@ -57,8 +57,10 @@ from shared.messages.queries import Answer, Query
 from shared.model import Node, NodeState, Record, Term, Vm
 from shared.records.admission import Admission
 from shared.records.images import Image
+from shared.records.pools import Pool
 from shared.records.security_groups import SecurityGroup
 from shared.records.tpm import TpmState
+from shared.records.volumes import Volume
 from shared.runtime.ids import IdSource
 from shared.runtime.tasks import until_one_ends
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -422,6 +424,8 @@ class AgentSessions:
             self.mark(stored.record)
 
     def _record_changed(self, before: Record | None, after: Record | None) -> None:
+        if isinstance(after or before, Pool | Node | Volume):
+            self._sender.pools.record_changed(before, after, self._sessions)
         if isinstance(after, Admission):
             self._end_unless_admitted(after)
         if isinstance(before, Image) and isinstance(after, Image):

@@ -14,12 +14,14 @@ from controlplane.sessions.desired import desired_of, is_repeated, task_in
 from controlplane.sessions.firewalls import with_firewalls
 from controlplane.sessions.image_orders import image_orders
 from controlplane.sessions.migration_secrets import with_secrets
+from controlplane.sessions.pools import PoolAssignments
 from controlplane.sessions.session import AgentSession
 from controlplane.sessions.tpm import with_tpm
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.derived.vm_properties import images_of
 from shared.messages.batches import split_by_size
+from shared.messages.pools import DesiredPools
 from shared.messages.protocol import (
     TOGETHER_MAX,
     Desired,
@@ -50,9 +52,11 @@ class DesiredSender:
         self._replicas = replicas
         self._migration_report = migration_report
         self._ends_at_reboot = ends_at_reboot
+        self.pools = PoolAssignments(state, encryptor)
 
     async def run(self, session: AgentSession) -> None:
-        """Send all of the node's VMs, then InSync, then each VM that changes."""
+        """Send the node's pools, all of its VMs, InSync, and then each change."""
+        await self._send_pools(session)
         vm_ids = tuple(self._state.vm_ids_on(session.node_id))
         for start in range(0, len(vm_ids), TOGETHER_MAX):
             await self._send(session, vm_ids[start : start + TOGETHER_MAX])
@@ -60,6 +64,8 @@ class DesiredSender:
         while True:
             await session.wake.wait()
             session.wake.clear()
+            if not session.dirty:
+                await self._send_pools(session)
             while session.dirty:
                 dirty = list(itertools.islice(session.dirty, TOGETHER_MAX))
                 for vm_id in dirty:
@@ -68,8 +74,14 @@ class DesiredSender:
 
     async def _send(self, session: AgentSession, vm_ids: Iterable[str]) -> None:
         due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)
+        # From the same records as the VMs, so that no VM arrives before its pool.
+        await self._send_pools(session)
         for part in split_by_size(due):
             await session.channel.send(part[0] if len(part) == 1 else DesiredTogether(desired=part))
+
+    async def _send_pools(self, session: AgentSession) -> None:
+        if (pools := self.pools.due(session)) is not None:
+            await session.channel.send(DesiredPools(term=self._applier.term, pools=pools))
 
     def _due(self, session: AgentSession, vm_id: str) -> Desired | None:
         """Return the message about a VM, and record it as sent; None if nothing has changed."""

@@ -21,6 +21,7 @@ from shared.messages.protocol import (
     VmReport,
 )
 from shared.messages.queries import Answer
+from shared.records.pools import Pool
 from shared.transport.channel import Channel
 
 AgentChannel = Channel[LeaderMessage, AgentMessage]
@@ -49,6 +50,7 @@ class AgentSession:
         self.last_message_s = now_s
         self.greeted = False
         self.sent: dict[str, Desired] = {}
+        self.pools: list[Pool] | None = None
         self.dirty: dict[str, None] = {}
         self.wake = asyncio.Event()
         self.queries: dict[str, asyncio.Future[bytes]] = {}

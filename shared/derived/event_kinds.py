@@ -74,7 +74,7 @@ CLUSTER_EVENTS = _kinds(
         switched_on switching_off tainted uncordoned unrecorded_vms untainted
         waits_for_approval was_not_off""",
     "placement_rule: created deleted",
-    "pool: shared",
+    "pool: changed created deleted shared",
     "price_list: created deleted",
     "session: copied",
     "silence: created deleted ended",
@@ -112,7 +112,7 @@ AUDIT_ACTIONS = _kinds(
         set_power share tainted uncordoned untainted waits_for_approval""",
     "operation: cancel",
     "placement_rule: create delete",
-    "pool: share",
+    "pool: change create delete share",
     "price_list: backdate create delete",
     "router: change create delete",
     "security_group: change create delete",

@@ -5,7 +5,7 @@ from __future__ import annotations
 from shared.model import DEFAULT_TENANT
 from shared.records.identity import Share
 
-# The id of a storage pool's share, since a pool has no record.
+# The id of a storage pool's share, since a pool may have no record.
 _POOL_PREFIX = "pool."
 
 

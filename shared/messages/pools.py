@@ -7,6 +7,7 @@ from msgspec import Struct
 from shared.errors import FieldError
 from shared.model import Term
 from shared.parts.pools import CephSource, PoolLimits
+from shared.records.pools import Pool
 
 
 class DesiredPool(Struct, frozen=True, kw_only=True, gc=False):
@@ -22,6 +23,11 @@ class DesiredPool(Struct, frozen=True, kw_only=True, gc=False):
 
     def __repr__(self) -> str:
         return f"DesiredPool(name={self.name!r}, …)"  # the key stays out of logs
+
+
+def desired_pool(pool: Pool, key: str) -> DesiredPool:
+    fields = (field for field in DesiredPool.__struct_fields__ if field != "key")
+    return DesiredPool(key=key, **{field: getattr(pool, field) for field in fields})
 
 
 class DesiredPools(Struct, frozen=True, kw_only=True, tag="pools"):

@@ -210,7 +210,7 @@ class SigningKey(Record, frozen=True, kw_only=True):
 class Share(Record, frozen=True, kw_only=True):
     """The tenants that may use an object besides its owner; ``id`` is the object's.
 
-    A storage pool has no record, so its share has the id ``pool.NAME``.
+    A storage pool may have no record, so its share has the id ``pool.NAME``.
     """
 
     tenants: tuple[str, ...]

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from msgspec import field
+
 from shared.model import Record
 from shared.parts.pools import CephSource, PoolLimits
+from shared.text.names import Labels
 
 
 class Pool(Record, frozen=True, kw_only=True):
@@ -21,7 +24,7 @@ class Pool(Record, frozen=True, kw_only=True):
     directory: str = ""
     ceph: CephSource | None = None
     shared: bool = False
-    node_labels: dict[str, str] = {}
+    node_labels: Labels = field(default_factory=dict)
     limits: PoolLimits = PoolLimits()
     key_id: str = ""
     secret: bytes = b""

@@ -19,6 +19,7 @@ from controlplane.features.security_groups.schemas import FirewallPlan
 from controlplane.features.selftest.schemas import SelftestPlanView
 from controlplane.registry import ROUTES
 from controlplane.services.schemas.plan_views import PlanView
+from controlplane.services.schemas.pools import PoolPlan
 from shared.model import Problem
 
 PACKAGE = "controlplane.cli.answers"
@@ -70,6 +71,7 @@ MODULES: dict[str, tuple[str, ...]] = {
         *("PlacementRuleAnswers", "PlacementRuleView", "PriceListView", "ImageCatalogView"),
     ),
     "security_group": ("SecurityGroupView", "FirewallPlan"),
+    "pool": ("PoolView", "PoolPlan", "PoolContents"),
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
 }
 # Shown field by field, also those of a newer release.
@@ -125,6 +127,7 @@ def _answers() -> list[type[Struct]]:
         RebalanceView,
         SelftestPlanView,
         FirewallPlan,
+        PoolPlan,
         Place,
         Problem,
     ]

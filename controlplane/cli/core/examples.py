@@ -106,6 +106,11 @@ EXAMPLES = {
         ),
     },
     "load-balancer set": {"Switch to the VMs of a new release": "web --to app=web --to release=2"},
+    "pool create": {
+        "Use a directory on some nodes": "fast --directory /tank/vms --node-label disk=ssd",
+        "Use Ceph RBD": "ceph --ceph mon1,mon2,mon3 --ceph-pool vms --key-file novacron.keyring",
+    },
+    "pool set": {"Enable thin provisioning": "default --overcommit 2 --keep-free 5%"},
     "ssh-key add": {"Add your own public key from ~/.ssh": "ops"},
     "flavor create": {"Define a VM size": "m.large --vcpus 2 --memory 4GiB --root 20GiB"},
     "template create": {

@@ -25,7 +25,7 @@ _VM_OPTIONS = {
 SECTIONS = {
     "novacron": {
         "VMs": "vm migration explain",
-        "Nodes and storage": "node volume",
+        "Nodes and storage": "node pool volume",
         "Networks": "network security-group router floating-ip load-balancer",
         "Images and templates": "image template flavor ssh-key",
         "Protect": "backup standby",

@@ -14,7 +14,6 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from controlplane.cli.answers.node import NodeView
 from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import ANSWER_TIMEOUT_S, Client, Query, decode, path_of
 from controlplane.cli.core.context import ClientContext, config_path, load_config
@@ -37,9 +36,9 @@ LISTED = _BY_ID | {
     *("tenant", "user", "service-account", "api-key", "identity-provider", "placement-rule"),
     *("vault", "backup-target", "backup-plan", "standby", "import", "import-source"),
     *("alert-route", "silence", "webhook", "event-sink", "price-list"),
-    *("security-group", "router", "floating-ip", "load-balancer"),
+    *("security-group", "router", "floating-ip", "load-balancer", "pool"),
 }
-KINDS = LISTED | {"context", "pool", "disk", "snapshot"}
+KINDS = LISTED | {"context", "disk", "snapshot"}
 
 
 class _Named(Struct, frozen=True):
@@ -102,9 +101,6 @@ def _fetch(invocation: Invocation, kind: str, vm: str) -> list[str]:
     if kind == "context":
         return list(load_config(config_path(invocation.environ)).contexts)
     client = invocation.client
-    if kind == "pool":
-        nodes = [decode(item, NodeView) for item in client.collect(path_of("nodes")).items]
-        return [pool.name for node in nodes if node.inventory for pool in node.inventory.pools]
     if kind == "disk" and vm:
         return [disk.name for disk in client.get_as(VmView, path_of("vms", vm)).spec.disks]
     if kind == "snapshot" and vm:

@@ -33,7 +33,7 @@ def make_named(transaction: Transaction, record: Record, by: Author) -> str:
 
 
 def change_named(transaction: Transaction, subject: str, record: Record, by: Author) -> str:
-    """Put a tenant's record that has ``updated_at``, unless it is unchanged, and return its id.
+    """Put a record that has ``updated_at``, unless it is unchanged, and return its id.
 
     ``subject`` begins the kinds of its event and audit record.
     """
@@ -41,8 +41,8 @@ def change_named(transaction: Transaction, subject: str, record: Record, by: Aut
         moment = {"updated_at": transaction.now}
         transaction.put(replace(record, **moment))
         _, tenant, name = name_of(record)
-        transaction.audit(f"{subject}.change", record.id, by, tenant)
-        transaction.event(f"{subject}.changed", record.id, by, tenant=tenant, name=name)
+        transaction.audit(f"{subject}.change", record.id, by, tenant or None)
+        transaction.event(f"{subject}.changed", record.id, by, tenant=tenant or None, name=name)
     return record.id
 
 

@@ -17,7 +17,7 @@ from shared.records.templates import Template
 
 # Begins the result of a change, under which a repeated request finds the share.
 SHARED = "share."
-# A storage pool has no record.
+# A storage pool may have no record.
 POOL = "pool"
 SHAREABLE: dict[str, type[Record]] = {
     "network": Network,

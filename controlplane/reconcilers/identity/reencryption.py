@@ -17,6 +17,8 @@ from controlplane.encryption import (
     decrypt_tpm,
     encrypt_firmware,
     encrypt_tpm,
+    pool_key,
+    with_pool_key,
 )
 from controlplane.power.passwords import password_of, with_password
 from controlplane.reconcilers.term_parts import TermParts
@@ -27,6 +29,7 @@ from shared.errors import NovacronError
 from shared.model import Node, Record
 from shared.records.cloud_init import SealedSeed, owner_of
 from shared.records.identity import SigningKey, User
+from shared.records.pools import Pool
 from shared.records.tpm import SavedFirmware, TpmState, TpmVersion
 
 log = logging.getLogger("controlplane.reconcilers.identity.resealing")
@@ -142,7 +145,12 @@ def _reencrypt_firmware(encryptor: Encryptor, saved: SavedFirmware) -> SavedFirm
     return replace(saved, firmware=encrypt_firmware(encryptor, plain))
 
 
+def _reencrypt_pool(encryptor: Encryptor, pool: Pool) -> Pool:
+    return with_pool_key(encryptor, pool, pool_key(encryptor, pool))
+
+
 CORE_SECRETS = (
+    Secrets(Pool, lambda pool: (pool.key_id,) if pool.secret else (), _reencrypt_pool),
     Secrets(TpmState, _keys_of_tpm, _reencrypt_tpm),
     Secrets(SavedFirmware, _keys_of_firmware, _reencrypt_firmware),
     Secrets(SealedSeed, lambda seed: (seed.key_id,), _reencrypt_seed),

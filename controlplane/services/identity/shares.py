@@ -14,6 +14,7 @@ from controlplane.commands.resources.shares import POOL, SHAREABLE, SetShare, ch
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.rules.standbys import excluded_copies
 from controlplane.services.context import Context, Permission, Principal, write_permission
+from controlplane.services.pools.views import all_pools
 from controlplane.services.scope import needs, shown
 from controlplane.state import ClusterState, name_of
 from shared.derived.sharing import pool_id, pool_of
@@ -82,7 +83,7 @@ def _object_id(state: ClusterState, kind: str, reference: str, tenant: str) -> s
     NotFound, StateConflict.
     """
     if kind == POOL:
-        if reference in _pools(state):
+        if reference in all_pools(state):
             return pool_id(reference)
         raise NotFound(f"no node has the storage pool {shown(reference)}")
     record_type = SHAREABLE.get(kind)
@@ -98,13 +99,6 @@ def _object_id(state: ClusterState, kind: str, reference: str, tenant: str) -> s
         raise NotFound(f"there is no {kind} {shown(reference)}")
     check_shareable(record)
     return record.id
-
-
-def _pools(state: ClusterState) -> set[str]:
-    inventories = (stored.record.inventory for stored in state.nodes.values())
-    return {
-        pool.name for inventory in inventories if inventory is not None for pool in inventory.pools
-    }
 
 
 def _tenant_ids(state: ClusterState, references: tuple[str, ...]) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ from controlplane.commands.resources.images import RegisterImage, StoreContent
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.resources.placement_rules import AddPlacementRule
+from controlplane.commands.resources.pools import CreatePool
 from controlplane.commands.resources.ssh_keys import AddSshKey
 from controlplane.commands.resources.templates import CreateTemplate
 from controlplane.commands.resources.volumes import CreateVolume
@@ -70,6 +71,7 @@ from shared.records.identity import (
 from shared.records.images import ImageFormat
 from shared.records.networks import Network
 from shared.records.placement_rules import PlacementRule
+from shared.records.pools import Pool
 from shared.records.price_lists import PriceList
 from shared.records.sign_on import GroupRole, IdentityProvider
 from shared.records.spec_patch import SpecParts
@@ -313,6 +315,7 @@ class Cluster:
         flavor = Flavor(id="", name="small", created_at=BORN, vcpus=1, memory_mib=64)
         prices = PriceList(id="", name="2999", created_at=BORN, first_month="2999-01", currency="X")
         rule = PlacementRule(id="", name="all", created_at=BORN, expression="true", message="no")
+        pool = Pool(id="", name="tank", created_at=BORN, updated_at=BORN, directory="/srv/tank")
         silence = Silence(id="", name="all", created_at=BORN, until=BORN, match={})
         url, start = "syslog://logs.example.com", Position(0, BORN)
         sink = EventSink(
@@ -357,6 +360,7 @@ class Cluster:
             "flavor": world.apply(CreateFlavor(flavor=flavor, by=SYSTEM)),
             "price_list": world.apply(CreatePriceList(price_list=prices, by=SYSTEM)),
             "placement_rule": world.apply(AddPlacementRule(rule=rule, by=SYSTEM)),
+            "pool": world.apply(CreatePool(pool=pool, by=SYSTEM)),
             "silence": world.apply(AddSilence(silence=silence, by=SYSTEM)),
             "alert": ALERT.id,
             "event_sink": world.apply(CreateSink(sink=sink, by=SYSTEM)),

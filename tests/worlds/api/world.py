@@ -68,6 +68,7 @@ from shared.version import VERSION
 from tests.sign_on.own_provider import OwnProvider
 from tests.sim.components.image_disk import ImageDisk
 from tests.sim.components.web import Web
+from tests.worlds.api.pools import PoolNodes
 from tests.worlds.core.lone_replica import NO_TICKETS, own_reads
 
 Result = TypeVar("Result")
@@ -175,6 +176,7 @@ class World:
         self.provider = OwnProvider(self.clock)
         self.console = b"guest says hello\n"
         self.foreign_domains: tuple[ForeignDomain, ...] = ()
+        self.pools = PoolNodes()
         self.asked: list[tuple[str, Query]] = []
         self.token = str(Token(self.ids.new("key"), SECRET))
         self.apply(
@@ -269,6 +271,8 @@ class World:
         self.asked.append((node_id, query))
         if query.kind is QueryKind.FOREIGN_DOMAINS:
             return pack(ForeignDomains(self.foreign_domains))
+        if query.kind is QueryKind.POOL:
+            return self.pools.answer(self.state.nodes[node_id].record.name, query.payload)
         if query.kind is QueryKind.GUEST:
             return pack(GuestAnswer(facts=GuestFacts(hostname="guest")))
         return self.console

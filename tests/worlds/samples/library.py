@@ -32,6 +32,7 @@ from shared.parts.image_catalog import CatalogEntry, CatalogMirror, CatalogSetti
 from shared.parts.node_faults import NodeFault, NodeFaultKind, ReportedFault
 from shared.parts.ovn import OutsideNetwork, OvnNetwork, OvnService, OvnState
 from shared.parts.placement_policies import PlacementPolicy, SpareNodes
+from shared.parts.pools import CephSource, PoolLimits
 from shared.parts.quota_limits import Quota
 from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
 from shared.parts.restores import Restored
@@ -46,6 +47,7 @@ from shared.records import (
     identity,
     networks,
     placement_rules,
+    pools,
     price_lists,
     spec_patch,
     templates,
@@ -280,6 +282,19 @@ LIBRARY: tuple[Struct, ...] = (
     ),
     FilesToDelete(files=(PoolFile(pool="fast", name="a.qcow2"),)),
     RetainedFiles(kept=("volume 'a.qcow2' in pool 'fast' stays: domain 'other' has it",)),
+    pools.Pool(
+        id="pool-1",
+        name="fast",
+        created_at=AT,
+        updated_at=AT,
+        directory="/tank/vms",
+        ceph=CephSource(monitors=("192.0.2.1:3300",), pool="vms", user="novacron"),
+        shared=True,
+        node_labels={"disk": "ssd"},
+        limits=PoolLimits(overcommit=2.0, keep_free_percent=5.0),
+        key_id="k1",
+        secret=b"encrypted",
+    ),
     placement_rules.PlacementRule(
         id="placement-rule-1",
         name="dmz",

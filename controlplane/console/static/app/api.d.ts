@@ -119,6 +119,12 @@ export interface Answers {
   "GET /placement-rules/{}": PlacementRuleView;
   "DELETE /placement-rules/{}": PlacementRuleView;
   "POST /placement-rules/actions/check": PlacementRuleAnswers;
+  "GET /pools": PoolList;
+  "POST /pools": PoolView | PoolPlan | PoolPlan;
+  "GET /pools/{}": PoolView;
+  "PATCH /pools/{}": PoolView | PoolPlan;
+  "DELETE /pools/{}": PoolView;
+  "GET /pools/{}/contents": PoolContents;
   "GET /metrics": UsageList;
   "GET /summary": SummaryView;
   "GET /findings": FindingList;
@@ -341,6 +347,8 @@ export interface Bodies {
   "PATCH /service-accounts/{}": AccountPatchInput;
   "POST /placement-rules": NewPlacementRuleInput;
   "POST /placement-rules/actions/check": ExpressionCheckInput;
+  "POST /pools": NewPoolInput;
+  "PATCH /pools/{}": PoolPatchInput;
   "PATCH /cluster/settings": SettingsPatchInput;
   "POST /capacity/fit": FitOrderInput;
   "POST /join-tokens": NewJoinTokenInput;
@@ -1077,6 +1085,21 @@ export interface Cdrom {
 export interface CdromInput {
   image?: string | null;
   pinned?: string | null;
+}
+
+export interface CephPatchInput {
+  monitors?: string[];
+  user?: string;
+}
+
+/**
+ * A pool of a Ceph cluster. `monitors` are `HOST`, `HOST:PORT` or `[IPV6]:PORT`. `user` is
+ * without the prefix `client.`.
+ */
+export interface CephSource {
+  monitors: string[];
+  pool: string;
+  user: string;
 }
 
 /** Either `certificate` with its intermediates and `key`, both as PEM, or `acme`. */
@@ -3077,6 +3100,13 @@ export interface NewBackupTargetInput {
   url: string;
 }
 
+/** `monitors` are HOST, HOST:PORT or [IPV6]:PORT. */
+export interface NewCephSourceInput {
+  monitors: string[];
+  pool: string;
+  user?: string;
+}
+
 /** `kind`: the first serial port, or the screen over the VNC protocol. */
 export interface NewConsoleInput {
   kind?: ConsoleChoiceInput;
@@ -3280,6 +3310,23 @@ export interface NewPlacementRuleInput {
   name: string;
   expression: string;
   message: string;
+}
+
+/**
+ * A `directory` or a `ceph` pool, on the nodes that have all `node_labels`. `key` is the Ceph
+ * user's key or keyring. `shared`: all these nodes see the same files, as they always do in
+ * Ceph. Disk sizes may add up to `overcommit` times the pool's size, and new disks must leave
+ * `keep_free_percent` of it free.
+ */
+export interface NewPoolInput {
+  name: string;
+  directory?: string;
+  ceph?: NewCephSourceInput | null;
+  key?: string;
+  shared?: boolean;
+  node_labels?: Record<string, string>;
+  overcommit?: number;
+  keep_free_percent?: number;
 }
 
 /**
@@ -3897,6 +3944,13 @@ export interface OperationView {
   waits: string;
 }
 
+/** A file that no record refers to; `node` is empty in a shared pool. */
+export interface OrphanedFile {
+  name: string;
+  node: string;
+  used_bytes: number;
+}
+
 /**
  * OVN on a node: its `release`, such as 23.03.1, and the `address` of its tunnels. `mtu` is the
  * largest that fits through them; 0 while no device has had the address. `fault` says why the
@@ -4135,6 +4189,32 @@ export interface PlannedVm {
 }
 
 /**
+ * `used_bytes` includes snapshots; null if no node has listed the files. A standby has the `id`
+ * and `name` of its VM. `tenant` is the tenant's name.
+ */
+export interface PoolConsumer {
+  kind: "standby" | "vm" | "volume";
+  id: string;
+  name: string;
+  tenant: string;
+  size_gib: number;
+  used_bytes: number | null;
+}
+
+/**
+ * The 20 largest consumers and the 100 largest orphaned files, with their total numbers.
+ * `unchecked` says where there may be more orphans. `warnings` say who else may use them.
+ */
+export interface PoolContents {
+  consumers: PoolConsumer[];
+  consumer_count: number;
+  orphans: OrphanedFile[];
+  orphan_count: number;
+  unchecked: string[];
+  warnings: string[];
+}
+
+/**
  * `shared`: the other nodes' pools of this name hold the same files. `disks` are the physical
  * disks below the pool, if known.
  */
@@ -4146,12 +4226,85 @@ export interface PoolFacts {
   disks: string[] | null;
 }
 
+export interface PoolList {
+  items: PoolView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+export interface PoolNode {
+  name: string;
+  state: "degraded" | "pending" | "ready" | "unavailable" | "unknown";
+  detail: string;
+  space: PoolSpace | null;
+}
+
+/** `node_labels` replace the present ones. A node tests `ceph` and `key` first. */
+export interface PoolPatchInput {
+  ceph?: CephPatchInput;
+  key?: string;
+  shared?: boolean;
+  node_labels?: Record<string, string>;
+  overcommit?: number;
+  keep_free_percent?: number;
+}
+
+/**
+ * The result of a test by `node`. If no node made one, `untested` says why. `ceph_auth` is the
+ * command that creates a Ceph user with the least privileges.
+ */
+export interface PoolPlan {
+  node: string;
+  untested: string;
+  errors: FieldError[];
+  capacity_gib: number;
+  free_gib: number;
+  ceph_auth: string;
+  warnings: string[];
+}
+
 /** The storage pools of one name: one if they are `shared`, else the sum of all nodes. */
 export interface PoolRoom {
   name: string;
   capacity_gib: number;
   free_gib: number;
   shared: boolean;
+}
+
+/** `allocated_gib` is the full size of the disks that placement counts. */
+export interface PoolSpace {
+  capacity_gib: number;
+  used_gib: number;
+  allocated_gib: number;
+}
+
+/** `nodes` are the first 100, those with a problem first. `space` is null if unknown. */
+export interface PoolStatus {
+  state: "degraded" | "pending" | "ready" | "unavailable" | "unknown";
+  space: PoolSpace | null;
+  node_count: number;
+  ready_nodes: number;
+  nodes: PoolNode[];
+}
+
+/**
+ * A pool is `managed` through this API, or else defined by its nodes' configuration. Without a
+ * role in the whole cluster, the fields from `directory` on are empty. Only GET returns
+ * `status`.
+ */
+export interface PoolView {
+  id: string;
+  name: string;
+  type: "ceph" | "directory";
+  managed: boolean;
+  shared: boolean;
+  directory: string;
+  ceph: CephSource | null;
+  node_labels: Record<string, string>;
+  overcommit: number | null;
+  keep_free_percent: number | null;
+  warnings: string[];
+  status: PoolStatus | null;
 }
 
 /** Why a pending resize was not applied at the last start; each later start retries it. */

@@ -174,6 +174,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
             "network": "lan",
             "ssh_key": "ada",
+            "pool": "default",
             "placement_rule": "dmz",
             "vault": "cellar",
             "backup_target": "nightly",

@@ -29,6 +29,7 @@ from shared.records.imports import Import, ImportSource
 from shared.records.ledger_head import LedgerHead
 from shared.records.networks import Network
 from shared.records.placement_rules import PlacementRule
+from shared.records.pools import Pool
 from shared.records.price_lists import PriceList
 from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
@@ -85,7 +86,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known += [EventSink, Dismissals, PublicCertificate, Webhook]
     known += [IdentityProvider, Guesses, LogOut, TpmState, SavedFirmware]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
-    known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts]
+    known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Pool]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

@@ -1,0 +1,88 @@
+"""Derives from records which nodes have a storage pool, and what it holds. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec import Struct
+
+from shared.derived.vm_properties import all_files, nodes_of
+from shared.model import Node, Vm
+from shared.records.pools import Pool
+from shared.records.standbys import StandbySeries, gib_by_pool
+from shared.records.volumes import Volume
+
+
+class Consumer(Struct, frozen=True, gc=False):
+    """A record that has files in a pool on ``nodes``, or will have once it is placed."""
+
+    record: Vm | Volume | StandbySeries
+    nodes: tuple[str, ...]
+    size_gib: int
+
+
+def is_managed(pool: Pool) -> bool:
+    """Return whether the record defines the pool, rather than the nodes' configuration."""
+    return bool(pool.directory) or pool.ceph is not None
+
+
+def configured_pools(node: Node) -> dict[str, str]:
+    """Return the directories of the pools in a node's own configuration; empty if unknown."""
+    inventory = node.inventory
+    if inventory is None:
+        return {}
+    if inventory.manages_pools:
+        return inventory.configured_pools
+    return dict.fromkeys((*(pool.name for pool in inventory.pools), *inventory.pool_faults), "")
+
+
+def selects(pool: Pool, node: Node) -> bool:
+    """Return whether a node is meant to have a pool."""
+    if is_managed(pool):
+        return pool.node_labels.items() <= node.labels.items()
+    return pool.name in configured_pools(node)
+
+
+def pools_of(vm: Vm) -> set[str]:
+    """Return the pools of a VM's disks, of their unfinished changes, and of pending cleanups."""
+    pools = {disk.pool for disk in vm.spec.disks}
+    pools.update(vm.status.kept_gib, (file.pool for file in vm.disks.discarded))
+    pools.update(file.pool for leftover in vm.status.leftovers for file in leftover.files)
+    if vm.disks.move is not None:
+        pools.update((vm.disks.move.source, vm.disks.move.pool))
+    if vm.disks_before is not None:
+        pools.update(disk.pool for disk in vm.disks_before.disks)
+    return pools
+
+
+def consumers_of(
+    pool: str, vms: Iterable[Vm], volumes: Iterable[Volume], series: Iterable[StandbySeries]
+) -> Iterator[Consumer]:
+    """Yield everything that a pool holds. A VM's size leaves out its attached volumes."""
+    attached: dict[str, tuple[str, ...]] = {}
+    for vm in vms:
+        if pool in pools_of(vm):
+            attached.update((disk.volume, nodes_of(vm)) for disk in vm.spec.disks if disk.volume)
+            disks = (disk for disk in vm.spec.disks if disk.pool == pool and not disk.volume)
+            yield Consumer(vm, nodes_of(vm), sum(disk.size_gib for disk in disks))
+    for volume in volumes:
+        if volume.pool == pool:
+            nodes = attached.get(volume.id) or ((volume.node,) if volume.node else ())
+            yield Consumer(volume, nodes, volume.size_gib)
+    for copies in series:
+        stored = (*copies.disks, *(disk for copy in copies.copies for disk in copy.disks))
+        if any(disk.pool == pool for disk in stored):
+            yield Consumer(copies, (copies.node,), gib_by_pool(copies.disks).get(pool, 0))
+
+
+def recorded_files(record: Vm | Volume | StandbySeries, pool: str) -> tuple[str, ...]:
+    """Return the files that a record lists in a pool. Its other files begin with its id."""
+    if isinstance(record, Vm):
+        files = (*all_files(record.id, record.spec, record.disks), *record.disks.discarded)
+        move = record.disks.move
+        moving = () if move is None else (*move.names, *move.names.values())
+        return (*(file.name for file in files if file.pool == pool), *moving)
+    if isinstance(record, Volume):
+        salvage = record.salvage
+        return record.files + (() if salvage is None else salvage.tops + salvage.other_files)
+    return ()

@@ -1,0 +1,58 @@
+"""Tests `novacron pool` on the real API."""
+
+from __future__ import annotations
+
+import json
+import re
+
+import pytest
+
+from shared.messages.pools import ListedVolume
+from tests.worlds.api.pools import KEY, MANAGING, OTHER_KEY
+from tests.worlds.cli.fake_api import served
+from tests.worlds.cli.fixtures import cell
+from tests.worlds.cli.real_api import Person, RealApi
+
+__all__ = ["cell"]
+
+CEPH = "pool create fast --ceph mon1,mon2 --ceph-pool vms --ceph-user client.nc"
+AUTH = "ceph auth get-or-create client.nc mon 'profile rbd' osd 'profile rbd pool=vms'\n"
+
+
+@pytest.fixture
+def admin(cell, tmp_path):
+    directory, api = cell.root / "replicas" / "r1", RealApi()
+    api.world.join("n1", **MANAGING)
+    with served(api, directory / "controlplane.crt", directory / "controlplane.key"):
+        person = Person(api, cell, tmp_path / "admin")
+        person.environ["NOVACRON_TOKEN"] = api.world.token
+        yield person
+    api.loop.close()
+
+
+def test_directory_pool_is_created_changed_shown_and_deleted(admin):
+    admin.does("pool create fast --directory /tank/vms --node-label zone=aa")
+    assert "warning: no node has the labels zone=aa: did you mean zone=a?" in admin.stderr
+    assert admin.does("pool set fast --all-nodes --overcommit 2.5 --keep-free 5%") == (
+        "fast changed: local directory /tank/vms, overcommit 2.5, keep 5% free\n"
+    )
+    refusal = admin.fails(1, "pool set fast --overcommit 21 --keep-free 100%")
+    assert re.findall(r"(--[a-z-]+):", refusal) == ["--overcommit", "--keep-free"]
+    assert re.search(r"default +directory +no +ready +1/1 +100", admin.does("pool ls"))
+    assert re.search(r"Orphaned files: +unknown", admin.does("pool show fast"))
+    admin.api.world.pools.files["n1"] = [ListedVolume(name="old", size_bytes=9, used_bytes=9)]
+    assert re.search(r"Orphaned files: +old on n1", admin.does("pool show default"))
+    assert json.loads(admin.does("pool show default -o json"))["contents"]["orphan_count"] == 1
+    assert admin.does("pool rm fast") == "fast deleted\n"
+
+
+def test_dry_run_prints_the_ceph_command_with_any_key_or_none(admin, tmp_path):
+    keyring = tmp_path / "keyring"
+    assert AUTH in admin.does(f"{CEPH} --dry-run")
+    keyring.write_text(OTHER_KEY)
+    assert "on n1: Ceph refused the key" in admin.fails(1, f"{CEPH} --dry-run --key-file {keyring}")
+    assert AUTH in admin.stdout
+    keyring.write_text(f"[client.nc]\n\tkey = {KEY}\n")
+    assert f"{AUTH}n1 can use the pool" in admin.does(f"{CEPH} --dry-run --key-file {keyring}")
+    assert admin.does("pool ls -o name") == "default\n"
+    assert "Ceph pool vms at mon1,mon2 as client.nc" in admin.does(f"{CEPH} --key-file {keyring}")
