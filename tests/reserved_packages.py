@@ -43,6 +43,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/simulated": "the incarnations of what shares this process",
     },
     "threading": {
+        "agent/libvirt/storage/ceph_worker.py": "a process without a loop; librbd's calls block",
         "controlplane/cli/core/name_lookup.py": "limits the time of a whole lookup, including DNS",
         "controlplane/features/alerts/lookups.py": "a slow lookup must not block others",
         "agent/libvirt/connection.py": "libvirt's event loop wants a thread",
@@ -56,6 +57,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/": "its connections are few and long, and copy data",
     },
     "concurrent": {
+        "agent/libvirt/storage/ceph_worker.py": "a process without a loop; librbd's calls block",
         "shared/runtime/executor.py": "the port's adapter",
         "agent/libvirt/": "libvirt's calls block",
         "agent/libvirt/storage/file_paths.py": "a stat on a hung mount blocks",

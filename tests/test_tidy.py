@@ -66,6 +66,7 @@ ENTRY_POINTS = {
     "agent.certificate_request",
     "agent.relay_dial",
     "agent.relay_serve",
+    "agent.libvirt.storage.ceph_worker",
     "agent.relay.own_certificate",
     "agent.relay.serve",
     "agent.relay.serve_export",

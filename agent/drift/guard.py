@@ -139,7 +139,7 @@ class DriftGuard:
         that libvirt refuses.
         """
         wanted, seen = await self._check(desired)
-        pools = await self._contents({disk.pool for disk in wanted})
+        pools = await self._contents({disk.pool for disk in wanted}, _tops(wanted))
         resized = resized_disks(desired, wanted, pools, shared_pools)
         if desired.adopted:
             found = _foreign_files(desired, wanted, seen, runs=seen.live is not None)
@@ -167,7 +167,7 @@ class DriftGuard:
         """Return whether a file's pool answers, and lacks the file."""
         if file is None:
             return False
-        pool = (await self._contents((file.pool,))).get(file.pool)
+        pool = (await self._contents((file.pool,), (file.name,))).get(file.pool)
         return pool is not None and file.name not in pool.sizes_bytes
 
     def _had_volumes(self, desired: Desired) -> bool:
@@ -196,7 +196,7 @@ class DriftGuard:
             above = disk.files[count:]
             if len(above) > 1:
                 # One of them may have been merged and deleted, and still be in the record.
-                chain = chain_of(above[-1], await self._disks.content(disk.pool))
+                chain = chain_of(above[-1], await self._disks.content(disk.pool, above))
                 if disk.files[count - 1] in chain:
                     above = tuple(name for name in above if name in chain)
             for name in above:
@@ -211,18 +211,20 @@ class DriftGuard:
         """Raise DiskElsewhere for overlays of the VM's files if no definition names the latest
         file.
         """
-        above = volume_above(wanted, await self._contents(directories))
+        above = volume_above(wanted, await self._contents(directories, _tops(wanted)))
         if above is None:
             return
         disk, file = above
         raise _undefined(desired, disk, directories, f"{directories[file.pool]}/{file.name}")
 
-    async def _contents(self, pools: Iterable[str]) -> dict[str, PoolVolumes]:
+    async def _contents(
+        self, pools: Iterable[str], near: Collection[str]
+    ) -> dict[str, PoolVolumes]:
         """Return the volumes of the node's pools, except those that do not answer."""
         contents: dict[str, PoolVolumes] = {}
         for pool in sorted(pools):
             try:
-                contents[pool] = await self._disks.content(pool)
+                contents[pool] = await self._disks.content(pool, near)
             except PoolSilent:
                 continue
             except HypervisorUnavailable:
@@ -230,6 +232,10 @@ class DriftGuard:
             except HypervisorError:
                 continue  # the pool does not exist
         return contents
+
+
+def _tops(wanted: Iterable[WantedDisk]) -> list[str]:
+    return [disk.files[-1] for disk in wanted]
 
 
 def _newer_files(

@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from lxml import etree
 from msgspec import Struct
 
+from agent.hypervisor.disk_names import CEPH_SECRET_PREFIX, ceph_directory
 from shared.parts.attachments import PoolFile
 
 # libvirt shows the requested feature, the firmware that it has chosen for it, or both.
@@ -105,7 +106,30 @@ def layers_of(disk: etree._Element) -> tuple[DiskLayer, ...]:
     return tuple(found)
 
 
+def ceph_chains(root: etree._Element) -> list[list[PoolFile]]:
+    """Return the volumes of each disk and block copy that is in a Ceph pool, lowest first."""
+    disks = (*root.iterfind("./devices/disk"), *root.iterfind("./devices/disk/mirror"))
+    return [
+        [layer.file for layer in layers_of(disk) if layer.file is not None]
+        for disk in disks
+        if ceph_volume(disk.find("source"))
+    ]
+
+
+def ceph_volume(source: etree._Element | None) -> PoolFile | None:
+    """Return the volume of an RBD source. Its secret tells the pool: two Ceph clusters may have
+    pools of one name, and their monitors change.
+    """
+    usage = "" if source is None else _attribute(source, "auth/secret", "usage")
+    if source is None or not usage.startswith(CEPH_SECRET_PREFIX):
+        return None
+    name = source.get("name", "").rpartition("/")[2]
+    return PoolFile(pool=usage.removeprefix(CEPH_SECRET_PREFIX), name=name)
+
+
 def _layer(source: etree._Element) -> DiskLayer:
+    if (file := ceph_volume(source)) is not None:
+        return DiskLayer(f"{ceph_directory(file.pool)}/{file.name}", file)
     if source.get("volume") is not None:
         pool, name = str(source.get("pool")), str(source.get("volume"))
         return DiskLayer(f"{pool}/{name}", PoolFile(pool=pool, name=name))

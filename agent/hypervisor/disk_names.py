@@ -1,4 +1,4 @@
-"""Names a VM's disks as its guest sees them."""
+"""Names a VM's disks as its guest and libvirt see them."""
 
 from __future__ import annotations
 
@@ -6,8 +6,15 @@ from __future__ import annotations
 SEED_TARGET = "vdz"
 # A guest sees only the first 20 characters of a virtio disk's serial number.
 SERIAL_LENGTH_MAX = 20
+# The libvirt secret with a Ceph pool's key has this prefix, then the pool's name.
+CEPH_SECRET_PREFIX = "novacron-pool-"
 
 
 def disk_target(index: int) -> str:
     """Return the device name of a VM's disk in the guest."""
     return f"vd{chr(ord('a') + index)}"
+
+
+def ceph_directory(pool: str) -> str:
+    """Return what stands for the directory in the path of a Ceph pool's volume."""
+    return f"ceph:{pool}"

@@ -136,11 +136,15 @@ DiskStep = Attach | Detach | SwitchToOverlays | CreateOverlay | Resize
 
 
 class PoolVolumes(Struct, frozen=True, kw_only=True):
-    """The volumes of a pool by name: their sizes, their allocated space and their backing files."""
+    """The volumes of a pool by name: their sizes, their allocated space and their backing files.
+
+    ``has_base_images``: disks here are overlays of the pool's own copies of images, not the node's.
+    """
 
     sizes_bytes: Mapping[str, int]
     allocated_bytes: Mapping[str, int]
     below: Mapping[str, str]
+    has_base_images: bool = False
 
 
 class FollowedDisk(Struct, frozen=True):

@@ -20,6 +20,7 @@ from agent.hypervisor.disk_plan import (
     PoolVolumes,
     WantedDisk,
 )
+from shared.derived.vm_properties import all_files
 from shared.errors import HypervisorError
 from shared.messages.file_orders import FileCopy
 from shared.messages.protocol import Desired
@@ -33,6 +34,7 @@ NO_FREE_PORT = (
 # Gets the number of bytes copied so far, and the total.
 OnProgress = Callable[[int, int], None]
 PAUSED = "the guest is paused and cannot release a disk: resume the VM, and try again"
+TOO_SMALL = "the disk has outgrown an older RBD image, which cannot be resized while it is open"
 
 
 class CopyNeedsStop(HypervisorError):
@@ -81,11 +83,18 @@ class GuestDisks(Protocol):
         ...
 
     async def switch_to_overlays(
-        self, name: str, generation: int, files: Mapping[str, PoolFile], *, quiesced: bool
+        self,
+        name: str,
+        generation: int,
+        files: Mapping[str, PoolFile],
+        *,
+        quiesced: bool,
+        sizes_gib: Mapping[str, int] | None = None,
     ) -> None:
         """Make a guest write to new overlays, by target, all from the same moment.
 
         ``quiesced``: qemu-guest-agent freezes the file systems for that moment, or the call fails.
+        ``sizes_gib`` are those to which the overlays may have to grow, by their names.
         """
         ...
 
@@ -159,7 +168,11 @@ class GuestDisks(Protocol):
         """
         ...
 
-    async def content(self, pool: str) -> PoolVolumes: ...
+    async def content(self, pool: str, near: Collection[str] | None = None) -> PoolVolumes:
+        """Return a pool's volumes. With ``near``, a Ceph pool reads only those of the same disks as
+        these volumes, with their overlays and backing volumes, and without base images.
+        """
+        ...
 
     async def may_exist(self, path: str) -> bool:
         """Return whether a file exists; True as well if its directory cannot be read."""
@@ -206,6 +219,13 @@ class GuestDisks(Protocol):
 
 async def read_pools(disks: GuestDisks, desired: Desired) -> dict[str, PoolVolumes]:
     """Return the volumes of each pool that has files of a VM."""
-    names = {disk.pool for disk in desired.spec.disks}
-    names |= {file.pool for file in desired.disks.discarded}
-    return {name: await disks.content(name) for name in sorted(names)}
+    files = all_files(desired.vm_id, desired.spec, desired.disks)
+    return await read_near(disks, (*files, *desired.disks.discarded))
+
+
+async def read_near(disks: GuestDisks, files: Collection[PoolFile]) -> dict[str, PoolVolumes]:
+    """Return the volumes that concern some files, by pool."""
+    return {
+        pool: await disks.content(pool, [file.name for file in files if file.pool == pool])
+        for pool in sorted({file.pool for file in files})
+    }

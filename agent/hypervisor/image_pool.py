@@ -40,7 +40,10 @@ class PoolContent(Struct, frozen=True):
 
 
 class ImageDisk(Struct, frozen=True, kw_only=True):
-    """A disk to create from an image. ``attempt`` tells repeated attempts apart."""
+    """A disk to create from an image. ``attempt`` tells repeated attempts apart.
+
+    ``copied``: it must be no overlay, even of the base image in a Ceph pool.
+    """
 
     pool: str
     volume: str
@@ -48,6 +51,7 @@ class ImageDisk(Struct, frozen=True, kw_only=True):
     image: str
     format: ImageFormat
     attempt: int
+    copied: bool = False
 
 
 class DiskFacts(Struct, frozen=True, kw_only=True):
@@ -99,6 +103,13 @@ class ImagePool(Protocol):
 
     async def create_overlay(self, disk: ImageDisk) -> None:
         """Create a disk as an overlay of the node's copy."""
+        ...
+
+    async def overlay_base_image(self, disk: ImageDisk) -> bool:
+        """Create a disk as an overlay of its Ceph pool's copy; False if that is not possible.
+
+        ``copy_into`` then uploads that copy, and creates the disk.
+        """
         ...
 
     async def copy_into(self, disk: ImageDisk) -> None:

@@ -33,7 +33,6 @@ from agent.libvirt.connection import REBOOTED, LibvirtLink
 from agent.libvirt.definitions.layouts import DomainLayouts, LayOut
 from agent.libvirt.definitions.tpms import LibvirtTpms
 from agent.libvirt.definitions.uefi_variables import LibvirtUefiVariables
-from agent.libvirt.disks import checkpoints
 from agent.libvirt.disks.backups import LibvirtBackups, end_helper
 from agent.libvirt.disks.guest_disks import LibvirtDisks
 from agent.libvirt.disks.leases import past_own_leases
@@ -58,12 +57,15 @@ from agent.libvirt.node.firewalls import LibvirtFirewalls
 from agent.libvirt.node.open_vswitch import OpenVswitch
 from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.storage import checkpoints
 from agent.libvirt.storage import volumes as storage
+from agent.libvirt.storage.ceph_guard import check_responding, claim_disks
 from agent.libvirt.storage.disk_domains import is_internal
 from agent.libvirt.storage.file_users import FileUsers
 from agent.libvirt.storage.images import LibvirtImages
 from agent.libvirt.storage.node_pools import LibvirtNodePools
 from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.stores import store_of
 from agent.libvirt.storage.unused_files import delete_unused
 from agent.libvirt.xml.domain import build_domain_xml
 from shared.errors import FieldError
@@ -109,7 +111,7 @@ class LibvirtDriver:
         self._sample_reader = SampleReader()
         self._facts_reader = FactsReader(settings)
         self._pools = LibvirtPools(self._link, settings)
-        self.pools = LibvirtNodePools(self._pools, settings)
+        self.pools = LibvirtNodePools(self._link, self._pools, settings)
         self._networks = networks.NodeNetworks(settings)
         self.firewalls = LibvirtFirewalls(self._link, settings)
         self._switch = OpenVswitch(settings)
@@ -118,12 +120,14 @@ class LibvirtDriver:
         self._uefi_variables = LibvirtUefiVariables(self._link, settings.qemu_dir / "nvram", clock)
         self.tpm = LibvirtTpms(self._link, settings, clock)
         self._file_users = FileUsers(self._link, self._pools, settings)
-        self.images = LibvirtImages(self._link, self._pools, settings, self._file_users)
+        self.restores = LibvirtRestores(self._link, self._pools)
+        self.images = LibvirtImages(
+            self._link, self._pools, settings, self._file_users, self.restores
+        )
         self.guest_agents = LibvirtGuestAgents(self._link, clock)
         self.disks = LibvirtDisks(self._link, self._pools, settings.image_pool, self.guest_agents)
         self.backups = LibvirtBackups(self._link, self._pools, settings, self.guest_agents)
         self.standbys = LibvirtStandbys(self._link, self._pools, self.backups, self._file_users)
-        self.restores = LibvirtRestores(self._link, self._pools)
         self._releases = LibvirtReleases(
             self._link, self._pools, settings, self._devices, self._lay_out
         )
@@ -132,7 +136,10 @@ class LibvirtDriver:
 
     async def run(self) -> None:
         """Keep the connection to libvirtd until cancelled or closed; guests are not affected."""
-        await until_one_ends(self._link.run(), forbid_autostart(self._link))
+        try:
+            await until_one_ends(self._link.run(), forbid_autostart(self._link))
+        finally:
+            await self.pools.close()
 
     async def close(self) -> None:
         """Close the connection and end ``run``; does nothing the second time."""
@@ -213,6 +220,9 @@ class LibvirtDriver:
         try:
             await self.disks.end_copies_of(name)
             async with self.backups.starts(name):
+                if self._pools.ceph:
+                    await self._link.act(functools.partial(end_helper, name=name))
+                    await claim_disks(self._link, self._pools, name)
                 with self._switch.plugging():
                     await self._act(name, generation, start)
         finally:
@@ -227,6 +237,7 @@ class LibvirtDriver:
         await self._act(name, generation, libvirt_domains.stop)
 
     async def pause(self, name: str, generation: int) -> None:
+        await check_responding(self._link, self._pools, name)
         await self._act(name, generation, libvirt_domains.pause)
 
     async def resume(self, name: str, generation: int) -> None:
@@ -251,6 +262,7 @@ class LibvirtDriver:
         return await self._link.read(reboot_ends.armed_domains)
 
     async def reset(self, name: str, generation: int) -> None:
+        await check_responding(self._link, self._pools, name)
         await self._act(name, generation, reboot_ends.reset)
 
     async def undefine(self, name: str, generation: int, *, keep_log: bool = False) -> None:
@@ -270,15 +282,10 @@ class LibvirtDriver:
     async def ensure_volume(
         self, pool: str, volume: str, size_gib: int, *, make: bool = True
     ) -> None:
-        await self._pools.call(
-            pool,
-            lambda connection: storage.ensure_volume(connection, pool, volume, size_gib, make=make),
-        )
+        await store_of(self._pools, pool).ensure(volume, size_gib, make=make)
 
     async def delete_volume(self, pool: str, volume: str) -> None:
-        await self._pools.call(
-            pool, lambda connection: storage.delete_volume(connection, pool, volume)
-        )
+        await store_of(self._pools, pool).delete(volume)
 
     async def delete_unused(
         self, files: Collection[PoolFile], caution: Caution, *, vm_id: str = ""
@@ -286,7 +293,7 @@ class LibvirtDriver:
         return await delete_unused(self._file_users, self.delete_volume, files, caution, vm_id)
 
     async def volumes(self, pool: str) -> tuple[str, ...]:
-        return await self._pools.call(pool, functools.partial(storage.list_volumes, pool=pool))
+        return await store_of(self._pools, pool).names()
 
     async def put_seed(self, name: str, image: bytes) -> None:
         pool, volume = self._settings.console_pool, storage.seed_name(name)
@@ -332,7 +339,9 @@ class LibvirtDriver:
 
     async def samples(self) -> tuple[Sample, ...]:
         at = self._clock.now().timestamp()
-        return await read_samples(self._link, self._sample_reader, at)
+        return await read_samples(
+            self._link, self._sample_reader, at, has_ceph=bool(self._pools.ceph)
+        )
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
         return await discover_domains(
@@ -382,8 +391,11 @@ class LibvirtDriver:
 
     async def migrate(self, name: str, generation: int, outgoing: MigrationParameters) -> None:
         self._figures.forget(name)
+        ceph = {name: pool.client.source for name, pool in self._pools.ceph.items()}
         await self._link.run_long(
-            functools.partial(live.migrate, name=name, generation=generation, outgoing=outgoing)
+            functools.partial(
+                live.migrate, name=name, generation=generation, outgoing=outgoing, ceph=ceph
+            )
         )
         self._adopted.forget(name)
         await self._figures.wait_for(name)

@@ -119,7 +119,13 @@ class SimulatedDisks:
         await self._change("change_cd", name, generation, change)
 
     async def switch_to_overlays(
-        self, name: str, generation: int, files: Mapping[str, PoolFile], *, quiesced: bool
+        self,
+        name: str,
+        generation: int,
+        files: Mapping[str, PoolFile],
+        *,
+        quiesced: bool,
+        sizes_gib: Mapping[str, int] | None = None,
     ) -> None:
         def begin(domain: SimulatedDomain) -> None:
             if quiesced:
@@ -262,7 +268,7 @@ class SimulatedDisks:
 
         await self._call("redefine", name, redefine)
 
-    async def content(self, pool: str) -> PoolVolumes:
+    async def content(self, pool: str, near: Collection[str] | None = None) -> PoolVolumes:
         def read() -> PoolVolumes:
             storage = self._storage
             sizes = {name: size_gib * GIB for name, size_gib in storage.pool(pool).items()}

@@ -99,6 +99,9 @@ class SimulatedImages:
             "create_overlay", disk.volume, lambda: self._create_overlay(disk, disk.volume)
         )
 
+    async def overlay_base_image(self, disk: ImageDisk) -> bool:
+        return False
+
     async def copy_into(self, disk: ImageDisk) -> None:
         unfinished_name = f"{disk.volume}.{disk.attempt}"
 

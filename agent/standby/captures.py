@@ -32,7 +32,7 @@ from agent.fence import Fence
 from agent.files.offers import FileOffers
 from agent.guest.tpm_files import firmware_for_copy
 from agent.hypervisor.disk_plan import newer_file, wanted_disks
-from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.disks import GuestDisks, read_near
 from agent.hypervisor.image_pool import RESERVE_BYTES
 from agent.hypervisor.port import Hypervisor
 from agent.hypervisor.standbys import CAPTURE_PREFIX, CaptureSource, DiskNeed, StandbyDisks
@@ -283,7 +283,8 @@ class Captures:
         if source.generation:
             return
         unconfirmed = await self._guard.unconfirmed_disks(desired)
-        pools = {disk.pool: await self._disks.content(disk.pool) for disk in unconfirmed}
+        tops = [PoolFile(pool=disk.pool, name=disk.files[-1]) for disk in unconfirmed]
+        pools = await read_near(self._disks, tops)
         if newer := newer_file(unconfirmed, pools, desired.disks.discarded):
             raise DiskElsewhere(f"volume {newer.name!r} may have newer data, and is not recorded")
 
@@ -299,7 +300,8 @@ class Captures:
         files = []
         for disk in source.disks:
             need = needs[disk.name]
-            pools = [disk.pool, *local] if disk.pool in local else [*local, disk.pool]
+            own = [disk.pool] if disk.pool in self._port.pools else []  # Ceph takes no files
+            pools = [*own, *local] if disk.pool in local else [*local, *own]
             pool = await self._find_space(disk.name, need, list(dict.fromkeys(pools)), reserved)
             reserved[pool] += need.needed_bytes
             name = f"{self._prefix}{vm_id}.{disk.name}.{source.copy}{need.suffix}"

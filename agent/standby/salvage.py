@@ -28,7 +28,7 @@ class Salvages:
         if await self._is_written(order):
             return StandbyJobState(stage=Stage.WAITING)
         pool, name = order.file.pool, order.file.name
-        content = await self._disks.content(pool)
+        content = await self._disks.content(pool, (name, *order.tops))
         if name not in content.below:
             top = next((each for each in order.tops if each in content.sizes_bytes), None)
             if top is None:
@@ -38,7 +38,7 @@ class Salvages:
             await self._disks.create_overlay(
                 WantedDisk(name=order.disk, pool=pool, size_gib=size_gib, files=(top, name))
             )
-            content = await self._disks.content(pool)
+            content = await self._disks.content(pool, (name, *order.tops))
         await self._fetcher.flush()
         chain = DiskFiles(disk=order.disk, files=chain_of(name, content))
         return StandbyJobState(stage=Stage.DONE, chains=(chain,))

@@ -26,7 +26,7 @@ from agent.hypervisor.disk_plan import (
     next_deletion,
     wanted_disks,
 )
-from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.disks import GuestDisks, read_near
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.restores import DiskRestores
 from agent.storage.disk_changes import DiskChanges
@@ -85,7 +85,7 @@ class DiskMoves:
         """Answer a query of the kind ``DISK_MOVE``. Raises HypervisorError."""
         question: MoveQuestion = unpack(query.payload, cast(Any, MoveQuestion))
         if isinstance(question, AskFileSizes):
-            pools = {p: await self._disks.content(p) for p in {f.pool for f in question.files}}
+            pools = await read_near(self._disks, question.files)
             return pack(sum(pools[f.pool].allocated_bytes.get(f.name, 0) for f in question.files))
         copying = self._copying.get(query.vm_id)
         if copying is not None and copying.move.operation == question.operation:
@@ -300,10 +300,10 @@ class DiskMoves:
         """Return whether the files below the guest's are copied; if not, the VM is woken then."""
         move = copying.move
         if not copying.plan:
-            source = await self._disks.content(move.source)
             old = [PoolFile(pool=move.source, name=name) for name in move.names]
-            given_up = (each for each in desired.disks.discarded if each.pool == move.source)
-            next_deletion((*old, *given_up), {move.source: source})  # others may lie over them
+            old += [file for file in desired.disks.discarded if file.pool == move.source]
+            source = await self._disks.content(move.source, [file.name for file in old])
+            next_deletion(old, {move.source: source})  # others may lie over them
             await self._fence.begin_move(desired.vm_id, move)
             copying.plan = plan_copies(desired, move, source)
         return copying.have_lower_files()

@@ -7,6 +7,7 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes
+from agent.hypervisor.disks import TOO_SMALL
 from shared.derived.vm_properties import written_files
 from shared.errors import HypervisorError
 from shared.messages.protocol import Desired
@@ -43,7 +44,12 @@ def not_merged(
             f"{text}: with disk leases, libvirt merges into a file only once while the guest "
             f"runs. {remedy}"
         )
-    return f"{text}: {error}"
+    return f"{text}: {error}. {remedy}" if needs_stop(error) else f"{text}: {error}"
+
+
+def needs_stop(error: HypervisorError) -> bool:
+    """Return whether a merge will fail in the same way until the guest stops."""
+    return is_denied(error) or is_leased(error) or TOO_SMALL in str(error)
 
 
 def is_denied(error: HypervisorError) -> bool:

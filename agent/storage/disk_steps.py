@@ -203,7 +203,11 @@ class DiskSteps:
                 await self._disks.attach(name, generation, disk)
             case SwitchToOverlays(files):
                 quiesced = is_quiesced_snapshot(desired.disks)
-                await self._disks.switch_to_overlays(name, generation, files, quiesced=quiesced)
+                wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
+                sizes = {disk.files[-1]: disk.size_gib for disk in wanted}
+                await self._disks.switch_to_overlays(
+                    name, generation, files, quiesced=quiesced, sizes_gib=sizes
+                )
             case Resize(disk, str(target)):
                 await self._disks.resize(name, generation, target, disk.size_gib)
             case Detach(target, disk):

@@ -9,7 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Callable, Iterator
+
+from msgspec.structs import replace
 
 from agent.definition import orders_of_cds
 from agent.hypervisor.disk_plan import WantedDisk, wanted_disks
@@ -60,8 +63,8 @@ class Disks:
         self._wake = wake
         self._copying: dict[str, None] = {}
         self._faults: dict[str, HypervisorError] = {}
-        # Two full copies at once take longer than one after the other.
-        self._lock = asyncio.Lock()
+        # Two full copies into a pool at once take longer than one after the other.
+        self._locks: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._tasks = asyncio.TaskGroup()
 
     async def run(self) -> None:
@@ -176,6 +179,9 @@ class Disks:
                     needed[facts.over] = orders.get(facts.over)
                 continue
             disk = _image_disk(desired, spec, orders.get(origin.image), origin.image)
+            disk = replace(disk, copied=origin.copied)
+            if await self._pool.overlay_base_image(disk):
+                continue
             needed[origin.image] = orders[origin.image]
             whole = origin.copied or spec.pool in self._pool.shared_pools
             (copied if whole else over).append(disk)
@@ -190,8 +196,8 @@ class Disks:
 
     async def _copy(self, vm_id: str, disks: list[ImageDisk]) -> None:
         try:
-            async with self._lock:
-                for disk in disks:
+            for disk in disks:
+                async with self._locks[disk.pool]:
                     log.info("%s is being copied into %s", disk.image, disk.volume)
                     await self._pool.copy_into(disk)
         except HypervisorError as error:

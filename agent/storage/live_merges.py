@@ -20,7 +20,7 @@ from msgspec import Struct
 from agent.disk_precedence import Precedence
 from agent.hypervisor.disk_plan import AttachedDisk, Merge, merges, others_over
 from agent.hypervisor.disks import GuestDisks, read_pools
-from agent.storage.disk_obstacles import is_denied, is_leased, not_merged
+from agent.storage.disk_obstacles import is_denied, needs_stop, not_merged
 from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.protocol import Desired
@@ -92,7 +92,7 @@ class LiveMerges:
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:
-            if not is_denied(error) and not is_leased(error):
+            if not needs_stop(error):
                 self._failed.add(desired.vm_id)
                 raise HypervisorError(not_merged(uppers, pools, error)) from error
             self._note_refusal(desired, left[0], error)

@@ -38,6 +38,8 @@ def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[
     if lost := sorted(lacking.intersection(recorded).difference(there)):
         raise DiskMissing(f"pool {move.source!r} has no volume {lost[0]!r}")
     images = {origin.image for origin in desired.origins if origin.disk == move.disk}
+    if source.has_base_images:
+        images.clear()  # this node may have no copy
     planned = []
     for name in there:
         below = source.below.get(name)

@@ -16,6 +16,7 @@ from tests.machine_cache import cached
 SUITE = "trixie"
 _PACKAGES = (
     *("libvirt-daemon-system", "libvirt-clients", "qemu-system-x86", "qemu-utils", "ovmf"),
+    "qemu-block-extra",
     # Debian 13 has these apart: disk leases need them.
     *("libvirt-daemon-lock", "libvirt-daemon-plugin-lockd"),
     *("ebtables", "nftables", "dnsmasq-base", "iproute2", "swtpm", "swtpm-tools"),

@@ -13,18 +13,29 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Protocol
 
+import pytest
+from msgspec.structs import replace
+
 from agent.hypervisor.port import Hypervisor
 from agent.libvirt.driver import LibvirtDriver
 from agent.libvirt.settings import LibvirtSettings
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
+from shared.messages.pools import DesiredPool
 from shared.parts.virtualization import KvmCause, KvmFinding
 from shared.runtime.clock import SystemClock
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess
+from tests.lab.ceph import shared_ceph
 from tests.lab.guests.guest_image import ensure_guest_artefacts
 
 FOREIGN_UUID = "0f0f0f0f-1111-4222-8333-444444444444"
 _CONNECT_LIMIT_S = 30
+# The parameters of fixtures whose tests also hold for a Ceph pool.
+STORAGE_WORLDS = [
+    "simulated",
+    pytest.param("libvirt", marks=pytest.mark.libvirt),
+    pytest.param("rbd", marks=[pytest.mark.libvirt, pytest.mark.long]),
+]
 
 FOREIGN_XML = """
 <domain type='qemu'>
@@ -171,3 +182,34 @@ async def libvirt_driver(settings: LibvirtSettings) -> AsyncIterator[LibvirtDriv
         running.cancel()
         with contextlib.suppress(asyncio.CancelledError):
             await running
+
+
+@contextlib.asynccontextmanager
+async def ceph_driver(
+    process: LibvirtProcess, pool: str = "default"
+) -> AsyncIterator[LibvirtDriver]:
+    """Run a driver that has one of the pools ``default`` and ``shared`` in Ceph."""
+    ceph, settings = shared_ceph(), libvirt_settings(process)
+    ceph.connect(process.pid)
+    settings = replace(
+        settings,
+        pools=tuple({*settings.pools} - {pool}),
+        shared_pools=(),
+        ceph_python=(*ceph.inside, *settings.ceph_python),
+    )
+    async with libvirt_driver(settings) as driver:
+        desired = DesiredPool(id="pool-1", name=pool, ceph=ceph.source, shared=True, key=ceph.key)
+        await driver.pools.configure([desired])
+        try:
+            yield driver
+        finally:
+            ceph.empty()
+            for name in await driver.volumes(settings.pools[0]):
+                await driver.delete_volume(settings.pools[0], name)
+
+
+def storage_driver(
+    world: str, process: LibvirtProcess
+) -> contextlib.AbstractAsyncContextManager[LibvirtDriver]:
+    """Return the driver for one of the real STORAGE_WORLDS."""
+    return ceph_driver(process) if world == "rbd" else libvirt_driver(libvirt_settings(process))

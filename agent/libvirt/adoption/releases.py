@@ -19,7 +19,6 @@ from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.definitions.layouts import LayOut
 from agent.libvirt.disks.backups import end_helper
-from agent.libvirt.disks.checkpoints import KINDS, delete_all_but, read_disks
 from agent.libvirt.domains.lifecycle import (
     end_reboot,
     find_domain,
@@ -30,6 +29,7 @@ from agent.libvirt.domains.lifecycle import (
 from agent.libvirt.node.devices import NodeDevices
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
+from agent.libvirt.storage.checkpoints import KINDS, delete_all_but, read_disks
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.xml.domain import DomainLayout, build_domain_xml, parse_xml
 from shared.errors import HypervisorError, HypervisorUnavailable
@@ -56,6 +56,11 @@ class LibvirtReleases:
 
     async def release(self, definition: DomainDefinition, *, autostart: bool) -> None:
         """Do as ``agent.hypervisor.port.Hypervisor.release`` says."""
+        if any(file.pool in self._pools.ceph for file in definition.volumes()):
+            raise HypervisorError(
+                "libvirt cannot open a disk in a Ceph pool without NovaCron's key: move the disk "
+                "to a directory pool first (novacron vm move-disk)"
+            )
         if not await self._link.read(partial(_is_free, definition=definition)):
             await self._define(definition)
         await self._link.act(partial(_let_go, definition=definition, autostart=autostart))

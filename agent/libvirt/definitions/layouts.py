@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import libvirt
+from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.node.networks import NodeNetworks
@@ -13,6 +14,7 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.images import file_of_copy
 from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.stores import store_of
 from agent.libvirt.xml.domain import DomainLayout
 from shared.errors import ArtefactMissing
 from shared.parts.cpu_models import QEMU64
@@ -34,7 +36,13 @@ class DomainLayouts:
         pools = {self._settings.console_pool, *(file.pool for file in definition.volumes())}
         pools |= {self._settings.image_pool} if definition.spec.cdroms else set()
         targets = {pool: await self._pools.target(pool) for pool in sorted(pools)}
-        return lambda connection: self._layout(connection, definition, virtualization, targets)
+        files = definition.volumes() if pools & self._pools.ceph.keys() else ()
+        sources = tuple(
+            [await store_of(self._pools, file.pool).source(file.name) for file in files]
+        )
+        return lambda connection: replace(
+            self._layout(connection, definition, virtualization, targets), disk_sources=sources
+        )
 
     def _layout(
         self,

@@ -15,6 +15,7 @@ are removed; after a crash of the agent, by ``end_leftovers``.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import logging
 import os
@@ -35,16 +36,18 @@ from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
 from agent.hypervisor.image_pool import RESERVE_BYTES
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import LibvirtCall
-from agent.libvirt.disks import checkpoints
 from agent.libvirt.disks.capture_jobs import STUCK, backup_job, is_stuck
-from agent.libvirt.disks.checkpoints import LiveDisk
 from agent.libvirt.disks.disk_copies import qemu_version
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import act_on, find_domain, metadata_of
 from agent.libvirt.settings import LibvirtSettings
-from agent.libvirt.storage import volumes
+from agent.libvirt.storage import checkpoints, volumes
+from agent.libvirt.storage.ceph_guard import check_responding
+from agent.libvirt.storage.checkpoints import LiveDisk
 from agent.libvirt.storage.disk_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, helper_xml
 from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.stores import store_of
+from agent.libvirt.xml.disk_source import DiskSource
 from agent.libvirt.xml.domain import disk_element, parse_xml
 from shared.errors import (
     GuestSilent,
@@ -123,7 +126,9 @@ class LibvirtBackups:
         return self._locks.setdefault(name, asyncio.Lock())
 
     async def begin(self, source: BackupSource) -> OpenDisks:
-        await self._check_space({disk.pool for disk in source.disks})
+        await check_responding(self._link, self._pools, source.name)
+        pools = {disk.name: await self._scratch_pool(disk.pool) for disk in source.disks}
+        await self._check_space({*pools.values()})
         domain = source.name
         if not source.generation:
             domain = await self.start_helper(_HELPER_PREFIX, source.name, source.disks)
@@ -140,7 +145,7 @@ class LibvirtBackups:
             await call_on_domain(profile_suffix),
         )
         scratch = {
-            disk.name: PoolFile(pool=disk.pool, name=f"{prefix}.{disk.name}{suffix}")
+            disk.name: PoolFile(pool=pools[disk.name], name=f"{prefix}.{disk.name}{suffix}")
             for disk in source.disks
         }
         await self._delete(dict.fromkeys((*self._scratch.get(source.name, ()), *scratch.values())))
@@ -197,6 +202,8 @@ class LibvirtBackups:
 
     async def _close(self, name: str, keep: Collection[str] | None) -> None:
         """End a backup, and delete all checkpoints except ``keep``; with None, delete none."""
+        for domain in (name, _HELPER_PREFIX + name):
+            await check_responding(self._link, self._pools, domain)
         await self._act(functools.partial(_close, name=name, keep=keep))
         try:
             async with asyncio.timeout(CLOSE_LIMIT_S):
@@ -214,21 +221,41 @@ class LibvirtBackups:
 
     async def start_helper(self, prefix: str, name: str, wanted: tuple[WantedDisk, ...]) -> str:
         """Start the helper that opens a stopped domain's disks, and return its name."""
-        paths = [await self._path(PoolFile(pool=disk.pool, name=disk.files[-1])) for disk in wanted]
+        tops = [(store_of(self._pools, disk.pool), disk.files[-1]) for disk in wanted]
+        sources = [await store.source(top) for store, top in tops]
 
-        def start(connection: libvirt.virConnect) -> None:
+        def free_disks(connection: libvirt.virConnect) -> dict[str, str]:
             known = find_domain(connection, name)
             if known is not None and known.isActive():
                 raise HypervisorError("the VM has started meanwhile")
             end_helper(connection, name)
-            formats = {} if known is None else _formats(known)
-            disks = _helper_disks(wanted, paths, formats)
-            xml = helper_xml(prefix + name, disks)
-            connection.createXML(xml, libvirt.VIR_DOMAIN_START_PAUSED)
+            return {} if known is None else _formats(known)
+
+        def start(connection: libvirt.virConnect) -> None:
+            disks = _helper_disks(wanted, sources, free_disks(connection))
+            connection.createXML(helper_xml(prefix + name, disks), libvirt.VIR_DOMAIN_START_PAUSED)
 
         async with self.starts(name):
+            await self._act(free_disks)
+            for store, top in tops:
+                await store.claim(top)
             await self._act(start)
         return prefix + name
+
+    async def _scratch_pool(self, pool: str) -> str:
+        """Return the pool for a disk's scratch file, which libvirt cannot have in Ceph."""
+        if pool not in self._pools.ceph:
+            return pool
+        free_bytes = {}
+        for local in self._pools.offered.keys() - self._pools.shared or self._pools.offered:
+            with contextlib.suppress(HypervisorError):
+                free_bytes[local] = await self.free_bytes(local)
+        if not free_bytes:
+            raise HypervisorError(
+                f"a backup of a disk in pool {pool!r} needs scratch space in a directory pool, and "
+                "none responds on the VM's node"
+            )
+        return max(sorted(free_bytes), key=free_bytes.__getitem__)
 
     async def _begin_frozen(
         self, source: BackupSource, begin: Callable[[], Awaitable[None]]
@@ -274,6 +301,8 @@ class LibvirtBackups:
         return str(await self._pools.target(file.pool) / file.name)
 
     async def free_bytes(self, pool: str) -> int:
+        if pool in self._pools.ceph:
+            return await self._pools.ceph[pool].free_bytes()
         directory = await self._pools.target(pool)
         return await self._pools.call(
             pool, functools.partial(_free_bytes, pool=pool, directory=directory)
@@ -463,13 +492,13 @@ def new_checkpoint(disks: Iterable[LiveDisk], name: str) -> str | None:
 
 
 def _helper_disks(
-    wanted: Iterable[WantedDisk], paths: Iterable[str], formats: Mapping[str, str]
+    wanted: Iterable[WantedDisk], sources: Iterable[DiskSource], formats: Mapping[str, str]
 ) -> Iterator[etree._Element]:
-    for index, (disk, path) in enumerate(zip(wanted, paths, strict=True)):
-        element = disk_element(disk_target(index), path, disk.name, IoLimits())
+    for index, (disk, source) in enumerate(zip(wanted, sources, strict=True)):
+        element = source.apply(disk_element(disk_target(index), "", disk.name, IoLimits()))
         driver = element.find("driver")
         assert driver is not None, "each disk has a driver"
-        driver.set("type", formats.get(Path(path).name, "qcow2"))
+        driver.set("type", formats.get(disk.files[-1], "qcow2"))
         yield element
 
 

@@ -21,11 +21,14 @@ import libvirt
 import libvirt_qemu
 from lxml import etree
 
+from agent.hypervisor.definitions import layers_of
 from agent.hypervisor.disk_plan import WHOLE_COPY, CopyMode, DiskCopy
 from agent.hypervisor.disks import CopyNeedsStop
-from agent.libvirt.disks.checkpoints import read_disks
 from agent.libvirt.domains.hung import xml_of
+from agent.libvirt.storage.checkpoints import read_disks
+from agent.libvirt.storage.qcow2_header import name_in
 from agent.libvirt.storage.volumes import Backing
+from agent.libvirt.xml.disk_source import DiskSource
 from agent.libvirt.xml.domain import parse_xml
 from shared.derived.qemu_bugs import loses_writes
 from shared.errors import HypervisorError, PoolSilent
@@ -54,10 +57,12 @@ _NO_DIRECT_IO = (
 _log = logging.getLogger("agent.libvirt.disk_copies")
 
 
-def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WHOLE_COPY) -> None:
+def begin(
+    domain: libvirt.virDomain, target: str, copy: DiskSource, mode: CopyMode = WHOLE_COPY
+) -> None:
     """Copy a disk into an empty qcow2 file of exactly its size. Raises CopyNeedsStop."""
     flags = INTO_EXISTING | (libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW if mode.shallow else 0)
-    disk = etree.Element("disk", type="file")
+    disk = copy.apply(etree.Element("disk"))
     driver = etree.SubElement(disk, "driver", type="qcow2")
     if mode.synchronous:
         flags |= libvirt.VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES
@@ -65,7 +70,6 @@ def begin(domain: libvirt.virDomain, target: str, path: str, mode: CopyMode = WH
         # Not with synchronous writes: a discard by the guest could race with a discard by the job,
         # and corrupt the file.
         driver.set("discard", "unmap")
-    etree.SubElement(disk, "source", file=path)
     xml = etree.tostring(disk, encoding="unicode")
 
     def is_fully_allocated() -> bool:
@@ -210,10 +214,9 @@ def find(domain: libvirt.virDomain, target: str) -> DiskCopy | None:
     info = domain.blockJobInfo(target, 0) if mirror is not None else None
     if mirror is None or not info:
         return None
-    source = mirror.find("source")
-    path = "" if source is None else source.get("file", "")
+    layers = layers_of(mirror)
     return DiskCopy(
-        file=path,
+        file=layers[-1].path if layers else "",
         done_bytes=info["cur"],
         total_bytes=info["end"],
         has_all=mirror.get("ready") == "yes",
@@ -265,7 +268,7 @@ def copy_bitmaps(domain: libvirt.virDomain, path: str) -> None:
     nodes = [
         entry for entry in ask_qemu(domain, "query-named-block-nodes") if entry["drv"] == "qcow2"
     ]
-    (copy,) = (entry["node-name"] for entry in nodes if entry["file"] == path)
+    (copy,) = (entry["node-name"] for entry in nodes if _is_node_of(entry, path))
     bitmaps: dict[str, dict[str, dict[str, Any]]] = {}  # by name and node
     for node in nodes:
         for bitmap in node.get("dirty-bitmaps", ()):
@@ -282,6 +285,20 @@ def copy_bitmaps(domain: libvirt.virDomain, path: str) -> None:
             ask_qemu(domain, "block-dirty-bitmap-merge", node=copy, target=name, bitmaps=originals)
 
 
+def _is_node_of(node: Mapping[str, Any], path: str) -> bool:
+    is_rbd = not path.startswith("/") and not node["file"].startswith("/")
+    return bool(name_in(node["file"]) == name_in(path) if is_rbd else node["file"] == path)
+
+
+def live_disk(domain: libvirt.virDomain, target: str) -> etree._Element:
+    """Return a disk's element in the live XML. Raises HypervisorError."""
+    root = parse_xml(xml_of(domain))
+    disk = None if root is None else root.find(f"./devices/disk/target[@dev='{target}']/..")
+    if disk is None:
+        raise HypervisorError(f"libvirt reports no disk {target}")
+    return disk
+
+
 def ask_qemu(domain: libvirt.virDomain, command: str, **arguments: object) -> Any:
     """Run a QMP command that libvirt has no call for. Raises HypervisorError."""
     asked = json.dumps({"execute": command, "arguments": arguments})
@@ -293,23 +310,18 @@ def ask_qemu(domain: libvirt.virDomain, command: str, **arguments: object) -> An
 
 def backing_of(domain: libvirt.virDomain, target: str) -> Backing:
     """Return the backing file of a disk's top file."""
-    root = parse_xml(xml_of(domain))
-    below = f"./devices/disk/target[@dev='{target}']/../backingStore"
-    source = None if root is None else root.find(f"{below}/source[@file]")
-    kind = None if root is None else root.find(f"{below}/format")
-    if source is None or kind is None:
+    disk = live_disk(domain, target)
+    layers, kind = layers_of(disk), disk.find("backingStore/format")
+    if len(layers) < 2 or kind is None:
         raise HypervisorError(f"disk {target} has no backing file")
-    return Backing(str(source.get("file")), str(kind.get("type")))
+    return Backing(layers[-2].path, str(kind.get("type")))
 
 
-def redefine(domain: libvirt.virDomain, old: Collection[str], path: str) -> None:
-    """Replace any of the paths ``old`` by ``path`` in a domain's persistent definition."""
+def redefine(domain: libvirt.virDomain, old: Collection[str], new: DiskSource) -> None:
+    """Replace any of the paths ``old`` by ``new`` in a domain's persistent definition."""
     flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
     root = parse_xml(domain.XMLDesc(flags)) if domain.isPersistent() else None
     for disk in () if root is None else root.findall("./devices/disk"):
-        source = disk.find("source")
-        if root is not None and source is not None and source.get("file") in old:
-            source.set("file", path)
-            for below in disk.findall("backingStore"):
-                disk.remove(below)
+        if root is not None and any(layer.path in old for layer in layers_of(disk)[-1:]):
+            new.apply(disk)
             domain.connect().defineXML(etree.tostring(root, encoding="unicode"))

@@ -2,27 +2,29 @@
 
 All bytes stay the same except the path of the backing file, which differs between nodes. The copy
 is read back and compared; see ``local_copies.py`` for large files within one node.
+
+This node reads an original in a Ceph pool itself, whichever node has its VM.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection
 from typing import TypeVar
 
 import libvirt
 from msgspec import Struct
 
 from agent.hypervisor.disks import OnProgress
-from agent.hypervisor.image_pool import RESERVE_BYTES, SPACE_CHECK_PERIOD_S
+from agent.hypervisor.image_pool import COPY_SUFFIX, RESERVE_BYTES, SPACE_CHECK_PERIOD_S
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.connection_pool import close_quietly, is_alive, open_connection
 from agent.libvirt.disks.local_copies import copy_by_helper
+from agent.libvirt.disks.restores import LibvirtRestores
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.images import file_of_copy
 from agent.libvirt.storage.pools import LibvirtPools
@@ -32,7 +34,9 @@ from agent.libvirt.storage.qcow2_header import (
     with_backing,
     with_first_backing,
 )
-from agent.libvirt.storage.streams import OpenVolume, copy, digest, read, upload
+from agent.libvirt.storage.stores import store_of
+from agent.libvirt.storage.streams import OpenVolume, VolumeData, copy, digest, upload
+from agent.storage.disk_copy import copy_disk
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork
 from shared.messages.file_orders import FileCopy
 from shared.parts.attachments import PoolFile
@@ -54,6 +58,8 @@ class _Original(Struct, frozen=True):
     """A file to copy; ``allocated_bytes`` is the space that it uses where it is."""
 
     file: FileCopy
+    data: VolumeData
+    head: bytes
     size_bytes: int
     allocated_bytes: int
 
@@ -69,6 +75,7 @@ class LibvirtFetch:
         on_progress: OnProgress,
         mib_per_s: int,
     ) -> None:
+        self._loop = asyncio.get_running_loop()
         self._link = link
         self._pools = pools
         self._image_pool = image_pool
@@ -103,7 +110,9 @@ class LibvirtFetch:
     async def _run(self, uri: str, files: tuple[FileCopy, ...]) -> None:
         peer = await asyncio.to_thread(open_connection, uri)
         try:
-            originals = await self._through(peer, lambda _: _find_originals(peer, files))
+            originals = await self._through(
+                peer, lambda _: [self._find(peer, file) for file in files]
+            )
             needed: Counter[str] = Counter()
             for each in originals:
                 needed[each.file.copy.pool] += each.allocated_bytes
@@ -119,7 +128,7 @@ class LibvirtFetch:
 
     async def _check_space(self, pool: str, size_bytes: int = 0) -> None:
         """Raise HypervisorError unless a pool has enough space: guests pause on a full pool."""
-        free_bytes = await self._pools.call(pool, functools.partial(volumes.free_bytes, pool=pool))
+        free_bytes = await store_of(self._pools, pool).free_bytes()
         if free_bytes - RESERVE_BYTES < size_bytes:
             size_text = f", and the files need {size_bytes / GIB:.1f}" if size_bytes else " now"
             raise HypervisorError(
@@ -127,16 +136,52 @@ class LibvirtFetch:
                 f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests"
             )
 
+    def _find(self, peer: libvirt.virConnect, file: FileCopy) -> _Original:
+        data = self._open(peer, file.original)
+        return _Original(file, data, data.read(0, HEAD_BYTES), *data.sizes())
+
+    def _open(self, connection: libvirt.virConnect, file: PoolFile, length: int = 0) -> VolumeData:
+        if (ceph := self._pools.ceph.get(file.pool)) is not None:
+            return ceph.data(self._loop, file.name, length)
+        volume = volumes.find_volume(volumes.find_pool(connection, file.pool), file.name)
+        if volume is None:
+            raise HypervisorError(
+                f"the VM's node has no volume {file.name!r} in pool {file.pool!r}"
+            )
+        return OpenVolume(connection, volume)
+
     async def _fetch(self, peer: libvirt.virConnect, original: _Original) -> None:
-        file, pool = original.file, original.file.copy.pool
-        below = await self._path_below(file)
-        xml = volumes.file_xml(file.copy.name, original.size_bytes, read_only=False)
+        file, head = original.file, original.head
+        is_in_ceph = file.original.pool in self._pools.ceph
+        if not is_in_ceph or not (backing_name(head) or "").endswith(COPY_SUFFIX):
+            head = _with_local_path(head, file, await self._path_below(file))
+        elif file.copy.pool != file.original.pool:
+            await self._flatten(original)
+            return
+        if (ceph := self._pools.ceph.get(file.copy.pool)) is not None:
+            await ceph.create_image(file.copy.name, head, original.size_bytes)
+        else:
+            xml = volumes.file_xml(file.copy.name, original.size_bytes, read_only=False)
+            await self._pools.call(
+                file.copy.pool, lambda here: volumes.find_pool(here, file.copy.pool).createXML(xml)
+            )
+        await self._fill(peer, original, head)
 
-        def make(here: libvirt.virConnect) -> None:
-            volumes.find_pool(here, pool).createXML(xml, 0)
+    async def _flatten(self, original: _Original) -> None:
+        """Copy a volume together with its base image, which only its own pool has."""
+        file, before_bytes = original.file, self._done_bytes // 2
 
-        await self._pools.call(pool, make)
-        loop = asyncio.get_running_loop()
+        def report(done: int, total: int) -> None:
+            done_bytes = original.size_bytes * done // max(total, 1)
+            self._on_progress(before_bytes + done_bytes, self._total_bytes)
+
+        restores = LibvirtRestores(self._link, self._pools)
+        await copy_disk(restores, file.original, file.copy, 0, report, self._mib_per_s)
+        self._done_bytes += 2 * original.size_bytes
+
+    async def _fill(self, peer: libvirt.virConnect, original: _Original, head: bytes) -> None:
+        """Write and verify the copy's volume, which begins with ``head``."""
+        file, pool = original.file.copy, original.file.copy.pool
         throttle = _Throttle(self._mib_per_s, self._cancelled)
 
         def count(more_bytes: int) -> None:
@@ -146,13 +191,22 @@ class LibvirtFetch:
             if before // _PROGRESS_STEP_BYTES != self._done_bytes // _PROGRESS_STEP_BYTES:
                 # Each file is read twice: the original, and the copy to verify it.
                 done_bytes = self._done_bytes // 2
-                loop.call_soon_threadsafe(self._on_progress, done_bytes, self._total_bytes)
+                self._loop.call_soon_threadsafe(self._on_progress, done_bytes, self._total_bytes)
 
-        is_large = original.allocated_bytes >= _HELPER_BYTES_MIN
-        function = _copy_by_helper if self._is_local and is_large else _copy
-        await self._through(
-            peer, lambda here: function(here, peer, file, below, count, throttle), pool
-        )
+        def fill(here: libvirt.virConnect) -> None:
+            source, target = original.data, self._open(here, file, original.size_bytes)
+            is_large = self._is_local and original.allocated_bytes >= _HELPER_BYTES_MIN
+            if is_large and isinstance(source, OpenVolume) and isinstance(target, OpenVolume):
+                copy_by_helper(
+                    source, target, file, throttle.bytes_per_s, lambda more: count(2 * more)
+                )
+                upload(here, target.volume, 0, [head])
+            elif copy(source, target, head, count, throttle.wait_after) != digest(target, count):
+                raise HypervisorError(
+                    f"volume {file.name!r} differs from the original after the transfer"
+                )
+
+        await self._through(peer, fill, pool)
         # libvirt takes the file for a raw one until it has read it again.
         with contextlib.suppress(PoolAtWork):
             await self._check_space(pool)
@@ -164,7 +218,7 @@ class LibvirtFetch:
             pool, name = self._image_pool, file_of_copy(file.image)
         if name is None:
             return None
-        return str(await self._pools.target(pool) / name)
+        return (await store_of(self._pools, pool).backing(name)).path
 
     async def _through(
         self, peer: libvirt.virConnect, function: Callable[[libvirt.virConnect], T], pool: str = ""
@@ -206,64 +260,6 @@ class _Throttle:
             now_s = time.monotonic()
             self._next_s = max(self._next_s, now_s - _BURST_S) + sent_bytes / self.bytes_per_s
             self._cancelled.wait(self._next_s - now_s)
-
-
-def _find_originals(peer: libvirt.virConnect, files: Iterable[FileCopy]) -> list[_Original]:
-    """Find the originals. Raises HypervisorError for a missing one."""
-    found = []
-    for file in files:
-        volume = _original(peer, file.original)
-        _, _, allocated_bytes = volume.info()
-        _, _, size_bytes = volume.infoFlags(libvirt.VIR_STORAGE_VOL_GET_PHYSICAL)
-        found.append(_Original(file, size_bytes, allocated_bytes))
-    return found
-
-
-def _original(peer: libvirt.virConnect, file: PoolFile) -> libvirt.virStorageVol:
-    volume = volumes.find_volume(volumes.find_pool(peer, file.pool), file.name)
-    if volume is None:
-        raise HypervisorError(f"the VM's node has no volume {file.name!r} in pool {file.pool!r}")
-    return volume
-
-
-def _copy(
-    here: libvirt.virConnect,
-    peer: libvirt.virConnect,
-    file: FileCopy,
-    below: str | None,
-    count: Callable[[int], None],
-    throttle: _Throttle,
-) -> None:
-    """Fill the volume created for a file, and verify it. Raises HypervisorError."""
-    original, target = _open(here, peer, file)
-    head = _with_local_path(read(original, 0, HEAD_BYTES), file, below)
-    if copy(original, target, head, count, throttle.wait_after) != digest(target, count):
-        raise HypervisorError(
-            f"volume {file.copy.name!r} differs from the original after the transfer"
-        )
-
-
-def _copy_by_helper(
-    here: libvirt.virConnect,
-    peer: libvirt.virConnect,
-    file: FileCopy,
-    below: str | None,
-    count: Callable[[int], None],
-    throttle: _Throttle,
-) -> None:
-    """Do the same as ``_copy``, within this node."""
-    original, target = _open(here, peer, file)
-    head = _with_local_path(read(original, 0, HEAD_BYTES), file, below)
-    copy_by_helper(original, target, file.copy, throttle.bytes_per_s, lambda more: count(2 * more))
-    upload(here, target.volume, 0, [head])
-
-
-def _open(
-    here: libvirt.virConnect, peer: libvirt.virConnect, file: FileCopy
-) -> tuple[OpenVolume, OpenVolume]:
-    """Return the original and its copy."""
-    target = volumes.find_pool(here, file.copy.pool).storageVolLookupByName(file.copy.name)
-    return OpenVolume(peer, _original(peer, file.original)), OpenVolume(here, target)
 
 
 def _with_local_path(head: bytes, file: FileCopy, below: str | None) -> bytes:

@@ -15,7 +15,7 @@ from lxml import etree
 from msgspec import Struct
 from msgspec.structs import replace
 
-from agent.hypervisor.definitions import Definitions, layers_of
+from agent.hypervisor.definitions import Definitions, ceph_volume, layers_of
 from agent.hypervisor.disk_names import SEED_TARGET, disk_target
 from agent.hypervisor.disk_plan import (
     WHOLE_COPY,
@@ -26,10 +26,10 @@ from agent.hypervisor.disk_plan import (
     PoolVolumes,
     WantedDisk,
 )
-from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, OnProgress
+from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, TOO_SMALL, OnProgress
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
 from agent.hypervisor.image_pool import image_of_file
-from agent.libvirt.connection import UNREADABLE, LibvirtLink
+from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.definitions.reader import (
     DefinitionReader,
     Directories,
@@ -39,20 +39,22 @@ from agent.libvirt.definitions.reader import (
     resolved,
     with_pool_files,
 )
-from agent.libvirt.disks import checkpoints, disk_copies, offline_merges
+from agent.libvirt.disks import disk_copies, offline_merges
 from agent.libvirt.disks.active_merges import end_early, merge_down
 from agent.libvirt.disks.backups import end_helper
 from agent.libvirt.disks.file_fetch import LibvirtFetch
 from agent.libvirt.disks.leases import note_new_leases
 from agent.libvirt.domains import lifecycle as libvirt_domains
 from agent.libvirt.domains.hung import xml_of
-from agent.libvirt.storage import volumes
+from agent.libvirt.storage import checkpoints, volumes
+from agent.libvirt.storage.ceph_guard import check_responding
 from agent.libvirt.storage.direct_io import BTRFS
-from agent.libvirt.storage.disk_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, running_helper
+from agent.libvirt.storage.disk_domains import MERGE_HELPER_PREFIX
 from agent.libvirt.storage.images import file_of_copy
 from agent.libvirt.storage.pools import LibvirtPools
-from agent.libvirt.storage.qcow2_header import HEAD_BYTES, cluster_table
-from agent.libvirt.storage.streams import download
+from agent.libvirt.storage.qcow2_header import HEAD_BYTES, cluster_table, disk_bytes
+from agent.libvirt.storage.stores import VolumeStore, store_of
+from agent.libvirt.xml.disk_source import DiskSource, block_job_name
 from agent.libvirt.xml.domain import (
     cdrom_element,
     disk_element,
@@ -60,7 +62,14 @@ from agent.libvirt.xml.domain import (
     parse_xml,
     set_cache_mode,
 )
-from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
+from shared.errors import (
+    DiskLocked,
+    DiskMissing,
+    DomainNotFound,
+    HypervisorError,
+    HypervisorUnavailable,
+    PoolAtWork,
+)
 from shared.messages.file_orders import FileCopy
 from shared.parts.attachments import PoolFile
 from shared.parts.spec_parts import IoLimits
@@ -77,9 +86,6 @@ _JOBS_OF_OTHERS: dict[int, str] = {
     libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_ACTIVE_COMMIT: "a commit",
     libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_BACKUP: "a backup",
 }
-
-# QEMU's word for a mark of changes that a killed QEMU has left.
-_BROKEN = "inconsistent"
 
 _SNAPSHOT_FLAGS = (
     libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_DISK_ONLY
@@ -120,12 +126,24 @@ class LibvirtDisks:
             seen = await self._pools.ask_all(
                 lambda connection: resolved(connection, found, wanted, directories)
             )
-        return replace(seen, directories={pool: str(each) for pool, each in directories.items()})
+        # Callers search these pools, and must not wait for a Ceph that the VM does not use.
+        unused = self._pools.ceph.keys() - {disk.pool for disk in wanted}
+        listed = {pool: str(path) for pool, path in directories.items() if pool not in unused}
+        return replace(seen, directories=listed)
 
     async def attach(self, name: str, generation: int, disk: WantedDisk) -> None:
-        path = await self._path(disk.pool, disk.files[-1])
+        try:
+            await self._store(disk.pool).claim(disk.files[-1])
+        except DiskLocked as error:  # an attempt that timed out may have opened it
+            raise PoolAtWork(str(error)) from error
+        source = await self._store(disk.pool).source(disk.files[-1])
         direct = self._pools.takes_direct_io(disk.pool, self._image_pool)
-        await self._of(name, generation, lambda domain: _attach(domain, path, disk, direct=direct))
+        remote = disk.pool in self._pools.shared
+        await self._of(
+            name,
+            generation,
+            lambda domain: _attach(domain, source, disk, direct=direct, remote=remote),
+        )
 
     async def detach(self, name: str, generation: int, target: str) -> None:
         await self._of(name, generation, lambda domain: _detach(domain, target))
@@ -142,15 +160,30 @@ class LibvirtDisks:
         await self._of(name, generation, lambda domain: domain.updateDeviceFlags(xml, flags))
 
     async def switch_to_overlays(
-        self, name: str, generation: int, files: Mapping[str, PoolFile], *, quiesced: bool
+        self,
+        name: str,
+        generation: int,
+        files: Mapping[str, PoolFile],
+        *,
+        quiesced: bool,
+        sizes_gib: Mapping[str, int] | None = None,
     ) -> None:
-        paths = {target: await self._path(file.pool, file.name) for target, file in files.items()}
+        flags = _SNAPSHOT_FLAGS
+        if any(file.pool in self._pools.ceph for file in files.values()):
+            # QEMU would create RBD images that grow by writing. The flag holds for all disks.
+            flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REUSE_EXT
+            for disk in await self.attached(name, generation):
+                if (file := files.get(disk.target)) is not None:
+                    await self._prepare_overlay(disk, file, (sizes_gib or {}).get(file.name, 0))
+        sources = {
+            target: await self._store(file.pool).source(file.name) for target, file in files.items()
+        }
         # Later, they would be in a lower file, where libvirt finds them no more.
         await self._of(name, generation, checkpoints.delete_broken)
 
         def begin(domain: libvirt.virDomain) -> None:
-            note_new_leases(domain, *paths.values())
-            domain.snapshotCreateXML(_snapshot_xml(_live_disks(domain), paths), _SNAPSHOT_FLAGS)
+            note_new_leases(domain, *(source.path for source in sources.values()))
+            domain.snapshotCreateXML(_snapshot_xml(_live_disks(domain), sources), flags)
 
         if not quiesced:
             await self._of(name, generation, begin)
@@ -165,6 +198,20 @@ class LibvirtDisks:
                 f"the snapshot was not complete within {FROZEN_LIMIT_S:g} s"
             ) from error
 
+    async def _prepare_overlay(self, disk: AttachedDisk, file: PoolFile, size_gib: int) -> None:
+        """Create an empty overlay of a guest's top volume.
+
+        That of an earlier attempt is reused, never replaced: libvirt may still switch to it.
+        """
+        store, top = self._store(file.pool), disk.files[-1]
+        content = await store.content((file.name,))
+        if file.name not in content.sizes_bytes:
+            await store.create(file.name, disk.size_bytes, await store.backing(top))
+        elif content.below.get(file.name) != top or not await self.is_blank(file.pool, file.name):
+            raise HypervisorError(f"pool {file.pool!r} already has a volume {file.name!r}")
+        if (ceph := self._pools.ceph.get(file.pool)) is not None:
+            await ceph.extend(file.name, size_gib * GIB)
+
     async def resize(self, name: str, generation: int, target: str, size_gib: int) -> None:
         def resize(domain: libvirt.virDomain) -> None:
             checkpoints.delete_broken(domain)
@@ -174,16 +221,16 @@ class LibvirtDisks:
         await self._of(name, generation, resize)
 
     async def merge(self, name: str, generation: int, merge: Merge) -> None:
-        def begin(domain: libvirt.virDomain) -> None:
-            paths = next(d.paths for d in _live_disks(domain) if d.target == merge.target)
-            by_name = {Path(path).name: path for path in paths}
-            if not {merge.lower, merge.upper} <= by_name.keys():
-                raise HypervisorError(f"disk {merge.target} does not use {merge.upper!r}")
-            # Never blockPull: QEMU 7.2 crashes if disk statistics are read while it ends.
-            lower, upper = by_name[merge.lower], by_name[merge.upper]
-            domain.blockCommit(merge.target, lower, upper, 0, 0)
-
-        await self._of(name, generation, begin)
+        disk = await self._of(name, generation, partial(disk_copies.live_disk, target=merge.target))
+        lower, upper = block_job_name(disk, merge.lower), block_job_name(disk, merge.upper)
+        if (top := ceph_volume(disk.find("source"))) and (ceph := self._pools.ceph.get(top.pool)):
+            size_bytes = disk_bytes(await ceph.read(merge.upper, 0, HEAD_BYTES))
+            if not await ceph.extend(merge.lower, size_bytes):
+                raise HypervisorError(TOO_SMALL)
+        # Never blockPull: QEMU 7.2 crashes if disk statistics are read while it ends.
+        await self._of(
+            name, generation, lambda domain: domain.blockCommit(merge.target, lower, upper, 0, 0)
+        )
 
     async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
         await offline_merges.merge_stopped(self._link, self._pools, name, disk, merge)
@@ -205,26 +252,21 @@ class LibvirtDisks:
     async def begin_copy(
         self, name: str, generation: int, target: str, file: PoolFile, mode: CopyMode = WHOLE_COPY
     ) -> None:
-        path = await self._path(file.pool, file.name)
+        store = self._store(file.pool)
+        await self._pools.target(file.pool)
         if self._pools.file_system(file.pool) == BTRFS:
             await self._of(name, generation, partial(disk_copies.check_cached, target=target))
         size_bytes = await self._of(name, generation, lambda domain: domain.blockInfo(target)[0])
         over = None
         if mode.below is not None:
-            over = volumes.Backing(await self._path(file.pool, mode.below), "qcow2")
+            over = await store.backing(mode.below)
         elif mode.shallow:
             over = await self._of(name, generation, partial(disk_copies.backing_of, target=target))
-        create = partial(
-            volumes.create_disk,
-            pool=file.pool,
-            name=file.name,
-            size_bytes=int(size_bytes),
-            over=over,
-        )
-        await self._pools.call(file.pool, create)
+        await store.create(file.name, int(size_bytes), over)
+        copy = await store.source(file.name)
         await self._of(name, generation, disk_copies.keep_spare_threads)
         await self._of(
-            name, generation, lambda domain: disk_copies.begin(domain, target, path, mode)
+            name, generation, lambda domain: disk_copies.begin(domain, target, copy, mode)
         )
 
     async def copy_of(self, name: str, generation: int, target: str) -> DiskCopy | None:
@@ -258,48 +300,37 @@ class LibvirtDisks:
     async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:
         directories = await self._pools.directories({file.pool for file in (*old, new)})
         paths = {str(directories[file.pool] / file.name) for file in old}
+        source = await self._store(new.pool).source(new.name)
 
         def redefine(connection: libvirt.virConnect) -> None:
             domain = libvirt_domains.find_domain(connection, name)
             if domain is not None:
-                disk_copies.redefine(domain, paths, str(directories[new.pool] / new.name))
+                disk_copies.redefine(domain, paths, source)
 
         await self._link.act(redefine)
 
-    async def content(self, pool: str) -> PoolVolumes:
-        return await self._pools.call(pool, lambda connection: _content(connection, pool))
+    async def content(self, pool: str, near: Collection[str] | None = None) -> PoolVolumes:
+        return await self._store(pool).content(near)
 
     async def may_exist(self, path: str) -> bool:
         return await self._pools.ask_all(lambda connection: may_exist(connection, path))
 
     async def is_blank(self, pool: str, volume: str) -> bool:
-        return await self._pools.call(
-            pool,
-            lambda connection: _is_blank(connection, volumes.find_pool(connection, pool), volume),
-        )
+        store = self._store(pool)
+        try:
+            table = cluster_table(await store.read(volume, 0, HEAD_BYTES))
+            return not any(await store.read(volume, *table))
+        except DiskMissing:
+            return False
 
     async def create_overlay(self, disk: WantedDisk) -> None:
-        below = volumes.Backing(await self._path(disk.pool, disk.files[-2]), "qcow2")
-        xml = volumes.volume_xml(disk.files[-1], disk.size_gib, below)
-        await self._pools.call(
-            disk.pool,
-            lambda connection: volumes.find_pool(connection, disk.pool).createXML(xml, 0),
-        )
+        store, (*_, below, name) = self._store(disk.pool), disk.files
+        if (ceph := self._pools.ceph.get(disk.pool)) is not None:
+            await ceph.check_closed(below)  # a start only checks the top volume for writers
+        await store.create(name, disk.size_gib * GIB, await store.backing(below))
 
     async def resize_volume(self, pool: str, volume: str, size_gib: int) -> None:
-        def resize(connection: libvirt.virConnect) -> None:
-            found = volumes.find_volume(volumes.find_pool(connection, pool), volume)
-            if found is None:
-                raise HypervisorError(f"pool {pool!r} has no volume {volume!r}")
-            try:
-                found.resize(size_gib * GIB, 0)
-            except libvirt.libvirtError as error:
-                if _BROKEN not in str(error):
-                    raise
-                _delete_broken_checkpoints(connection, found.path(), volume)
-                found.resize(size_gib * GIB, 0)
-
-        await self._pools.call(pool, resize)
+        await self._store(pool).grow(volume, size_gib * GIB)
 
     async def fetch(
         self,
@@ -328,6 +359,9 @@ class LibvirtDisks:
     async def flush(self) -> None:
         await asyncio.to_thread(os.sync)  # libvirt has no call for it
 
+    def _store(self, pool: str) -> VolumeStore:
+        return store_of(self._pools, pool)
+
     async def _path(self, pool: str, volume: str) -> str:
         return str(await self._pools.target(pool) / volume)
 
@@ -343,6 +377,7 @@ class LibvirtDisks:
             libvirt_domains.check_generation(domain, name, generation)
             return function(domain)
 
+        await check_responding(self._link, self._pools, name)
         return await self._link.read(find)
 
 
@@ -372,7 +407,9 @@ def _cdroms(domain: libvirt.virDomain) -> tuple[str | None, ...]:
     return tuple(image_of_file(file) if file else None for file in files)
 
 
-def _attach(domain: libvirt.virDomain, path: str, disk: WantedDisk, *, direct: bool) -> None:
+def _attach(
+    domain: libvirt.virDomain, source: DiskSource, disk: WantedDisk, *, direct: bool, remote: bool
+) -> None:
     # The new disk comes last: migration identifies disks by their order in the spec.
     last = max((ord(disk.target[-1]) - ord("a") for disk in _live_disks(domain)), default=-1)
     target = disk_target(last + 1)
@@ -380,10 +417,10 @@ def _attach(domain: libvirt.virDomain, path: str, disk: WantedDisk, *, direct: b
         raise HypervisorError(
             "no device name is free for another disk: stop the VM and start it again"
         )
-    element = disk_element(target, path, disk.name, disk.limits)
+    element = source.apply(disk_element(target, "", disk.name, disk.limits, remote=remote))
     set_cache_mode(element, direct=direct)
     xml = etree.tostring(element, encoding="unicode")
-    note_new_leases(domain, path)
+    note_new_leases(domain, source.path)
     try:
         domain.attachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
     except libvirt.libvirtError as error:
@@ -450,55 +487,14 @@ def _live_disks(domain: libvirt.virDomain) -> list[_LiveDisk]:
     return found
 
 
-def _snapshot_xml(disks: list[_LiveDisk], paths: Mapping[str, str]) -> str:
+def _snapshot_xml(disks: list[_LiveDisk], sources: Mapping[str, DiskSource]) -> str:
     root = etree.Element("domainsnapshot")
     listed = etree.SubElement(root, "disks")
     for target in (disk.target for disk in disks):
-        if target not in paths:
+        if target not in sources:
             etree.SubElement(listed, "disk", name=target, snapshot="no")
             continue
-        disk = etree.SubElement(listed, "disk", name=target, snapshot="external", type="file")
+        disk = etree.SubElement(listed, "disk", name=target, snapshot="external")
         etree.SubElement(disk, "driver", type="qcow2")
-        etree.SubElement(disk, "source", file=paths[target])
+        sources[target].apply(disk, with_backing=False)
     return str(etree.tostring(root, encoding="unicode"))
-
-
-def _delete_broken_checkpoints(connection: libvirt.virConnect, path: str, volume: str) -> None:
-    """Delete what a killed QEMU has left in a file that no guest uses.
-
-    Only QEMU can tell these dirty bitmaps from those of a running QEMU, and it opens no file that
-    another QEMU writes to.
-    """
-    disk = disk_element(disk_target(0), path, volume, IoLimits())
-    with running_helper(connection, f"{HELPER_PREFIX}mend-{volume}", disk) as domain:
-        checkpoints.delete_broken(domain)
-
-
-def _is_blank(connection: libvirt.virConnect, pool: libvirt.virStoragePool, name: str) -> bool:
-    volume = volumes.find_volume(pool, name)
-    if volume is None:
-        return False
-
-    def read(begin: int, size_bytes: int) -> bytes:
-        pieces: list[bytes] = []
-        download(connection, volume, begin, size_bytes, pieces.append)
-        return b"".join(pieces)
-
-    return not any(read(*cluster_table(read(0, HEAD_BYTES))))
-
-
-def _content(connection: libvirt.virConnect, pool: str) -> PoolVolumes:
-    found = volumes.find_pool(connection, pool)
-    volumes.refresh(found)
-    sizes, allocated, below = {}, {}, {}
-    for name, volume in volumes.volumes_of(found):
-        try:
-            root = etree.fromstring(volume.XMLDesc(0))
-        except UNREADABLE:
-            continue  # the name of its backing file is not NovaCron's
-        sizes[name] = int(root.findtext("./capacity", "0"))
-        allocated[name] = int(root.findtext("./allocation", "0"))
-        path = root.findtext("./backingStore/path")
-        if path:
-            below[name] = Path(path).name
-    return PoolVolumes(sizes_bytes=sizes, allocated_bytes=allocated, below=below)

@@ -15,7 +15,7 @@ from lxml import etree
 from agent.libvirt.disks.disk_copies import INTO_EXISTING
 from agent.libvirt.disks.restores import HELPER_TARGET, helper_name, wait_for_copy
 from agent.libvirt.storage.disk_domains import running_helper
-from agent.libvirt.storage.streams import OpenVolume, read
+from agent.libvirt.storage.streams import OpenVolume
 from shared.errors import HypervisorError
 from shared.parts.attachments import PoolFile
 from shared.text.units import KIB
@@ -54,7 +54,7 @@ def copy_by_helper(
     _, _, size_bytes = original.volume.infoFlags(libvirt.VIR_STORAGE_VOL_GET_PHYSICAL)
     for number in range(SAMPLES):
         offset = (size_bytes - SAMPLE_BYTES) * number // (SAMPLES - 1)
-        if read(original, offset, SAMPLE_BYTES) != read(target, offset, SAMPLE_BYTES):
+        if original.read(offset, SAMPLE_BYTES) != target.read(offset, SAMPLE_BYTES):
             raise HypervisorError(f"volume {copy.name!r} differs from the original after the copy")
 
 

@@ -17,9 +17,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Mapping
-from functools import partial
 from itertools import pairwise
-from pathlib import Path
 from typing import Any
 
 import libvirt
@@ -29,12 +27,17 @@ from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.disk_plan import Merge, WantedDisk
 from agent.hypervisor.restores import short_name
 from agent.libvirt.connection import LibvirtLink
-from agent.libvirt.disks.disk_copies import ask_qemu
-from agent.libvirt.storage import volumes
+from agent.libvirt.disks.disk_copies import ask_qemu, live_disk
 from agent.libvirt.storage.disk_domains import MERGE_HELPER_PREFIX, end_leftover, running_helper
 from agent.libvirt.storage.pools import LibvirtPools
-from agent.libvirt.storage.qcow2_header import HEAD_BYTES, backing_name, with_backing
-from agent.libvirt.storage.streams import download, upload
+from agent.libvirt.storage.qcow2_header import (
+    PAGE_BYTES,
+    backing_name,
+    name_in,
+    with_backing,
+)
+from agent.libvirt.storage.stores import store_of
+from agent.libvirt.xml.disk_source import DiskSource, block_job_name
 from agent.libvirt.xml.domain import disk_element, parse_xml
 from shared.errors import HypervisorError
 from shared.parts.attachments import PoolFile
@@ -42,24 +45,23 @@ from shared.parts.spec_parts import IoLimits
 
 _TARGET = disk_target(0)
 _POLL_PERIOD_S = 0.03
-# One page holds the qcow2 header with its backing path, and takes a single write.
-_PAGE_BYTES = 4096
 
 
 async def merge(
     link: LibvirtLink, pools: LibvirtPools, pool: str, lower: str, upper: str, over: str
 ) -> None:
     """Implement ``agent.hypervisor.standbys.StandbyDisks.merge``."""
-    directory, cancelled = await pools.target(pool), asyncio.Event()
+    store, cancelled = store_of(pools, pool), asyncio.Event()
     name = helper_name(PoolFile(pool=pool, name=lower))
-    commit = partial(
-        _commit, name=name, lower=directory / lower, upper=directory / upper, cancelled=cancelled
-    )
-    relink = partial(_relink, pool=pool, name=over, upper=upper, lower=directory / lower)
+    await store.claim(upper)
+    source = await store.source(upper)
 
     async def steps() -> None:
-        await link.run_long(commit)
-        await pools.call(pool, relink)
+        await link.run_long(lambda connection: _commit(connection, name, lower, source, cancelled))
+        head = await store.read(over, 0, PAGE_BYTES)
+        if backing_name(head) != upper:
+            raise HypervisorError(f"volume {over!r} is not an overlay of {upper!r}")
+        await store.write_header(over, with_backing(head, (await store.backing(lower)).path))
 
     await _until_ended(steps(), cancelled)
 
@@ -68,18 +70,20 @@ async def merge_stopped(
     link: LibvirtLink, pools: LibvirtPools, domain_name: str, disk: WantedDisk, merge: Merge
 ) -> None:
     """Implement ``agent.hypervisor.disks.GuestDisks.merge_stopped``."""
-    directory, cancelled = await pools.target(disk.pool), asyncio.Event()
+    store, cancelled = store_of(pools, disk.pool), asyncio.Event()
     name = MERGE_HELPER_PREFIX + domain_name
-    lower, upper = directory / merge.lower, directory / merge.upper
     if (merge.lower, merge.upper) not in pairwise(disk.files[:-1]):
         raise HypervisorError(f"disk {disk.name!r} does not use {merge.upper!r}")
+    await store.claim(disk.files[-1])
+    lower = await store.backing(merge.lower)
+    upper, last = await store.source(merge.upper), await store.source(disk.files[-1])
 
     def steps(connection: libvirt.virConnect) -> None:
-        _commit(connection, name, lower, upper, cancelled)
+        _commit(connection, name, merge.lower, upper, cancelled)
         _check(cancelled)
-        top = disk_element(_TARGET, str(directory / disk.files[-1]), "merged", IoLimits())
+        top = last.apply(disk_element(_TARGET, "", "merged", IoLimits()))
         with running_helper(connection, name, top, writes_below=True) as domain:
-            _bypass(domain, disk.files, merge.upper, lower)
+            _bypass(domain, disk.files, merge.upper, lower.path)
 
     await _until_ended(link.run_long(steps), cancelled)
 
@@ -108,18 +112,23 @@ def end_leftovers(connection: libvirt.virConnect) -> None:
 
 
 def _commit(
-    connection: libvirt.virConnect, name: str, lower: Path, upper: Path, cancelled: asyncio.Event
+    connection: libvirt.virConnect,
+    name: str,
+    lower: str,
+    upper: DiskSource,
+    cancelled: asyncio.Event,
 ) -> None:
     """Return once ``lower`` has all data of ``upper``, on disk."""
-    disk = disk_element(_TARGET, str(upper), "merged", IoLimits())
+    disk = upper.apply(disk_element(_TARGET, "", "merged", IoLimits()))
     # A QEMU that is killed breaks the dirty bitmaps of each file that it may write to.
     etree.SubElement(disk, "readonly")
     with running_helper(connection, name, disk, writes_below=True) as domain:
-        domain.blockCommit(_TARGET, str(lower), None, 0, libvirt.VIR_DOMAIN_BLOCK_COMMIT_ACTIVE)
+        base = block_job_name(live_disk(domain, _TARGET), lower)
+        domain.blockCommit(_TARGET, base, None, 0, libvirt.VIR_DOMAIN_BLOCK_COMMIT_ACTIVE)
         # QEMU flushes the lower file before it says that it is ready.
         while not _is_ready(domain):
             if not domain.blockJobInfo(_TARGET, 0):
-                raise HypervisorError(f"QEMU could not merge {upper.name!r}: is its pool full?")
+                raise HypervisorError(f"QEMU could not merge {upper.path!r}: is its pool full?")
             _check(cancelled)
             time.sleep(_POLL_PERIOD_S)
         domain.blockJobAbort(_TARGET, 0)
@@ -130,7 +139,7 @@ def _check(cancelled: asyncio.Event) -> None:
         raise HypervisorError("the merge was cancelled")
 
 
-def _bypass(domain: libvirt.virDomain, files: tuple[str, ...], upper: str, lower: Path) -> None:
+def _bypass(domain: libvirt.virDomain, files: tuple[str, ...], upper: str, lower: str) -> None:
     """Take ``upper`` out of the backing chain ``files`` of a helper's disk.
 
     The helper's locks keep guests from opening the disk meanwhile. QEMU flushes the header when it
@@ -140,15 +149,15 @@ def _bypass(domain: libvirt.virDomain, files: tuple[str, ...], upper: str, lower
     by_name = {node["node-name"]: node for node in found}
     # Only the node that libvirt names "storage" is sure to have a plain path.
     nodes = {
-        Path(node["file"]).name: by_name.get(name.replace("-storage", "-format"), node)
+        name_in(node["file"]): by_name.get(name.replace("-storage", "-format"), node)
         for name, node in by_name.items()
-        if node["drv"] == "file"
+        if node["drv"] in ("file", "rbd")
     }
     if not nodes.keys() >= {*files}:
         raise HypervisorError(f"another tool has changed the backing chain of {files[-1]!r}")
     top, over = nodes[files[-1]], nodes[files[files.index(upper) + 1]]
     _copy_bitmaps(domain, nodes[upper], top)
-    change = {"image-node-name": over["node-name"], "backing-file": str(lower)}
+    change = {"image-node-name": over["node-name"], "backing-file": lower}
     ask_qemu(domain, "change-backing-file", device=top["node-name"], **change)
 
 
@@ -184,16 +193,3 @@ def _is_intact(bitmap: Mapping[str, Any]) -> bool:
 def _is_ready(domain: libvirt.virDomain) -> bool:
     root = parse_xml(domain.XMLDesc(0))
     return root is not None and root.find("./devices/disk/mirror[@ready='yes']") is not None
-
-
-def _relink(connection: libvirt.virConnect, pool: str, name: str, upper: str, lower: Path) -> None:
-    """Make ``lower`` the backing file of a volume, in place of ``upper``."""
-    volume = volumes.find_volume(volumes.find_pool(connection, pool), name)
-    if volume is None:
-        raise HypervisorError(f"pool {pool!r} has no volume {name!r}")
-    pieces: list[bytes] = []
-    download(connection, volume, 0, HEAD_BYTES, pieces.append)
-    head = b"".join(pieces)
-    if backing_name(head) != upper:
-        raise HypervisorError(f"volume {name!r} is not an overlay of {upper!r}")
-    upload(connection, volume, 0, [with_backing(head[:_PAGE_BYTES], str(lower))])

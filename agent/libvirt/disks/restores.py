@@ -23,11 +23,11 @@ from agent.hypervisor.restores import Export, short_name
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.connection_pool import LibvirtCall
 from agent.libvirt.disks import disk_copies
-from agent.libvirt.storage import volumes
 from agent.libvirt.storage.disk_domains import HELPER_PREFIX, end_leftover, running_helper
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.qcow2_header import HEAD_BYTES, with_first_backing
-from agent.libvirt.storage.streams import OpenVolume, read, upload
+from agent.libvirt.storage.stores import store_of
+from agent.libvirt.xml.disk_source import DiskSource
 from agent.libvirt.xml.domain import disk_element
 from shared.errors import HypervisorError
 from shared.parts.attachments import PoolFile
@@ -61,12 +61,12 @@ class LibvirtRestores:
         mib_per_s: int = 0,
     ) -> None:
         loop = asyncio.get_running_loop()
-        disk, path = await self._source(source), await self._path(file)
+        disk, store = await self._source(source), store_of(self._pools, file.pool)
         copying = _Copying()
 
-        def make(size_bytes: int) -> None:
-            # The event loop knows who else uses the pool.
-            asyncio.run_coroutine_threadsafe(self._make(file, size_bytes), loop).result()
+        async def create(size_bytes: int) -> DiskSource:
+            await store.create(file.name, size_bytes)
+            return await store.source(file.name)
 
         def report(done_bytes: int, total_bytes: int) -> None:
             if copying.cancelled:
@@ -75,19 +75,22 @@ class LibvirtRestores:
 
         def run(connection: libvirt.virConnect) -> None:
             with running_helper(connection, helper_name(file), disk) as domain:
-                make(int(domain.blockInfo(HELPER_TARGET)[0]))
-                disk_copies.begin(domain, HELPER_TARGET, path, CopyMode(mib_per_s=mib_per_s))
-                wait_for_copy(domain, report, partial(disk_copies.copy_bitmaps, domain, path))
+                size_bytes = int(domain.blockInfo(HELPER_TARGET)[0])
+                # The event loop knows who else uses the pool.
+                copy = asyncio.run_coroutine_threadsafe(create(size_bytes), loop).result()
+                disk_copies.begin(domain, HELPER_TARGET, copy, CopyMode(mib_per_s=mib_per_s))
+                wait_for_copy(domain, report, partial(disk_copies.copy_bitmaps, domain, copy.path))
 
         await self._run(run, copying)
-        await self._grow(file, size_gib)
+        await store.grow(file.name, size_gib * GIB)
 
     async def create_overlay(self, source: Export, file: PoolFile, size_gib: int) -> None:
         """Write the overlay's header here: libvirt creates no volume over a network disk, and with
         disk leases it refuses the snapshot of a read-only one, whose new file it locks twice.
         """
         export, name = await self._source(source), helper_name(file)
-        overlay = disk_element(HELPER_TARGET, await self._path(file), "overlay", IoLimits())
+        store = store_of(self._pools, file.pool)
+        overlay = disk_element(HELPER_TARGET, "", "overlay", IoLimits())
 
         def measure(connection: libvirt.virConnect) -> int:
             with running_helper(connection, name, export) as domain:
@@ -99,15 +102,18 @@ class LibvirtRestores:
                 size_bytes = domain.blockInfo(HELPER_TARGET)[0]
                 domain.blockResize(HELPER_TARGET, size_bytes, libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES)
 
-        await self._make(file, max(await self._run(measure, _Copying()), size_gib * GIB))
-        await self._pools.call(file.pool, partial(_lay_over, file=file, source=source))
+        await store.create(file.name, max(await self._run(measure, _Copying()), size_gib * GIB))
+        await store.write_header(
+            file.name, _over(await store.read(file.name, 0, HEAD_BYTES), source)
+        )
+        (await store.source(file.name)).apply(overlay)
         await self._run(flush, _Copying())
 
     async def end_leftover(self, file: PoolFile) -> None:
         await self._link.act(partial(end_leftover, name=helper_name(file)))
 
     async def free_bytes(self, pool: str) -> int:
-        return await self._pools.call(pool, partial(volumes.free_bytes, pool=pool))
+        return await store_of(self._pools, pool).free_bytes()
 
     async def _run(self, function: LibvirtCall[T], copying: _Copying) -> T:
         """Run ``function``, which takes long; a cancelled caller still waits until it has ended."""
@@ -122,36 +128,15 @@ class LibvirtRestores:
 
     async def _source(self, source: Export | PoolFile) -> etree._Element:
         """Return a helper's disk, which is only read."""
-        is_file = isinstance(source, PoolFile)
-        disk = etree.Element("disk", type="file" if is_file else "network", device="disk")
-        etree.SubElement(disk, "driver", name="qemu", type="qcow2" if is_file else "raw")
         if isinstance(source, PoolFile):
-            etree.SubElement(disk, "source", file=await self._path(source))
+            format, found = "qcow2", await store_of(self._pools, source.pool).source(source.name)
         else:
-            export = etree.SubElement(disk, "source", protocol="nbd", name=source.name)
-            etree.SubElement(export, "host", transport="unix", socket=source.socket)
+            format, found = "raw", DiskSource("", (source,))
+        disk = found.apply(etree.Element("disk", device="disk"))
+        etree.SubElement(disk, "driver", name="qemu", type=format)
         etree.SubElement(disk, "target", dev=HELPER_TARGET, bus="virtio")
         etree.SubElement(disk, "readonly")
         return disk
-
-    async def _make(self, file: PoolFile, size_bytes: int) -> None:
-        create = partial(volumes.create_disk, pool=file.pool, name=file.name, size_bytes=size_bytes)
-        await self._pools.call(file.pool, create)
-
-    async def _grow(self, file: PoolFile, size_gib: int) -> None:
-        """Make libvirt notice a volume, and give it the size that its disk is to have."""
-
-        def grow(connection: libvirt.virConnect) -> None:
-            pool = volumes.find_pool(connection, file.pool)
-            volumes.refresh(pool)
-            volume = pool.storageVolLookupByName(file.name)
-            if volume.info()[1] < size_gib * GIB:
-                volume.resize(size_gib * GIB, 0)
-
-        await self._pools.call(file.pool, grow)
-
-    async def _path(self, file: PoolFile) -> str:
-        return str(await self._pools.target(file.pool) / file.name)
 
 
 def helper_name(file: PoolFile) -> str:
@@ -179,11 +164,8 @@ def wait_for_copy(
         time.sleep(_POLL_PERIOD_S)
 
 
-def _lay_over(connection: libvirt.virConnect, file: PoolFile, source: Export) -> None:
-    """Make an export the backing file of an empty volume."""
-    pool = volumes.find_pool(connection, file.pool)
-    volume = OpenVolume(connection, pool.storageVolLookupByName(file.name))
+def _over(head: bytes, source: Export) -> bytes:
+    """Return an empty volume's header with an export as its backing file."""
     server = {"type": "unix", "path": source.socket}
     backing = json.dumps({"file": {"driver": "nbd", "server": server, "export": source.name}})
-    head = with_first_backing(read(volume, 0, HEAD_BYTES), f"json:{backing}", "raw")
-    upload(connection, volume.volume, 0, [head])
+    return with_first_backing(head, f"json:{backing}", "raw")

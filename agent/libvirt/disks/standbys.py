@@ -25,12 +25,13 @@ from agent.hypervisor.standbys import (
 )
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import LibvirtCall
-from agent.libvirt.disks import backups, checkpoints, offline_merges
+from agent.libvirt.disks import backups, offline_merges
 from agent.libvirt.disks.backups import CAPTURE_HELPER_PREFIX, LibvirtBackups
 from agent.libvirt.disks.capture_jobs import is_captured
-from agent.libvirt.disks.checkpoints import LiveDisk
 from agent.libvirt.domains.lifecycle import find_domain, metadata_of
-from agent.libvirt.storage import volumes
+from agent.libvirt.storage import checkpoints, volumes
+from agent.libvirt.storage.ceph_guard import check_responding
+from agent.libvirt.storage.checkpoints import LiveDisk
 from agent.libvirt.storage.disk_domains import end_leftover
 from agent.libvirt.storage.file_claims import Use
 from agent.libvirt.storage.file_users import FileUsers
@@ -107,6 +108,7 @@ class LibvirtStandbys:
             if domain is not None:
                 _delete_all_but(domain, copies)
 
+        await check_responding(self._link, self._pools, name)
         await self._act(keep)
 
     async def end_leftovers(self) -> None:
@@ -137,6 +139,7 @@ class LibvirtStandbys:
 
     async def _on(self, source: CaptureSource, function: Callable[[libvirt.virDomain], T]) -> T:
         name = source.name if source.generation else CAPTURE_HELPER_PREFIX + source.name
+        await check_responding(self._link, self._pools, name)
         return await self._act(
             partial(backups.on_domain, name=name, generation=source.generation, function=function)
         )

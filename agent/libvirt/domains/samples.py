@@ -19,7 +19,6 @@ _GROUPS = (
     libvirt.VIR_DOMAIN_STATS_CPU_TOTAL
     | libvirt.VIR_DOMAIN_STATS_BALLOON
     | libvirt.VIR_DOMAIN_STATS_INTERFACE
-    | libvirt.VIR_DOMAIN_STATS_BLOCK
 )
 # NOWAIT: returns partial data for a domain that is busy with another call, instead of waiting.
 _FLAGS = (
@@ -49,34 +48,54 @@ class SampleReader:
         """Read the domains' metadata again: it has changed."""
         self._vm_ids = {}
 
-    def read(self, connection: libvirt.virConnect, at: float) -> tuple[Sample, ...]:
-        """Return one sample for each running VM, sorted by VM; a hung one is left out."""
+    def read(
+        self, connection: libvirt.virConnect, at: float, *, has_ceph: bool = False
+    ) -> tuple[Sample, ...]:
+        """Return one sample for each running VM, sorted by VM; a hung one is left out.
+
+        With ``has_ceph``, disks are measured in a call of their own. The bulk call also asks for
+        their sizes, for which QEMU reads from each RBD image, and hangs while Ceph is down.
+        """
+        groups = _GROUPS if has_ceph else _GROUPS | libvirt.VIR_DOMAIN_STATS_BLOCK
         # ``forget`` may be called meanwhile, in another thread: then this one is dropped.
         known, seen = self._vm_ids, {}
         samples = []
-        for domain, figures in connection.getAllDomainStats(_GROUPS, _FLAGS):
+        for domain, figures in connection.getAllDomainStats(groups, _FLAGS):
             # This value comes from QEMU, not from libvirt: it is only present if QEMU answers.
             if "balloon.rss" not in figures:
                 continue
             key = (domain.UUIDString(), domain.ID())
             vm_id = known[key] if key in known else _vm_of(domain)
             seen[key] = vm_id
-            if vm_id is not None:
-                samples.append(_sample(vm_id, at, figures))
+            disks = _disk_counters(domain) if has_ceph and vm_id is not None else {}
+            if vm_id is not None and disks is not None:
+                samples.append(_sample(vm_id, at, figures | disks))
         if self._vm_ids is known:
             self._vm_ids = seen
         return tuple(sorted(samples, key=lambda sample: sample.object))
 
 
-async def read_samples(link: LibvirtLink, reader: SampleReader, at: float) -> tuple[Sample, ...]:
+async def read_samples(
+    link: LibvirtLink, reader: SampleReader, at: float, *, has_ceph: bool
+) -> tuple[Sample, ...]:
     """Run ``reader`` in a thread. Raises HypervisorUnavailable if its last attempt fails."""
-    read = functools.partial(reader.read, at=at)
+    read = functools.partial(reader.read, at=at, has_ceph=has_ceph)
     for _ in range(SAMPLES_ATTEMPTS - 1):
         try:
             return await link.statistics(read, SAMPLES_TIMEOUT_S)
         except HypervisorUnavailable:
             continue
     return await link.statistics(read, SAMPLES_TIMEOUT_S)
+
+
+def _disk_counters(domain: libvirt.virDomain) -> dict[str, int] | None:
+    """Return the sums over a domain's disks, named as in the bulk call; None if it has ended."""
+    try:
+        sums = domain.blockStats("")
+    except libvirt.libvirtError:
+        return None
+    names = (f"block.0.{name}" for name in ("rd.reqs", "rd.bytes", "wr.reqs", "wr.bytes"))
+    return {"block.count": 1, **dict(zip(names, sums, strict=False))}
 
 
 def _vm_of(domain: libvirt.virDomain) -> str | None:

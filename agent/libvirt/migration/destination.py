@@ -14,6 +14,7 @@ from agent.libvirt.definitions.layouts import LayOut
 from agent.libvirt.migration import live
 from agent.libvirt.storage import volumes as storage
 from agent.libvirt.storage.pools import LibvirtPools
+from shared.derived.vm_properties import written_files
 from shared.errors import FieldError, PoolSilent
 from shared.messages.protocol import DestinationLayout
 from shared.messages.queries import DestinationQuestion
@@ -52,6 +53,13 @@ async def _check_pool(
     pools: LibvirtPools, pool: str, question: DestinationQuestion
 ) -> list[FieldError]:
     try:
+        if (store := pools.ceph.get(pool)) is not None:
+            await store.probe()
+            return [
+                FieldError("", "disk_not_shared", f"pool {pool!r} has no volume {file.name!r}")
+                for file in written_files(question.vm_id, question.spec, question.disks)
+                if file.pool == pool and not await store.has(file.name)
+            ]
         return await pools.call(
             pool, functools.partial(storage.check_arrival, pool=pool, question=question)
         )

@@ -23,6 +23,7 @@ from shared.errors import DomainNotFound, FieldError
 from shared.journals.migration import EndState, MigrationFigures
 from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.model import VmSpec
+from shared.parts.pools import CephSource
 from shared.parts.spec_parts import Firmware
 from shared.text.machine_addresses import in_url
 
@@ -182,13 +183,20 @@ def _offers_cpu(
 
 
 def migrate(
-    connection: libvirt.virConnect, name: str, generation: int, outgoing: MigrationParameters
+    connection: libvirt.virConnect,
+    name: str,
+    generation: int,
+    outgoing: MigrationParameters,
+    ceph: Mapping[str, CephSource],
 ) -> None:
     """Migrate a domain; returns, or raises libvirt's error, when its libvirtd reports the end."""
     domain = _domain(connection, name, generation)
     flags = _BASE_FLAGS
     xml = destination_xml(
-        domain.XMLDesc(libvirt.VIR_DOMAIN_XML_MIGRATABLE), outgoing.definition, outgoing.layout
+        domain.XMLDesc(libvirt.VIR_DOMAIN_XML_MIGRATABLE),
+        outgoing.definition,
+        outgoing.layout,
+        ceph,
     )
     # Disks that were attached at run time are in no other definition, and the next start rewrites
     # the persistent one anyway. An adopted domain keeps its own.

@@ -13,6 +13,7 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
+from agent.hypervisor.definitions import ceph_chains
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage.domain_scan import DomainTexts, LibvirtDomainTexts
@@ -28,6 +29,7 @@ from agent.libvirt.storage.file_paths import FilePlaces, ResolvedFile, loop_devi
 from agent.libvirt.storage.file_sizes import FileSize, size_of_volume
 from agent.libvirt.storage.layers import Layer, PoolPlace, layer_of, list_pools, read_layers
 from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.xml.domain import parse_xml
 from agent.libvirt.xml.domain_files import FileName, FileUse, files_of_domain
 from agent.libvirt.xml.foreign import OtherUse
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
@@ -76,14 +78,39 @@ class FileUsers:
         The domains are read again at the end: a caller that deletes a file right after that leaves
         other tools the least time to start using it.
         """
+        in_ceph = await self._find_in_ceph(files, vm_id)
+        files = [file for file in files if file.pool not in self._pools.ceph]
+        if not files:
+            return in_ceph
         domains = await self.domains(vm_id)
         for _ in range(_ATTEMPTS_MAX):
             node = await self.read(domains, {file.pool for file in files}, all_pools=all_pools)
             keep_reasons = await self.judge(files, node)
             before, domains = domains, await self.domains(vm_id)
             if domains == before:
-                return keep_reasons
+                return keep_reasons | in_ceph
         raise PoolAtWork("the disks of this node's domains keep changing")
+
+    async def _find_in_ceph(
+        self, files: Collection[PoolFile], vm_id: str
+    ) -> dict[PoolFile, KeepReason]:
+        """Ceph itself refuses to delete a volume that is open on any other node."""
+        pools = [
+            pool
+            for name, pool in self._pools.ceph.items()
+            if any(file.pool == name for file in files)
+        ]
+        users: dict[PoolFile, str] = {}
+        for domain in await self._domains.read() if pools else ():
+            root = parse_xml(domain.texts[0]) if domain.texts else None
+            if root is not None and not _is_left_out(domain, vm_id):
+                users |= {file: domain.name for chain in ceph_chains(root) for file in chain}
+        found: dict[PoolFile, KeepReason] = {}
+        for pool in pools:
+            found |= await pool.keep_reasons(
+                [file for file in files if file.pool == pool.name], users
+            )
+        return found
 
     async def shared(
         self,

@@ -21,17 +21,19 @@ from lxml import etree
 
 from agent.hypervisor.image_pool import (
     COPY_SUFFIX,
+    RESERVE_BYTES,
     DiskFacts,
     ImageDisk,
     PoolContent,
     image_of_file,
 )
+from agent.hypervisor.restores import DiskRestores
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage.file_claims import Use
 from agent.libvirt.storage.file_users import FileUsers
 from agent.libvirt.storage.pools import LibvirtPools
-from agent.libvirt.storage.streams import download, upload
+from agent.libvirt.storage.streams import OpenVolume, download, upload
 from agent.libvirt.storage.volumes import (
     Backing,
     create,
@@ -59,7 +61,9 @@ class LibvirtImages:
         pools: LibvirtPools,
         settings: LibvirtSettings,
         file_users: FileUsers,
+        restores: DiskRestores,
     ) -> None:
+        self._restores = restores
         self._file_users = file_users
         self._link = link
         self._pools = pools
@@ -115,6 +119,9 @@ class LibvirtImages:
         )
 
     async def disk(self, pool: str, volume: str) -> DiskFacts | None:
+        if (ceph := self._pools.ceph.get(pool)) is not None:
+            return DiskFacts() if await ceph.has(volume) else None
+
         def read(connection: libvirt.virConnect) -> DiskFacts | None:
             found = self._up_to_date(connection, pool)
             known = known_volume(found, volume)
@@ -132,7 +139,22 @@ class LibvirtImages:
     async def create_overlay(self, disk: ImageDisk) -> None:
         await self._pools.call(disk.pool, lambda connection: self._create_overlay(connection, disk))
 
+    async def overlay_base_image(self, disk: ImageDisk) -> bool:
+        ceph = self._pools.ceph.get(disk.pool)
+        if ceph is None or disk.copied or not await ceph.has(file_of_copy(disk.image)):
+            return False
+        await ceph.create_disk(self._restores, disk)
+        return True
+
     async def copy_into(self, disk: ImageDisk) -> None:
+        if (ceph := self._pools.ceph.get(disk.pool)) is not None:
+            await ceph.upload_base(
+                disk.image,
+                lambda connection: OpenVolume(connection, self._copy(connection, disk.image)),
+                RESERVE_BYTES,
+            )
+            await ceph.create_disk(self._restores, disk)
+            return
         unfinished_name = _unfinished_name(disk)
         await self._pools.call(
             disk.pool, lambda connection: self._begin(connection, disk, unfinished_name)
@@ -146,6 +168,10 @@ class LibvirtImages:
         )
 
     async def clear(self, pool: str, volume: str) -> None:
+        if (ceph := self._pools.ceph.get(pool)) is not None:
+            await ceph.clear(volume)
+            return
+
         def clear(connection: libvirt.virConnect) -> None:
             found = self._up_to_date(connection, pool)
             for name in _temporary_overlays(found, volume):

@@ -11,24 +11,30 @@ import functools
 import logging
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import libvirt
 import msgspec
 from msgspec.structs import replace
 
 from agent.hypervisor.pools import MARKER, MARKER_BYTES_MAX
+from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import directory_pools, streams, volumes
 from agent.libvirt.storage.pools import LibvirtPools
 from shared.messages.pools import DesiredPool, PoolTrial
 from shared.runtime import durable_files
 
+if TYPE_CHECKING:
+    from agent.libvirt.storage.ceph_pool import CephPool
+
 _MODE = 0o600
 _log = logging.getLogger("agent.libvirt.pools")
 
 
 class LibvirtNodePools:
-    def __init__(self, pools: LibvirtPools, settings: LibvirtSettings) -> None:
+    def __init__(self, link: LibvirtLink, pools: LibvirtPools, settings: LibvirtSettings) -> None:
+        self._link = link
         self._pools = pools
         self._settings = settings
         self._stored = _read(settings.pools_file)
@@ -39,7 +45,13 @@ class LibvirtNodePools:
         return self._pools.shared
 
     async def configure(self, pools: Sequence[DesiredPool]) -> None:
+        before = self._pools.ceph
         self._apply(pools)
+        for name, ceph in before.items():
+            if self._pools.ceph.get(name) is not ceph:
+                await ceph.client.close()
+            if name not in self._pools.ceph:
+                await ceph.forget_key()
         file, keyless = self._settings.pools_file, tuple(replace(pool, key="") for pool in pools)
         if file is None or keyless == self._stored:
             return
@@ -52,23 +64,53 @@ class LibvirtNodePools:
 
     def _apply(self, pools: Sequence[DesiredPool]) -> None:
         self._pools.configure([pool for pool in pools if pool.directory])
+        own = self._settings.pool_targets()
+        self._pools.ceph = {
+            pool.name: self._current(pool) for pool in pools if pool.ceph and pool.name not in own
+        }
+
+    def _current(self, pool: DesiredPool) -> CephPool:
+        """Return the connected pool, unless its monitors or its key have changed."""
+        if (known := self._pools.ceph.get(pool.name)) is None:
+            return self._open(pool)
+        key = pool.key or known.client.key  # a leader may be unable to decrypt it
+        is_same = (pool.ceph, key) == (known.client.source, known.client.key)
+        return known if is_same else self._open(replace(pool, key=key))
+
+    def _open(self, pool: DesiredPool) -> CephPool:
+        from agent.libvirt.storage.ceph_pool import CephPool
+
+        return CephPool(self._link, pool, self._settings.ceph_python)
+
+    async def close(self) -> None:
+        for ceph in self._pools.ceph.values():
+            await ceph.client.close()
 
     async def try_pool(self, pool: DesiredPool) -> PoolTrial:
+        if pool.ceph is not None:
+            return await self._open(pool).try_pool()
         return await self._pools.call_apart(
             pool.name,
             functools.partial(directory_pools.try_pool, settings=self._settings, pool=pool),
         )
 
     async def read_marker(self, pool: str) -> bytes | None:
+        if pool in self._pools.ceph:
+            return await self._pools.ceph[pool].read_marker()
+
         def read(connection: libvirt.virConnect) -> bytes | None:
             volume = volumes.find_volume(volumes.find_pool(connection, pool), MARKER)
             if volume is None:
                 return None
-            return streams.read(streams.OpenVolume(connection, volume), 0, MARKER_BYTES_MAX)
+            return streams.OpenVolume(connection, volume).read(0, MARKER_BYTES_MAX)
 
         return await self._pools.call(pool, read)
 
     async def create_marker(self, pool: str, content: bytes) -> None:
+        if pool in self._pools.ceph:
+            await self._pools.ceph[pool].create_marker(content)
+            return
+
         def create(connection: libvirt.virConnect) -> None:
             found = volumes.find_pool(connection, pool)
             if volumes.create(found, volumes.file_xml(MARKER, len(content))):

@@ -14,12 +14,13 @@ import logging
 from collections.abc import Iterable, Mapping
 from concurrent.futures import wait
 from pathlib import Path
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 import libvirt
 from msgspec import Struct
 from msgspec.structs import replace
 
+from agent.hypervisor.disk_names import ceph_directory
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import ConnectionPool, LibvirtCall
 from agent.libvirt.settings import LibvirtSettings
@@ -31,6 +32,9 @@ from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, Po
 from shared.messages.pools import DesiredPool
 from shared.parts.inventory import PoolFacts
 from shared.runtime.timeouts import TIMEOUT_FACTOR
+
+if TYPE_CHECKING:
+    from agent.libvirt.storage.ceph_pool import CephPool
 
 T = TypeVar("T")
 
@@ -55,12 +59,14 @@ class _Pool(Struct, frozen=True):
 
 
 class LibvirtPools:
-    """``offered`` has the node's pools for disks, configured and recorded, and whether each is
-    shared. ``faults`` say why a pool could not be used when its facts were read last.
+    """``offered`` has the node's directory pools for disks, configured and recorded, and whether
+    each is shared. ``ceph`` has its Ceph pools, which libvirt does not know and which take no
+    ``call``. ``faults`` say why a pool could not be used when its facts were read last.
     """
 
     def __init__(self, link: LibvirtLink, settings: LibvirtSettings) -> None:
         self.faults: dict[str, str] = {}
+        self.ceph: Mapping[str, CephPool] = {}
         self._link = link
         self._settings = settings
         self._mounts = PoolMounts(settings.mounts_file)
@@ -79,7 +85,9 @@ class LibvirtPools:
 
     @property
     def shared(self) -> frozenset[str]:
-        return frozenset(name for name, is_shared in self.offered.items() if is_shared)
+        return frozenset(name for name, is_shared in self.offered.items() if is_shared).union(
+            self.ceph
+        )
 
     def configured(self) -> dict[str, str]:
         """Return the directories of the pools in the node's configuration."""
@@ -178,14 +186,18 @@ class LibvirtPools:
 
     async def target(self, pool: str) -> Path:
         """Return the directory that holds a pool's volumes."""
+        if pool in self.ceph:
+            return Path(ceph_directory(pool))
         return await self.call(pool, functools.partial(self._locate, name=pool))
 
     def file_system(self, pool: str) -> str:
         """Return the type of a pool's file system, as of the last call of ``target``."""
-        return self._file_systems[pool]
+        return "" if pool in self.ceph else self._file_systems[pool]
 
     def takes_direct_io(self, pool: str, image_pool: str) -> bool:
         """Return whether disks in a pool use direct I/O, as of the last call of ``target``."""
+        if pool in self.ceph:
+            return True  # which turns the cache of librbd off
         return takes_direct_io(self._file_systems[pool], self._file_systems.get(image_pool))
 
     async def directories(self, needed: Iterable[str]) -> dict[str, Path]:
@@ -197,7 +209,7 @@ class LibvirtPools:
         for pool in needed:
             if pool not in self._directories:
                 await self.target(pool)
-        return dict(self._directories)
+        return self._directories | {pool: Path(ceph_directory(pool)) for pool in self.ceph}
 
     async def facts(self) -> tuple[PoolFacts, ...]:
         """Return the facts of the offered pools, by name.
@@ -205,9 +217,9 @@ class LibvirtPools:
         A local pool that was never read is left out. A shared pool is always listed, or the
         control plane would take its disks for local ones.
         """
-        offered = sorted(self.offered.items())
+        offered = sorted({**self.offered, **dict.fromkeys(self.ceph, True)}.items())
         found = await asyncio.gather(*(self._facts(name, shared) for name, shared in offered))
-        self.faults = {name: why for name, why in self.faults.items() if name in self.offered}
+        self.faults = {name: why for name, why in self.faults.items() if name in dict(offered)}
         return tuple(
             facts or PoolFacts(name=name, capacity_gib=0.0, free_gib=0.0, shared=True)
             for (name, shared), facts in zip(offered, found, strict=True)
@@ -220,7 +232,8 @@ class LibvirtPools:
         wait_s = GREETING_WAIT_S if name in self._last_facts else FIRST_FACTS_WAIT_S
         try:
             async with asyncio.timeout(wait_s):
-                facts = await self.call(name, read)
+                ceph = self.ceph.get(name)
+                facts = await (self.call(name, read) if ceph is None else ceph.facts())
         except TimeoutError:
             return self._last_facts.get(name)  # a short delay may just mean a busy pool
         except PoolSilent as error:

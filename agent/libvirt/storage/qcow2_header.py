@@ -1,18 +1,23 @@
-"""Reads and changes the backing file's name in the header of a qcow2 file. Pure.
+"""Reads and writes the headers of qcow2 files. Pure.
 
-That name is a path on one node. Files that move to another node keep all their bytes except these.
-The qcow2 specification reserves the rest of the first cluster for the name.
+A backing file's name is a path on one node. Files that move to another node keep all their bytes
+except these. The qcow2 specification reserves the rest of the first cluster for the name.
 """
 
 from __future__ import annotations
 
+import contextlib
+import json
 import struct
+from collections.abc import Iterator
 from pathlib import Path
 
 from shared.errors import HypervisorError
 
 # The part of a file that contains the name: one cluster, as libvirt and QEMU create them.
 HEAD_BYTES = 64 * 1024
+# One page holds the header with its backing path, and takes a single write.
+PAGE_BYTES = 4096
 # The limit in the specification.
 _PATH_BYTES_MAX = 1023
 _MAGIC = b"QFI\xfb"
@@ -28,6 +33,42 @@ _LENGTH = struct.Struct(">I")
 _LENGTH_AT = 100
 _EXTENSION = struct.Struct(">II")
 _BACKING_FORMAT = 0xE2792ACA
+# The rest of a version 3 header: disk size, encryption, L1 table, refcount table, snapshots and
+# feature bits, the binary logarithm of a refcount's bits, and the header's length.
+_REST = struct.Struct(">QIIQQI36xII")
+
+
+def is_qcow2(head: bytes) -> bool:
+    return len(head) >= _HEADER.size and head.startswith(_MAGIC)
+
+
+def disk_bytes(head: bytes) -> int:
+    """Return the size that a guest sees. Raises HypervisorError if the file is not qcow2."""
+    backing_file(head)  # checks the format
+    return int(_REST.unpack_from(head, _HEADER.size)[0])
+
+
+def empty_file(size_bytes: int) -> bytes:
+    """Return an empty file: one cluster each of header, refcount table and refcounts, then L1."""
+    cluster = HEAD_BYTES
+    entries = -(-size_bytes // (cluster * cluster // _ENTRY_BYTES))
+    table_clusters = -(-entries * _ENTRY_BYTES // cluster)
+    header = _HEADER.pack(_MAGIC, 3, 0, 0, cluster.bit_length() - 1)
+    header += _REST.pack(
+        size_bytes, 0, entries, 3 * cluster, cluster, 1, 4, len(header) + _REST.size
+    )
+    parts = (header, struct.pack(">Q", 2 * cluster), struct.pack(">H", 1) * (3 + table_clusters))
+    return b"".join(part.ljust(cluster, b"\0") for part in parts) + bytes(table_clusters * cluster)
+
+
+def name_in(path: str) -> str:
+    """Return the name of the volume that a path, or QEMU's JSON for an RBD image, refers to."""
+    with contextlib.suppress(ValueError, KeyError, TypeError):
+        options = json.loads(path.removeprefix("json:"))
+        while "file" in options:
+            options = options["file"]
+        return str(options["image"])
+    return Path(path).name
 
 
 def backing_name(head: bytes) -> str | None:
@@ -36,7 +77,7 @@ def backing_name(head: bytes) -> str | None:
     Raises HypervisorError if the file is not qcow2.
     """
     name = backing_file(head)
-    return Path(name).name if name else None
+    return name_in(name) if name else None
 
 
 def backing_file(head: bytes) -> str:
@@ -44,10 +85,18 @@ def backing_file(head: bytes) -> str:
 
     Raises HypervisorError if the file is not qcow2.
     """
-    if len(head) < _HEADER.size or not head.startswith(_MAGIC):
+    if not is_qcow2(head):
         raise HypervisorError("it is not a qcow2 file")
     _, _, begin, length, _ = _HEADER.unpack_from(head)
     return head[begin : begin + length].decode(errors="replace") if begin else ""
+
+
+def backing_format(head: bytes) -> str:
+    """Return the format of the backing file. Raises HypervisorError if the header lacks it."""
+    for _, kind, data in _extensions(head):
+        if kind == _BACKING_FORMAT:
+            return data.decode(errors="replace")
+    raise HypervisorError("a qcow2 header does not name the format of its backing file")
 
 
 def cluster_table(head: bytes) -> tuple[int, int]:
@@ -80,15 +129,20 @@ def with_first_backing(head: bytes, path: str, format: str = "qcow2") -> bytes:
     magic, version, _, _, cluster_bits = _HEADER.unpack_from(head)
     if known is not None or version < 3:
         raise HypervisorError(f"it has the backing file {known!r}, or a header of version 2")
-    (end,) = _LENGTH.unpack_from(head, _LENGTH_AT)
-    while True:
-        if end + _EXTENSION.size > len(head):
-            raise HypervisorError("its header extensions are not terminated")
-        kind, length = _EXTENSION.unpack_from(head, end)
-        if not kind:
-            break
-        end += _EXTENSION.size + length + -length % 8
+    *_, (end, _, _) = _extensions(head)
     added = _EXTENSION.pack(_BACKING_FORMAT, len(format)) + format.encode().ljust(8, b"\0")
     added += _EXTENSION.pack(0, 0)
     header = _HEADER.pack(magic, version, end + len(added), 0, cluster_bits)
     return with_backing(header + head[len(header) : end] + added + head[end + len(added) :], path)
+
+
+def _extensions(head: bytes) -> Iterator[tuple[int, int, bytes]]:
+    """Yield offset, type and data of each header extension, and last of their end."""
+    (offset,) = _LENGTH.unpack_from(head, _LENGTH_AT)
+    while (begin := offset + _EXTENSION.size) <= len(head):
+        kind, length = _EXTENSION.unpack_from(head, offset)
+        yield offset, kind, head[begin : begin + length]
+        if not kind:
+            return
+        offset = begin + length + -length % 8
+    raise HypervisorError("its header extensions are not terminated")

@@ -5,6 +5,7 @@ Blocks; runs in the driver's threads.
 
 from __future__ import annotations
 
+from typing import Protocol
 import contextlib
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
@@ -21,11 +22,53 @@ _ZEROS = bytes(1024 * 1024)
 _AT_HOLE = -3
 
 
+# Data, or the length of a hole.
+Piece = bytes | int
+
+
+class VolumeData(Protocol):
+    """The bytes of a volume as they are stored."""
+
+    def sizes(self) -> tuple[int, int]:
+        """Return their length, and the space that they take."""
+        ...
+
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        """Return a small part."""
+        ...
+
+    def reader(self, offset: int) -> contextlib.AbstractContextManager[Iterator[Piece]]: ...
+
+    def writer(self) -> contextlib.AbstractContextManager[Callable[[Piece], None]]:
+        """Return a function that fills an empty volume from its beginning."""
+        ...
+
+
 class OpenVolume(Struct, frozen=True):
     """A volume, and the connection through which it was found."""
 
     connection: libvirt.virConnect
     volume: libvirt.virStorageVol
+
+    def sizes(self) -> tuple[int, int]:
+        return self.volume.infoFlags(libvirt.VIR_STORAGE_VOL_GET_PHYSICAL)[2], self.volume.info()[2]
+
+    def read(self, offset: int, size_bytes: int) -> bytes:
+        pieces: list[bytes] = []
+        download(self.connection, self.volume, offset, size_bytes, pieces.append)
+        return b"".join(pieces)
+
+    @contextlib.contextmanager
+    def reader(self, offset: int) -> Iterator[Iterator[Piece]]:
+        with _stream(self.connection) as stream:
+            self.volume.download(stream, offset, 0, libvirt.VIR_STORAGE_VOL_DOWNLOAD_SPARSE_STREAM)
+            yield _pieces(stream)
+
+    @contextlib.contextmanager
+    def writer(self) -> Iterator[Callable[[Piece], None]]:
+        with _stream(self.connection) as stream:
+            self.volume.upload(stream, 0, 0, libvirt.VIR_STORAGE_VOL_UPLOAD_SPARSE_STREAM)
+            yield lambda piece: stream.sendHole(piece) if isinstance(piece, int) else _send(stream, piece)
 
 
 def upload(
@@ -55,16 +98,9 @@ def download(
             take(piece)
 
 
-def read(volume: OpenVolume, offset: int, size_bytes: int) -> bytes:
-    """Return a small part of a volume's file."""
-    pieces: list[bytes] = []
-    download(volume.connection, volume.volume, offset, size_bytes, pieces.append)
-    return b"".join(pieces)
-
-
 def copy(
-    original: OpenVolume,
-    to: OpenVolume,
+    original: VolumeData,
+    to: VolumeData,
     head: bytes,
     on_progress: Callable[[int], object],
     on_sent: Callable[[int], object],
@@ -75,39 +111,32 @@ def copy(
     preserved; ``on_sent`` gets the same without them, and may wait.
     """
     hashed = hashlib.sha256(head)
-    with _stream(original.connection) as source, _stream(to.connection) as target:
-        original.volume.download(
-            source, len(head), 0, libvirt.VIR_STORAGE_VOL_DOWNLOAD_SPARSE_STREAM
-        )
-        to.volume.upload(target, 0, 0, libvirt.VIR_STORAGE_VOL_UPLOAD_SPARSE_STREAM)
-        _send(target, head)
-        for piece in _pieces(source):
-            if isinstance(piece, int):
-                target.sendHole(piece)
-            else:
-                _send(target, piece)
+    with original.reader(len(head)) as pieces, to.writer() as write:
+        write(head)
+        for piece in pieces:
+            write(piece)
+            if isinstance(piece, bytes):
                 on_sent(len(piece))
             on_progress(_hash_piece(hashed, piece))
     return hashed.digest()
 
 
-def digest(volume: OpenVolume, on_progress: Callable[[int], object]) -> bytes:
+def digest(volume: VolumeData, on_progress: Callable[[int], object]) -> bytes:
     """Read a volume's file back, and return its SHA-256; ``on_progress`` is as in ``copy``."""
     hashed = hashlib.sha256()
-    with _stream(volume.connection) as stream:
-        volume.volume.download(stream, 0, 0, libvirt.VIR_STORAGE_VOL_DOWNLOAD_SPARSE_STREAM)
-        for piece in _pieces(stream):
+    with volume.reader(0) as pieces:
+        for piece in pieces:
             on_progress(_hash_piece(hashed, piece))
     return hashed.digest()
 
 
-def _pieces(stream: libvirt.virStream) -> Iterator[bytes | int]:
+def _pieces(stream: libvirt.virStream) -> Iterator[Piece]:
     """Yield the content of a sparse stream: bytes, and the lengths of holes."""
     while piece := stream.recvFlags(_RECEIVED_BYTES, libvirt.VIR_STREAM_RECV_STOP_AT_HOLE):
         yield stream.recvHole() if piece == _AT_HOLE else piece
 
 
-def _hash_piece(hashed: hashlib._Hash, piece: bytes | int) -> int:
+def _hash_piece(hashed: hashlib._Hash, piece: Piece) -> int:
     """Hash a piece, with zeros for a hole, and return its length."""
     if isinstance(piece, bytes):
         hashed.update(piece)

@@ -13,6 +13,7 @@ from msgspec import Struct
 from agent.hypervisor.disk_names import SEED_TARGET, SERIAL_LENGTH_MAX, disk_target
 from agent.hypervisor.network_names import ovn_tap
 from agent.hypervisor.port import DomainDefinition
+from agent.libvirt.xml.disk_source import DiskSource
 from agent.libvirt.xml.hardware import (
     add_boot_order,
     add_clock,
@@ -76,7 +77,8 @@ class DomainLayout(Struct, frozen=True, kw_only=True):
     drives and NICs, in the same order. Without a ``console_log_path`` nothing logs the serial
     console. ``devices`` are the node's addresses of the PCI devices that
     the guest gets. ``direct_disks`` says for each disk whether it uses direct I/O.
-    ``shared_pools`` are the pools that other nodes use too.
+    ``shared_pools`` are the pools that other nodes use too. ``disk_sources`` resolve the paths of
+    disks in Ceph pools.
     """
 
     domain_type: str
@@ -92,6 +94,7 @@ class DomainLayout(Struct, frozen=True, kw_only=True):
     devices: tuple[str, ...] = ()
     direct_disks: tuple[bool, ...] = ()
     shared_pools: frozenset[str] = frozenset()
+    disk_sources: tuple[DiskSource, ...] = ()
 
 
 class DomainMetadata(Struct, frozen=True):
@@ -353,6 +356,8 @@ def _devices(root: etree._Element, definition: DomainDefinition, layout: DomainL
     for index, (path, disk) in enumerate(zip(layout.disk_paths, spec.disks, strict=True)):
         remote = disk.name in definition.disks.lazy or disk.pool in layout.shared_pools
         disks.append(disk_element(disk_target(index), path, disk.name, disk.limits, remote=remote))
+    for element, source in zip(disks, layout.disk_sources, strict=False):
+        source.apply(element)
     devices.extend(disks)
     connect_disks(devices, disks, spec)
     for element, is_direct in zip(disks, layout.direct_disks, strict=False):

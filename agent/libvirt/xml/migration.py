@@ -6,18 +6,22 @@ models stay as they are.
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from pathlib import Path
 
 from lxml import etree
 from msgspec import Struct
 
+from agent.hypervisor.definitions import ceph_volume
 from agent.hypervisor.disk_names import SEED_TARGET
 from agent.hypervisor.port import DomainDefinition
+from agent.libvirt.xml.disk_source import set_access
 from agent.libvirt.xml.domain import METADATA_TAG, parse_xml, set_cache_mode
 from agent.libvirt.xml.nwfilter import update_filters
 from shared.errors import HypervisorError
 from shared.messages.protocol import DestinationLayout
 from shared.model import VmSpec
+from shared.parts.pools import CephSource
 
 _CDROMS = "./devices/disk[@device='cdrom']"
 
@@ -35,9 +39,15 @@ class MigrationNeeds(Struct, frozen=True, kw_only=True):
     host_devices: int
 
 
-def destination_xml(xml: str, definition: DomainDefinition, layout: DestinationLayout) -> str:
+def destination_xml(
+    xml: str,
+    definition: DomainDefinition,
+    layout: DestinationLayout,
+    ceph: Mapping[str, CephSource] | None = None,
+) -> str:
     """Return a domain's XML with the generation, paths, bridges and filters of its new node.
 
+    ``ceph`` has the present monitors of Ceph pools, which may have changed since the guest's start.
     Raises HypervisorError when its disks or NICs are not those of the definition.
     """
     root = _root(xml)
@@ -60,11 +70,7 @@ def destination_xml(xml: str, definition: DomainDefinition, layout: DestinationL
             "was adopted, release it and adopt it again"
         )
     for source, path in zip(disks, layout.disk_paths, strict=True):
-        if Path(str(source.get("file"))).name != Path(path).name:
-            raise HypervisorError(
-                f"domain {definition.name!r} has {source.get('file')!r} where {path!r} is expected"
-            )
-        source.set("file", path)
+        _set_path(source, path, definition.name)
     if not definition.adopted:
         update_filters(root, definition)
         # The guest does not see the cache mode, so each node has the one that suits its pools.
@@ -77,7 +83,11 @@ def destination_xml(xml: str, definition: DomainDefinition, layout: DestinationL
         # These paths belong to the old node. The new node reads its own from the files.
         parent = layer.getparent()
         assert parent is not None, "a layer is inside a disk"
-        parent.remove(layer)
+        if ceph_volume(parent.find("source")) is None:
+            parent.remove(layer)
+    for source in root.findall("./devices/disk//source"):
+        if (volume := ceph_volume(source)) is not None and ceph and volume.pool in ceph:
+            set_access(source, volume.pool, ceph[volume.pool])
     for target, source in _disks(root):
         if target == SEED_TARGET and layout.seed_path is not None:
             source.set("file", layout.seed_path)
@@ -135,6 +145,15 @@ def _disks(root: etree._Element) -> list[tuple[str, etree._Element]]:
     # libvirt groups disks by their bus. NovaCron's names are in the order of the spec.
     is_named_here = all(target.startswith("vd") for target, _ in found)
     return sorted(found, key=lambda each: each[0]) if is_named_here else found
+
+
+def _set_path(source: etree._Element, path: str, domain: str) -> None:
+    volume = ceph_volume(source)
+    present = str(source.get("file")) if volume is None else volume.name
+    if Path(present).name != Path(path).name:
+        raise HypervisorError(f"domain {domain!r} has {present!r} where {path!r} is expected")
+    if volume is None:
+        source.set("file", path)
 
 
 def _root(xml: str) -> etree._Element:

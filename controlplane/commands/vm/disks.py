@@ -29,12 +29,15 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
 from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
 from controlplane.commands.vm.vm_allocation import cdrom_of, holder_name
+from shared.derived.ceph_images import ceph_pools_of
 from shared.derived.vm_properties import (
     all_files,
     backup_tie,
     data_elsewhere,
     disks_change,
+    files_of,
     migration_of,
+    next_file,
     present_origins,
     reverts_disks,
     with_volume_files,
@@ -45,6 +48,7 @@ from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Vm
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.spec_parts import CDROMS_MAX, Cdrom
 from shared.parts.tpm import EncryptedFirmware
+from shared.records.pools import Pool
 from shared.records.volumes import Volume
 
 # As many disks as a spec may have.
@@ -71,7 +75,16 @@ class GrowDisk(Struct, frozen=True, kw_only=True, tag="grow_disk"):
         grown = replace(disk, size_gib=self.size_gib)
         disks = tuple(grown if each is disk else each for each in vm.spec.disks)
         resize_volumes(transaction, (grown,))
-        return change_disks(transaction, vm, GROW_DISK, self.by, disks, vm.disks)
+        state = vm.disks
+        if is_running(vm) and ceph_pools_of(transaction.all_of(Pool), (disk,)):
+            # An open RBD image cannot be resized, so the guest continues in a larger one.
+            overlay = next_file(vm.id, disk, state.change + 1)
+            files = tuple(
+                replace(chain, files=(*chain.files, overlay)) if chain.disk == disk.name else chain
+                for chain in files_of(vm.id, vm.spec, state)
+            )
+            state = replace(state, files=files)
+        return change_disks(transaction, vm, GROW_DISK, self.by, disks, state)
 
 
 class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):

@@ -6,6 +6,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from tests.lab.ceph import shared_ceph
+
 
 def qemu_img(*arguments: str | Path) -> None:
     subprocess.run(["qemu-img", *arguments], stdout=subprocess.DEVNULL, check=True)
@@ -25,3 +27,15 @@ def shows_the_same(disk: Path, other: Path, other_format: str = "qcow2") -> bool
     compared = subprocess.run(command, stdout=subprocess.PIPE, check=False)
     assert compared.returncode in (0, 1), compared.stdout
     return compared.returncode == 0
+
+
+def rbd_copy(volume: str, directory: Path) -> Path:
+    """Check a volume of the Ceph pool, and return a qcow2 file with all that it shows."""
+    ceph, copy = shared_ceph(), directory / "rbd-copy.qcow2"
+    command, name = (
+        (*ceph.inside, "env", f"CEPH_CONF={ceph.config}", "qemu-img"),
+        ceph.qemu_name(volume),
+    )
+    subprocess.run([*command, "check", "-q", "-f", "qcow2", name], check=True)
+    subprocess.run([*command, "convert", "-f", "qcow2", "-O", "qcow2", name, copy], check=True)
+    return copy

@@ -20,9 +20,12 @@ from shared.messages.vault import VaultPlace
 from shared.parts.attachments import PoolFile
 from shared.runtime.clock import SystemClock
 from shared.text.units import GIB
-from tests.contract.disks.disk_files import shows_the_same
+from tests.contract.disks.disk_files import rbd_copy, shows_the_same
 from tests.contract.disks.exported_disk import Exported
-from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
+from tests.contract.hypervisor_worlds import (
+    STORAGE_WORLDS,
+    storage_driver,
+)
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 
 FILE = PoolFile(pool="default", name="vm-1-root.qcow2")
@@ -82,6 +85,8 @@ class LibvirtWorld:
 
     def has_all(self, file: PoolFile) -> bool:
         path = self.process.pool_dir / file.name
+        if file.pool in self.driver.pools.shared:
+            path = rbd_copy(file.name, self.process.root)
         return shows_the_same(path, self.exported.raw, other_format="raw")
 
     def cut(self) -> None:
@@ -95,10 +100,12 @@ def libvirtd(debian_root: Path | None) -> Iterator[LibvirtProcess]:
 
 
 @contextlib.asynccontextmanager
-async def libvirt_world(libvirtd: LibvirtProcess) -> AsyncIterator[LibvirtWorld]:
+async def libvirt_world(
+    libvirtd: LibvirtProcess, world: str = "libvirt"
+) -> AsyncIterator[LibvirtWorld]:
     exported = Exported(libvirtd.root)
     exported.start()
-    async with libvirt_driver(libvirt_settings(libvirtd)) as driver:
+    async with storage_driver(world, libvirtd) as driver:
         yield LibvirtWorld(libvirtd, driver, exported)
         for volume in await driver.volumes("default"):
             await driver.delete_volume("default", volume)
@@ -111,14 +118,14 @@ async def on_libvirt(libvirtd: LibvirtProcess) -> AsyncIterator[LibvirtWorld]:
         yield made
 
 
-@pytest.fixture(params=["simulated", pytest.param("libvirt", marks=pytest.mark.libvirt)])
+@pytest.fixture(params=STORAGE_WORLDS)
 async def world(request: pytest.FixtureRequest) -> AsyncIterator[World]:
     if request.param == "simulated":
         simulated = SimulatedWorld()
         await simulated.connect()
         yield simulated
         return
-    async with libvirt_world(request.getfixturevalue("libvirtd")) as made:
+    async with libvirt_world(request.getfixturevalue("libvirtd"), request.param) as made:
         yield made
 
 

@@ -14,6 +14,7 @@ from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver
 from shared.derived.vm_properties import volume_name
 from tests.contract.disks.open_disks import disk_access
+from tests.contract.hypervisor_worlds import STORAGE_WORLDS
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration.migration_worlds import (
     MigrationWorld,
@@ -30,12 +31,12 @@ def pair(debian_root: Path | None) -> Iterator[tuple[LibvirtProcess, LibvirtProc
         yield processes
 
 
-@pytest.fixture(params=["simulated", pytest.param("libvirt", marks=pytest.mark.libvirt)])
+@pytest.fixture(params=STORAGE_WORLDS)
 async def world(request: pytest.FixtureRequest) -> AsyncIterator[MigrationWorld]:
     if request.param == "simulated":
         yield SimulatedMigrationWorld()
         return
-    async with libvirt_migration_world(request.getfixturevalue("pair")) as made:
+    async with libvirt_migration_world(request.getfixturevalue("pair"), request.param) as made:
         yield made
         for each in (made.one, made.two):
             await remove_all(each.driver)

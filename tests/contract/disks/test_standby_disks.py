@@ -79,7 +79,9 @@ async def test_captures_lie_over_each_other_and_are_merged(node: Node) -> None:
     content = await driver.disks.content("default")
     assert content.below == {"b": "a", "c": "b"}
     if isinstance(node.world, LibvirtWorld):
-        assert content.allocated_bytes["a"] < MIB, "a whole copy is thin"
+        assert content.allocated_bytes["a"] <= (4 if content.has_base_images else 1) * MIB, (
+            "a whole copy is thin"
+        )
     assert await driver.standbys.other_uses([file("a"), file("b")]) != ()
     assert await driver.standbys.other_uses([file("a"), file("b"), file("c")]) == ()
 
@@ -181,7 +183,7 @@ async def test_capture_is_exact_or_fails_when_libvirtd_dies(node: Node, after_s:
     await lay(node, first, "a")
     node.disks.write(NAME, "vda", 1, 1, blocks=2000)
     await standbys.prepare_capture(source(2, 1))
-    second = CapturedDisk(disk="root", file=file(f"{CAPTURE_PREFIX}second"))
+    second = CapturedDisk(disk="root", file=replace(first.file, name=f"{CAPTURE_PREFIX}second"))
     beginning = asyncio.ensure_future(standbys.begin_capture(source(2, 1), (second,)))
     await asyncio.sleep(after_s)
 

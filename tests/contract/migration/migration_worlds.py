@@ -24,6 +24,7 @@ from tests.contract.hypervisor_worlds import (
     LibvirtWorld,
     SimulatedWorld,
     World,
+    ceph_driver,
     libvirt_driver,
     libvirt_settings,
 )
@@ -148,15 +149,17 @@ class LibvirtMigrationWorld:
 
 @contextlib.asynccontextmanager
 async def libvirt_migration_world(
-    pair: tuple[LibvirtProcess, LibvirtProcess],
+    pair: tuple[LibvirtProcess, LibvirtProcess], storage: str = "libvirt"
 ) -> AsyncIterator[LibvirtMigrationWorld]:
     """Run a driver on both nodes, and leave nothing of what a test has made."""
     one, two = pair
-    shared_dir = one.root / "shared"
-    async with (
-        libvirt_driver(libvirt_settings(one, shared_dir=shared_dir)) as source,
-        libvirt_driver(libvirt_settings(two, shared_dir=shared_dir)) as destination,
-    ):
+
+    def driver(process: LibvirtProcess):
+        if storage == "rbd":
+            return ceph_driver(process, "shared")
+        return libvirt_driver(libvirt_settings(process, shared_dir=one.root / "shared"))
+
+    async with driver(one) as source, driver(two) as destination:
         world = LibvirtMigrationWorld(LibvirtWorld(one, source), LibvirtWorld(two, destination))
         try:
             yield world

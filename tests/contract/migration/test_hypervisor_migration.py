@@ -22,6 +22,7 @@ from shared.messages.queries import DestinationQuestion
 from shared.model import DiskSpec, NicSpec, ObservedPower
 from shared.parts.spec_parts import Watchdog
 from shared.parts.virtualization import EMULATION
+from tests.contract.hypervisor_worlds import STORAGE_WORLDS
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration.migration_worlds import (
     MigrationWorld,
@@ -134,6 +135,7 @@ async def test_source_reports_the_figures_of_an_ended_migration(world: Migration
     assert await world.two.driver.figures(NAME) is None, "nothing has left that node"
 
 
+@pytest.mark.parametrize("world", STORAGE_WORLDS, indirect=True)
 async def test_disks_are_copied_or_shared(world: MigrationWorld) -> None:
     source, destination = world.one.driver, world.two.driver
     wanted = definition(disks=(ROOT, SHARED))
@@ -168,6 +170,7 @@ async def test_a_disk_that_is_not_over_there_refuses_the_move(world: MigrationWo
     assert await destination.volumes("default") == ()
 
 
+@pytest.mark.parametrize("world", STORAGE_WORLDS, indirect=True)
 async def test_a_volume_that_another_node_has_deleted_is_not_here_either(
     world: MigrationWorld,
 ) -> None:
@@ -194,6 +197,7 @@ async def test_a_volume_that_another_node_has_deleted_is_not_here_either(
     await world.two.driver.delete_volume("shared", shared)
 
 
+@pytest.mark.parametrize("world", STORAGE_WORLDS, indirect=True)
 async def test_a_vm_at_rest_may_come_where_its_disks_are(world: MigrationWorld) -> None:
     shared, two = volume_name(NAME, "data"), world.two.driver
     question = DestinationQuestion(

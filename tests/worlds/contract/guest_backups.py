@@ -15,11 +15,11 @@ from agent.simulated.driver import SimulatedDriver
 from shared.model import DiskSpec
 from tests.contract.disks.open_disks import DiskAccess, LibvirtAccess, SimulatedAccess
 from tests.contract.hypervisor_worlds import (
+    STORAGE_WORLDS,
     LibvirtWorld,
     SimulatedWorld,
     World,
-    libvirt_driver,
-    libvirt_settings,
+    storage_driver,
 )
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.worlds.contract.guest_disks import ROOT
@@ -69,7 +69,7 @@ def libvirtd(debian_root: Path | None) -> Iterator[LibvirtProcess]:
         yield process
 
 
-@pytest.fixture(params=["simulated", pytest.param("libvirt", marks=pytest.mark.libvirt)])
+@pytest.fixture(params=STORAGE_WORLDS)
 async def node(request: pytest.FixtureRequest) -> AsyncIterator[Node]:
     """Return a node on which a guest with one disk runs."""
     if request.param == "simulated":
@@ -80,7 +80,7 @@ async def node(request: pytest.FixtureRequest) -> AsyncIterator[Node]:
         yield made
         return
     process: LibvirtProcess = request.getfixturevalue("libvirtd")
-    async with libvirt_driver(libvirt_settings(process)) as driver:
+    async with storage_driver(request.param, process) as driver:
         made = Node(LibvirtWorld(process, driver), driver, LibvirtAccess(process))
         await start(made)
         yield made

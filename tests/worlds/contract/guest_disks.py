@@ -15,7 +15,10 @@ from shared.model import DiskSpec
 from shared.parts.attachments import PoolFile
 from shared.parts.spec_parts import IoLimits
 from shared.runtime.clock import SystemClock
-from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
+from tests.contract.hypervisor_worlds import (
+    STORAGE_WORLDS,
+    storage_driver,
+)
 from tests.worlds.contract.hypervisor import NAME, definition, remove_all, run_guest, until
 
 ROOT = volume_name(NAME, "root")
@@ -31,7 +34,7 @@ DATA = WantedDisk(
 Driver = LibvirtDriver | SimulatedDriver
 
 
-@pytest.fixture(params=["simulated", pytest.param("libvirt", marks=pytest.mark.libvirt)])
+@pytest.fixture(params=STORAGE_WORLDS)
 async def driver(request: pytest.FixtureRequest) -> AsyncIterator[Driver]:
     """Return a driver of a node on which a guest with one disk runs."""
     if request.param == "simulated":
@@ -39,7 +42,7 @@ async def driver(request: pytest.FixtureRequest) -> AsyncIterator[Driver]:
         await start(simulated)
         yield simulated
         return
-    async with libvirt_driver(libvirt_settings(request.getfixturevalue("libvirtd"))) as made:
+    async with storage_driver(request.param, request.getfixturevalue("libvirtd")) as made:
         await start(made)
         yield made
         await remove_all(made)

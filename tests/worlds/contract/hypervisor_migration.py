@@ -37,7 +37,7 @@ async def world(request: pytest.FixtureRequest) -> AsyncIterator[MigrationWorld]
     if request.param == "simulated":
         yield SimulatedMigrationWorld()
         return
-    async with libvirt_migration_world(request.getfixturevalue("pair")) as made:
+    async with libvirt_migration_world(request.getfixturevalue("pair"), request.param) as made:
         yield made
         for each in (made.one, made.two):
             await until_connected(each.driver)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from agent.hypervisor.standbys import CAPTURE_PREFIX, CaptureSource
 from shared.messages.standby_orders import CapturedDisk
 from shared.parts.attachments import PoolFile
+from tests.contract.disks.disk_files import rbd_copy
 from tests.contract.disks.open_disks import written_blocks
 from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld
 from tests.worlds.contract.guest_backups import DISK, Node
@@ -36,11 +37,19 @@ def source(copy: int, base: int = 0, generation: int = 1) -> CaptureSource:
     )
 
 
+def staging_pool(node: Node) -> str:
+    """Return the directory for captures: on RBD, the pool ``default`` is none."""
+    return "shared" if "default" in node.driver.pools.shared else "default"
+
+
 async def begin(node: Node, what: CaptureSource) -> tuple[CapturedDisk, ...]:
     needs = await node.driver.standbys.prepare_capture(what)
+    pool = staging_pool(node)
     files = tuple(
         CapturedDisk(
-            disk=disk, file=file(f"{CAPTURE_PREFIX}{disk}.{what.copy}"), why_whole=need.why_whole
+            disk=disk,
+            file=PoolFile(pool=pool, name=f"{CAPTURE_PREFIX}{disk}.{what.copy}"),
+            why_whole=need.why_whole,
         )
         for disk, need in needs.items()
     )
@@ -66,10 +75,15 @@ async def shows(node: Node, name: str) -> dict[int, int]:
         assert node.world.state.storage.is_whole(file(name))
         return node.world.state.storage.read(file(name))
     assert isinstance(node.world, LibvirtWorld)
-    directory = (await node.driver.disks.definitions(NAME, (DISK,))).directories["default"]
-    raw = node.world.process.root / "read"
+    raw, pool = node.world.process.root / "read", staging_pool(node)
+    if pool == "default":
+        path = node.world.process.pool_dir / name
+    elif name.startswith(CAPTURE_PREFIX):
+        path = node.world.process.root / "var/lib/libvirt/shared" / name
+    else:
+        path = await asyncio.to_thread(rbd_copy, name, raw.parent)
     for command in (("check", "-q"), ("convert", "-O", "raw")):
-        arguments = (f"{directory}/{name}", raw)[: len(command) - 1]
+        arguments = (path, raw)[: len(command) - 1]
         await asyncio.to_thread(subprocess.run, ("qemu-img", *command, *arguments), check=True)
     return dict(written_blocks(raw))
 

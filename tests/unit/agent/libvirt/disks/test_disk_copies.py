@@ -10,7 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from agent.hypervisor.disks import CopyNeedsStop
-from agent.libvirt.disks import active_merges, checkpoints, disk_copies
+from agent.libvirt.disks import active_merges, disk_copies
+from agent.libvirt.storage import checkpoints
+from agent.libvirt.xml.disk_source import DiskSource
 from controlplane.services.checks.nodes import check_nodes
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.derived.qemu_bugs import loses_writes
@@ -127,7 +129,7 @@ def monitor(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def begin(domain: Domain) -> list[str]:
-    disk_copies.begin(cast(Any, domain), "vda", "/pool/vm-1-root+1.qcow2")
+    disk_copies.begin(cast(Any, domain), "vda", DiskSource("/pool/vm-1-root+1.qcow2"))
     return domain.asked
 
 

@@ -1,0 +1,227 @@
+"""Runs librbd for the agent, in a process of Debian's Python, which has the bindings.
+
+It imports nothing of NovaCron. Each request on standard input is a line of JSON followed by
+``length`` bytes, and calls a method of ``Pool`` in a thread. Replies have the same form, and come
+in any order. The process ends with its input, however long Ceph blocks its threads.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import json
+import os
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any
+
+import rados
+import rbd
+
+_THREADS = 16
+_KEYS_PER_PAGE = 500
+_DELETED = "novacron-deleted-"
+_DRAFT = ".new"
+_FEATURES = (
+    rbd.RBD_FEATURE_LAYERING
+    | rbd.RBD_FEATURE_EXCLUSIVE_LOCK
+    | rbd.RBD_FEATURE_OBJECT_MAP
+    | rbd.RBD_FEATURE_FAST_DIFF
+)
+
+
+class Pool:
+    def __init__(self) -> None:
+        self._written: dict[str, rbd.Image] = {}
+        self._purger = ThreadPoolExecutor(1)
+
+    def connect(self, user: str, options: dict[str, str]) -> None:
+        self._cluster = rados.Rados(rados_id=user, conf=options)
+        self._cluster.connect()
+
+    def open_pool(self, name: str) -> None:
+        self._io = self._cluster.open_ioctx(name)
+        # A full pool then refuses writes instead of blocking them, and accepts deletions.
+        (getattr(self._io, "set_pool_full_try", None) or self._io.set_osdmap_full_try)()
+
+    def usage(self) -> dict[str, int]:
+        """Return the pool's line of ``ceph df detail``; empty until a manager has reported it."""
+        command = json.dumps({"prefix": "df", "detail": "detail", "format": "json"})
+        code, output, message = self._cluster.mon_command(command, b"")
+        if code:
+            raise OSError(-code, message)
+        pools = json.loads(output)["pools"]
+        return next((pool["stats"] for pool in pools if pool["name"] == self._io.name), {})
+
+    def keys(self, name: str, prefix: str) -> list[str]:
+        """Return an object's keys that begin with a prefix; the OSD reads no others."""
+        keys: list[str] = []
+        while True:
+            with rados.ReadOpCtx() as operation:
+                after = keys[-1] if keys else ""
+                page, _ = self._io.get_omap_vals(operation, after, prefix, _KEYS_PER_PAGE)
+                try:
+                    self._io.operate_read_op(operation, name)
+                except rados.ObjectNotFound:
+                    return []
+                if not (found := [key for key, _ in page]):
+                    return keys
+                keys += found
+
+    def add_key(self, name: str, key: str) -> None:
+        with rados.WriteOpCtx() as operation:
+            self._io.set_omap(operation, (key,), (b"",))
+            self._io.operate_write_op(operation, name)
+
+    def read_object(self, name: str) -> bytes:
+        return bytes(self._io.read(name))
+
+    def create_object(self, name: str, data: bytes) -> None:
+        with rados.WriteOpCtx() as operation:
+            operation.new(rados.LIBRADOS_CREATE_EXCLUSIVE)
+            operation.write_full(data)
+            self._io.operate_write_op(operation, name)
+
+    def try_write(self) -> None:
+        name = f"novacron.write-test.{os.urandom(8).hex()}"
+        self._io.write_full(name, b"test")
+        self._io.remove_object(name)
+
+    def names(self, prefix: str) -> list[str]:
+        # librbd can only list all images.
+        names = (key.removeprefix("name_") for key in self.keys("rbd_directory", f"name_{prefix}"))
+        return [name for name in names if not name.startswith(_DELETED)]
+
+    def status(self, name: str) -> tuple[int, list[str]]:
+        """Return an image's size, and the addresses of the clients that have it open."""
+        with self._read_only(name) as image:
+            return image.size(), [watcher["addr"] for watcher in image.watchers_list()]
+
+    def sizes(self, name: str) -> tuple[int, int]:
+        """Return an image's size, and the size of its allocated objects."""
+        with self._read_only(name) as image:
+            if not image.features() & rbd.RBD_FEATURE_FAST_DIFF:
+                return image.size(), image.size()  # another tool's; counting would take minutes
+            return image.size(), sum(length for _, length in _extents(image, whole_objects=True))
+
+    def extents(self, name: str) -> list[tuple[int, int]]:
+        with self._read_only(name) as image:
+            return _extents(image, whole_objects=False)
+
+    def read(self, name: str, offset: int, size_bytes: int) -> bytes:
+        with self._read_only(name) as image:
+            return bytes(image.read(offset, size_bytes)) if offset < image.size() else b""
+
+    def create(
+        self, name: str, size_bytes: int, options: dict[str, str], head: bytes = b""
+    ) -> None:
+        """Create an image, which gets its name once it has its options and its first bytes."""
+        if name in self.names(name):
+            raise OSError(errno.EEXIST, "it exists")
+        draft = name + _DRAFT
+        self.remove(draft)
+        rbd.RBD().create(self._io, draft, size_bytes, old_format=False, features=_FEATURES)
+        with rbd.Image(self._io, draft) as image:
+            for option, value in options.items():
+                image.metadata_set(f"conf_{option}", value)
+            image.write(head, 0)
+        self.rename(draft, name)
+
+    def write_head(self, name: str, head: bytes) -> None:
+        with rbd.Image(self._io, name) as image:
+            image.write(head, 0)
+
+    def write(self, name: str, offset: int, data: bytes) -> None:
+        """Write to an image, which stays open until ``close``."""
+        if name not in self._written:
+            self._written[name] = rbd.Image(self._io, name)
+        self._written[name].write(data, offset)
+
+    def close(self, name: str) -> None:
+        if (image := self._written.pop(name, None)) is not None:
+            image.close()
+
+    def grow(self, name: str, size_bytes: int) -> None:
+        with rbd.Image(self._io, name) as image:
+            image.resize(size_bytes, allow_shrink=False)
+
+    def rename(self, name: str, new_name: str) -> None:
+        rbd.RBD().rename(self._io, name, new_name)
+
+    def remove(self, name: str) -> None:
+        for found in {name, name + _DRAFT}.intersection(self.names(name)):
+            with contextlib.suppress(rbd.ImageNotFound):
+                self._remove(found)
+
+    def _remove(self, name: str) -> None:
+        """Free an image's name at once, and its space in the background: that may take minutes."""
+        self.close(name)
+        with self._read_only(name) as image:
+            if list(image.watchers_list()):
+                raise OSError(errno.EBUSY, "a client has it open")
+            if list(image.list_snaps()):
+                raise OSError(errno.ENOTEMPTY, "it has RBD snapshots (rbd snap purge)")
+        try:
+            self.rename(name, _DELETED + os.urandom(8).hex())
+        except (rbd.NoSpace, rbd.DiskQuotaExceeded):
+            rbd.RBD().remove(self._io, name)
+        else:
+            self._purger.submit(self._purge)
+
+    def _purge(self) -> None:
+        """Delete the renamed images, also those whose deletion was interrupted on any node."""
+        for name in rbd.RBD().list(self._io):
+            if name.startswith(_DELETED):
+                with contextlib.suppress(rbd.Error):
+                    rbd.RBD().remove(self._io, name)
+
+    def _read_only(self, name: str) -> rbd.Image:
+        """Open an image without a watch or a lock, so that its guest does not notice."""
+        return rbd.Image(self._io, name, read_only=True)
+
+
+def _extents(image: rbd.Image, *, whole_objects: bool) -> list[tuple[int, int]]:
+    """Return offset and length of each allocated part of an image, in ascending order."""
+    found: list[tuple[int, int]] = []
+
+    def add(offset: int, length: int, exists: bool) -> None:
+        if exists:
+            found.append((offset, length))
+
+    image.diff_iterate(0, image.size(), None, add, whole_object=whole_objects)
+    joined: list[tuple[int, int]] = []
+    for offset, length in sorted(found):
+        begin = joined.pop()[0] if joined and sum(joined[-1]) == offset else offset
+        joined.append((begin, offset + length - begin))
+    return joined
+
+
+def main() -> None:
+    pool, threads, output_lock = Pool(), ThreadPoolExecutor(_THREADS), threading.Lock()
+
+    def answer(request: dict[str, Any], data: bytes) -> None:
+        reply, content = {"id": request["id"]}, b""
+        try:
+            result = getattr(pool, request["call"])(*request["args"], *([data] if data else []))
+            if isinstance(result, bytes):
+                reply["length"], content = len(result), result
+            else:
+                reply["result"] = result
+        except Exception as error:
+            reply |= {"errno": abs(getattr(error, "errno", None) or errno.EIO), "error": str(error)}
+        with output_lock:
+            sys.stdout.buffer.writelines((json.dumps(reply).encode(), b"\n", content))
+            sys.stdout.buffer.flush()
+
+    try:
+        for line in sys.stdin.buffer:
+            request = json.loads(line)
+            if len(data := sys.stdin.buffer.read(request["length"])) == request["length"]:
+                threads.submit(answer, request, data)
+    finally:
+        os._exit(0)
+
+
+if __name__ == "__main__":
+    main()
