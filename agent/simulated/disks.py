@@ -24,6 +24,7 @@ from agent.simulated.fabric import SimulatedFabric
 from agent.simulated.guest import FOREIGN_SPEC, SimulatedDomain, active, check_generation
 from agent.simulated.images import Call
 from agent.simulated.storage import SimulatedStorage
+from shared.derived.ceph_images import image_of_volume
 from shared.errors import (
     DiskLocked,
     DiskMissing,
@@ -273,7 +274,12 @@ class SimulatedDisks:
             storage = self._storage
             sizes = {name: size_gib * GIB for name, size_gib in storage.pool(pool).items()}
             below = {name: under for (there, name), under in storage.over.items() if there == pool}
-            return PoolVolumes(sizes_bytes=sizes, allocated_bytes=sizes, below=below)
+            return PoolVolumes(
+                sizes_bytes=sizes,
+                allocated_bytes=sizes,
+                below=below,
+                has_base_images=pool in storage.ceph_pools,
+            )
 
         return await self._call("pool_content", pool, read)
 
@@ -342,7 +348,11 @@ class SimulatedDisks:
         if original.name not in originals:
             raise HypervisorError(f"the VM's node has no volume {original.name!r}")
         below = peer.over.get((original.pool, original.name))
-        if below != (file.original_below or file.image) and not (below is None and file.image):
+        if original.pool in peer.ceph_pools:
+            self._storage.pool(original.pool)  # the node reads it from Ceph itself
+        if below is not None and image_of_volume(below) and file.original_below is None:
+            below = below if copy.pool == original.pool else None  # flattened as it leaves
+        elif below != (file.original_below or file.image) and not (below is None and file.image):
             raise HypervisorError(f"volume {original.name!r} has the backing file {below!r}")
         if copy.name in volumes:
             raise HypervisorError(f"a volume {copy.name!r} already exists")

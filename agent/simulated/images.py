@@ -13,6 +13,7 @@ from agent.hypervisor.image_pool import DiskFacts, ImageDisk, PoolContent
 from agent.hypervisor.pools import NodePools
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
+from shared.derived.ceph_images import base_volume
 from shared.errors import HypervisorError, HypervisorUnavailable
 
 T = TypeVar("T")
@@ -87,8 +88,9 @@ class SimulatedImages:
         def read() -> DiskFacts | None:
             if volume not in self._storage.pool(pool):
                 return None
+            in_ceph = pool in self._storage.ceph_pools
             return DiskFacts(
-                over=self._storage.over.get((pool, volume)),
+                over=None if in_ceph else self._storage.over.get((pool, volume)),
                 unfinished=bool(self._temporary_overlays(pool, volume)),
             )
 
@@ -100,9 +102,21 @@ class SimulatedImages:
         )
 
     async def overlay_base_image(self, disk: ImageDisk) -> bool:
-        return False
+        def create() -> bool:
+            volumes, base = self._storage.pool(disk.pool), base_volume(disk.image)
+            if base in volumes:
+                volumes[disk.volume] = disk.size_gib
+                self._storage.over[disk.pool, disk.volume] = base
+            return base in volumes
+
+        is_overlay = disk.pool in self._storage.ceph_pools and not disk.copied
+        return is_overlay and await self._call("create_overlay", disk.volume, create)
 
     async def copy_into(self, disk: ImageDisk) -> None:
+        if disk.pool in self._storage.ceph_pools and not disk.copied:
+            await self._upload_base_image(disk)
+            await self.overlay_base_image(disk)
+            return
         unfinished_name = f"{disk.volume}.{disk.attempt}"
 
         def begin() -> None:
@@ -128,6 +142,24 @@ class SimulatedImages:
         copying = asyncio.ensure_future(copy())
         copying.add_done_callback(_ignore_result)
         await asyncio.shield(copying)
+
+    async def _upload_base_image(self, disk: ImageDisk) -> None:
+        volumes, base = self._storage.pool(disk.pool), base_volume(disk.image)
+        upload = f"{base}.upload-{disk.volume.partition('.')[0]}-{disk.attempt}"
+
+        def begin_upload() -> None:
+            self._copy(disk.image)
+            volumes[upload] = 1
+
+        def rename() -> None:
+            if upload not in volumes:
+                raise HypervisorError(f"the upload of {disk.image} was deleted")
+            volumes[base] = volumes.pop(upload)
+
+        if base not in volumes:
+            await self._call("begin_copy", disk.volume, begin_upload)
+            await asyncio.sleep(self._storage.copying_s)
+            await self._call("end_copy", disk.volume, rename)
 
     async def clear(self, pool: str, volume: str) -> None:
         def clear() -> None:

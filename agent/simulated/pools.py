@@ -35,6 +35,7 @@ class SimulatedPools:
             for pool in pools
             if (pool.directory or pool.ceph) and pool.name not in offered
         }
+        state.storage.ceph_pools = {pool.name for pool in pools if pool.ceph}
         for name, pool in state.recorded_pools.items():
             if errors := self._errors(pool):
                 faults[name] = f"storage pool {name!r} cannot be used: {errors[0].message}"

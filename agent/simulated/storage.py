@@ -67,7 +67,8 @@ class SimulatedStorage:
     is copying an image into, ``partial`` those that are not fully copied from another node yet, and
     ``blank`` those that no guest has written to. ``contents`` has what guests have written.
     ``lazy`` are the volumes that read from a vault what they lack, with their relays' sockets.
-    ``unflushed`` are the copies that a loss of power leaves partial.
+    ``unflushed`` are the copies that a loss of power leaves partial. In ``ceph_pools``, an
+    image's copy is a volume: its base image.
     """
 
     def __init__(
@@ -77,6 +78,7 @@ class SimulatedStorage:
         contents: VolumeMap[VolumeContent] | None = None,
     ) -> None:
         self.pools = pools
+        self.ceph_pools: set[str] = set()
         self.consoles: dict[str, ConsoleLog] = {}
         self.copies: dict[str, bytearray] = {}
         self.copies_bytes_max = 64 * GIB

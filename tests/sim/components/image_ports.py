@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from agent.hypervisor.image_pool import DiskFacts, ImageDisk, PoolContent
+from agent.simulated.node import SimulatedNodeState
 from agent.storage.image_state import DownloadState, DownloadStates
 from tests.sim.components.agent_ports import LibvirtdCalls
 from tests.sim.components.process import Process
@@ -13,13 +14,13 @@ from tests.sim.components.process import Process
 class ProcessImages:
     """The port ``ImagePool`` of one agent's process; what it has asked of libvirtd goes on."""
 
-    def __init__(self, calls: LibvirtdCalls, shared_pools: frozenset[str]) -> None:
+    def __init__(self, calls: LibvirtdCalls, state: SimulatedNodeState) -> None:
         self._calls = calls
-        self._shared_pools = shared_pools
+        self._state = state
 
     @property
     def shared_pools(self) -> frozenset[str]:
-        return self._shared_pools
+        return frozenset(pool.name for pool in self._state.facts.pools if pool.shared)
 
     async def content(self) -> PoolContent:
         return await self._calls.quick(lambda driver: driver.images.content())
@@ -49,6 +50,12 @@ class ProcessImages:
 
     async def create_overlay(self, disk: ImageDisk) -> None:
         await self._calls.slow_act(lambda driver: driver.images.create_overlay(disk))
+
+    async def overlay_base_image(self, disk: ImageDisk) -> bool:
+        is_in_ceph = disk.pool in self._state.storage.ceph_pools
+        return is_in_ceph and await self._calls.quick(
+            lambda driver: driver.images.overlay_base_image(disk)
+        )
 
     async def copy_into(self, disk: ImageDisk) -> None:
         await self._calls.slow_act(lambda driver: driver.images.copy_into(disk))

@@ -254,9 +254,8 @@ class SimNode:
             await stream.send(request)
             return stream
 
-        shared = frozenset(pool.name for pool in self.state.facts.pools if pool.shared)
         return ImagePorts(
-            pool=ProcessImages(LibvirtdCalls(process, self.libvirtd), shared),
+            pool=ProcessImages(LibvirtdCalls(process, self.libvirtd), self.state),
             states=NotesOfProcess(self.notes, process),
             dial=dial,
             offload=inline,
