@@ -273,6 +273,8 @@ class SimulatedDisks:
         def read() -> PoolVolumes:
             storage = self._storage
             sizes = {name: size_gib * GIB for name, size_gib in storage.pool(pool).items()}
+            if near is not None and pool in storage.ceph_pools:
+                sizes = {name: size for name, size in sizes.items() if not image_of_volume(name)}
             below = {name: under for (there, name), under in storage.over.items() if there == pool}
             return PoolVolumes(
                 sizes_bytes=sizes,

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping,
 from typing import Any, TypeVar
 
 from agent.append_log import AppendLog
+from agent.hypervisor.pools import NodePools
 from agent.hypervisor.port import (
     Caution,
     DomainDefinition,
@@ -29,6 +30,7 @@ from agent.simulated.driver import SimulatedDriver
 from shared.errors import FieldError, HypervisorError, HypervisorUnavailable
 from shared.journals.migration import MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
+from shared.messages.pools import DesiredPool, PoolTrial
 from shared.messages.protocol import DestinationLayout
 from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
@@ -144,6 +146,30 @@ class ProcessFirewalls:
         await self._firewalls.remove_unused(vm_ids)
 
 
+class ProcessPools:
+    """``pools`` are the driver's; configuring them needs no libvirtd."""
+
+    def __init__(self, calls: LibvirtdCalls, pools: NodePools) -> None:
+        self._calls = calls
+        self._pools = pools
+
+    @property
+    def shared(self) -> frozenset[str]:
+        return self._pools.shared
+
+    async def configure(self, pools: Sequence[DesiredPool]) -> None:
+        await self._pools.configure(pools)
+
+    async def try_pool(self, pool: DesiredPool) -> PoolTrial:
+        return await self._calls.quick(lambda driver: driver.pools.try_pool(pool))
+
+    async def read_marker(self, pool: str) -> bytes | None:
+        return await self._calls.quick(lambda driver: driver.pools.read_marker(pool))
+
+    async def create_marker(self, pool: str, content: bytes) -> None:
+        await self._calls.act(lambda driver: driver.pools.create_marker(pool, content))
+
+
 class ProcessHypervisor:
     """The port ``Hypervisor`` as one agent's process has it."""
 
@@ -151,6 +177,7 @@ class ProcessHypervisor:
         self._process = process
         self._libvirtd = libvirtd
         self._calls = LibvirtdCalls(process, libvirtd)
+        self.pools = ProcessPools(self._calls, libvirtd._driver.pools)
         self.tpm = ProcessTpms(self._calls)
         self.firewalls = ProcessFirewalls(self._calls, libvirtd)
 

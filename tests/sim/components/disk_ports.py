@@ -46,11 +46,17 @@ class ProcessDisks:
         await self._calls.act(lambda driver: driver.disks.change_cd(name, generation, drive, image))
 
     async def switch_to_overlays(
-        self, name: str, generation: int, files: Mapping[str, PoolFile], *, quiesced: bool
+        self,
+        name: str,
+        generation: int,
+        files: Mapping[str, PoolFile],
+        *,
+        quiesced: bool,
+        sizes_gib: Mapping[str, int] | None = None,
     ) -> None:
         await self._calls.act(
             lambda driver: driver.disks.switch_to_overlays(
-                name, generation, files, quiesced=quiesced
+                name, generation, files, quiesced=quiesced, sizes_gib=sizes_gib
             )
         )
 
@@ -99,8 +105,8 @@ class ProcessDisks:
     async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:
         await self._calls.act(lambda driver: driver.disks.redefine(name, old, new))
 
-    async def content(self, pool: str) -> PoolVolumes:
-        return await self._calls.quick(lambda driver: driver.disks.content(pool))
+    async def content(self, pool: str, near: Collection[str] | None = None) -> PoolVolumes:
+        return await self._calls.quick(lambda driver: driver.disks.content(pool, near))
 
     async def may_exist(self, path: str) -> bool:
         return await self._calls.quick(lambda driver: driver.disks.may_exist(path))
