@@ -203,6 +203,7 @@ async def ceph_driver(
         try:
             yield driver
         finally:
+            await driver.pools.close()  # it may still be deleting images
             ceph.empty()
             for name in await driver.volumes(settings.pools[0]):
                 await driver.delete_volume(settings.pools[0], name)

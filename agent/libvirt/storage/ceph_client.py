@@ -217,6 +217,9 @@ class CephClient:
                 return PoolAtWork(f"{volume} in {pool} is still open (rbd status)")
             case errno.ENOSPC | errno.EDQUOT:
                 return PoolSilent(f"{pool} is full: free some space, or raise its quota in Ceph")
+            case errno.EOPNOTSUPP:
+                why = "RBD needs a replicated pool, not an erasure-coded one"
+                return CephUnreachable(f"{pool}: {why}", "/ceph/pool")
             case errno.EPERM | errno.EACCES:
                 why = f"client.{self.source.user} lacks the capabilities for it (ceph auth caps)"
                 return CephUnreachable(f"{pool}: {why}", "/ceph/user")

@@ -55,6 +55,7 @@ class CephPool(RbdStore):
         try:
             async with asyncio.timeout(_TRIAL_LIMIT_S):
                 size_bytes, free_bytes = await self.usage()
+                await self._call("try_blocklist")  # or no VM would start after a crash
                 await (self.probe() if free_bytes else self.read_marker())
             return PoolTrial(capacity_gib=size_bytes / GIB, free_gib=free_bytes / GIB)
         except TimeoutError:

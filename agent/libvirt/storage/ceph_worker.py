@@ -21,6 +21,8 @@ import rbd
 
 _THREADS = 16
 _KEYS_PER_PAGE = 500
+# librbd's own entries expire after an hour, and a node can be frozen for longer.
+_BLOCKLIST_S = 365 * 24 * 3600.0
 _DELETED = "novacron-deleted-"
 _DRAFT = ".new"
 _FEATURES = (
@@ -44,14 +46,11 @@ class Pool:
         self._io = self._cluster.open_ioctx(name)
         # A full pool then refuses writes instead of blocking them, and accepts deletions.
         (getattr(self._io, "set_pool_full_try", None) or self._io.set_osdmap_full_try)()
+        self._purger.submit(self._purge)
 
     def usage(self) -> dict[str, int]:
         """Return the pool's line of ``ceph df detail``; empty until a manager has reported it."""
-        command = json.dumps({"prefix": "df", "detail": "detail", "format": "json"})
-        code, output, message = self._cluster.mon_command(command, b"")
-        if code:
-            raise OSError(-code, message)
-        pools = json.loads(output)["pools"]
+        pools = json.loads(self._command("df", detail="detail", format="json"))["pools"]
         return next((pool["stats"] for pool in pools if pool["name"] == self._io.name), {})
 
     def keys(self, name: str, prefix: str) -> list[str]:
@@ -85,8 +84,29 @@ class Pool:
 
     def try_write(self) -> None:
         name = f"novacron.write-test.{os.urandom(8).hex()}"
-        self._io.write_full(name, b"test")
+        self.add_key(name, "test")  # as RBD does; an erasure-coded pool has no keys
         self._io.remove_object(name)
+
+    def try_blocklist(self) -> None:
+        """Raise PermissionError unless this user may evict clients; the address is invalid."""
+        try:
+            self._command("osd blocklist", blocklistop="add", addr="none/1")
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+
+    def evict(self, name: str) -> None:
+        """Blocklist the holder of an image's lock, if it has stopped answering Ceph."""
+        with self._read_only(name) as image:
+            locks = image.list_lockers()
+            if not locks or list(image.watchers_list()):
+                return
+        for client, cookie, address in locks["lockers"]:
+            with rbd.Image(self._io, name) as image, contextlib.suppress(rbd.ImageNotFound):
+                image.break_lock(client, cookie)
+            # Not by rbd_blocklist_expire_seconds: with it, Ceph 16 cannot break any lock.
+            self._command("osd blocklist", blocklistop="add", addr=address, expire=_BLOCKLIST_S)
+        self._cluster.wait_for_latest_osdmap()
 
     def names(self, prefix: str) -> list[str]:
         # librbd can only list all images.
@@ -175,6 +195,13 @@ class Pool:
             if name.startswith(_DELETED):
                 with contextlib.suppress(rbd.Error):
                     rbd.RBD().remove(self._io, name)
+
+    def _command(self, prefix: str, **arguments: object) -> bytes:
+        command = json.dumps({"prefix": prefix, **arguments})
+        code, output, message = self._cluster.mon_command(command, b"")
+        if code:
+            raise OSError(-code, message)
+        return bytes(output)
 
     def _read_only(self, name: str) -> rbd.Image:
         """Open an image without a watch or a lock, so that its guest does not notice."""

@@ -44,13 +44,9 @@ _READS_AT_ONCE_MAX = 8
 # libvirt opens no longer chain; this also ends one that has a loop.
 _CHAIN_MAX = 200
 _PROBE_VALID_S = 1.0
-# Stored in each image, so they hold for QEMU too. Together they fence a QEMU that was only frozen.
-_DISK_OPTIONS = {
-    # This makes librbd take the image's lock for reads too, so also an idle guest holds it.
-    "rbd_clone_copy_on_read": "true",
-    # The next client blocklists a holder that has stopped answering; by default only for an hour.
-    "rbd_blocklist_expire_seconds": str(365 * 24 * 3600),
-}
+# Stored in each image, so it holds for QEMU. It makes librbd take the image's lock for reads too:
+# the lock then names even an idle guest, and the next start can evict one that was only frozen.
+_DISK_OPTIONS = {"rbd_clone_copy_on_read": "true"}
 
 
 def image_bytes(size_bytes: int) -> int:
@@ -206,12 +202,14 @@ class RbdStore:
         size_bytes = qcow2_header.disk_bytes(await self._header(name))
         for layer in (await self.source(name)).chain:
             if isinstance(layer, RbdImage) and not is_base_image(layer.name):
+                await self._call("evict", layer.name)
                 await self.extend(layer.name, size_bytes)
 
     async def check_closed(self, name: str) -> None:
-        """Raise PoolAtWork while a client on any node has a volume open."""
+        """Raise PoolAtWork while a client on any node has a volume open; evict a dead one."""
         if clients := (await self._call("status", name))[1]:
             raise PoolAtWork(f"volume {name!r} in pool {self.name!r} is open at {clients[0]}")
+        await self._call("evict", name)
 
     async def probe(self, names: Collection[str] = ()) -> None:
         """Raise PoolSilent unless the pool takes writes, and these volumes can be read."""

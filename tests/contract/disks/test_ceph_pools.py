@@ -198,7 +198,7 @@ async def test_second_writer_is_refused_and_a_frozen_idle_one_is_fenced(node, li
     assert await standby_disks.shows(node, ROOT) == {1: 2}
     # The entry must outlast any freeze.
     later = (datetime.now(UTC) + timedelta(days=300)).isoformat()
-    assert any(entry["until"] > later for entry in ceph.query("osd", "blocklist", "ls"))
+    assert max(ceph.query("osd", "dump")["blocklist"].values()) > later
 
 
 async def test_calls_fail_and_metrics_continue_while_ceph_hangs(node, ceph):
@@ -238,15 +238,17 @@ async def test_full_pool_refuses_a_start_and_allows_a_deletion(node, ceph):
 async def test_trial_names_the_wrong_setting(node, ceph):
     good = DesiredPool(id="pool-2", name="new", ceph=ceph.source, key=ceph.key)
     other_key = ceph.create_user("other", "elsewhere")
-    cases = {
-        "/key": replace(good, key=other_key),
-        "/ceph/user": replace(good, key=other_key, ceph=replace(ceph.source, user="other")),
-        "/ceph/pool": replace(good, ceph=replace(ceph.source, pool="none")),
-        "/ceph/monitors": replace(
-            good, ceph=replace(ceph.source, monitors=(f"{ceph.source.monitors[0]}:9",))
-        ),
-    }
-    for pointer, pool in cases.items():
+    no_blocklist = ("client.old", "mon", "allow r", "osd", "allow rwx")
+    old_key = ceph.admin("ceph", "auth", "get-or-create-key", *no_blocklist).strip()
+    cases = (
+        ("/key", other_key, {}),
+        ("/ceph/user", other_key, {"user": "other"}),
+        ("/ceph/user", old_key, {"user": "old"}),
+        ("/ceph/pool", ceph.key, {"pool": "none"}),
+        ("/ceph/monitors", ceph.key, {"monitors": (f"{ceph.source.monitors[0]}:9",)}),
+    )
+    for pointer, key, changes in cases:
+        pool = replace(good, key=key, ceph=replace(ceph.source, **changes))
         (error,) = (await node.driver.pools.try_pool(pool)).errors
         assert error.pointer == pointer, error
         assert pool.key not in error.message
