@@ -190,7 +190,8 @@ def _success(route: Route) -> Schema:
         if route.text == "application/json":
             content = {route.text: {"schema": {"type": "object"}}}
     else:
-        answers: list[type[Struct]] = [route.view, *([route.plan_view] if route.plans else [])]
+        answers: list[type[Struct]] = [route.view]
+        answers += [route.plan_view] if route.plans and route.status != 201 else []
         answers += [] if route.rows is None else [route.rows]
         refs = [{"$ref": _VIEWS.format(name=_name(answer))} for answer in answers]
         # An empty list of rows is also one of whole objects.

@@ -24,6 +24,7 @@ _NOUNS = {
     "replica": "replica",
     "image": "image",
     "volume": "volume",
+    "pool": "pool",
     "placement-rule": "placement rule",
     "alert-route": "alert route",
     "webhook": "webhook",

@@ -21,6 +21,7 @@ from controlplane.services.checks.nodes import (
 )
 from controlplane.services.checks.operations import check_operation
 from controlplane.services.checks.placement_rules import check_placement_rules
+from controlplane.services.checks.pools import check_pools
 from controlplane.services.checks.proxies import check_keys_at_proxies, check_untrusted_proxies
 from controlplane.services.checks.vms import check_vm, is_as_wanted
 from controlplane.services.cluster.cluster import show_cluster
@@ -148,6 +149,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_untrusted_proxies(context),
         *_of_features(context, now),
         *check_nodes(state, versions),
+        *check_pools(state, nodes),
         *check_cpu_models(settings),
         *_restarts(settings),
         *await _losses(context, principal),

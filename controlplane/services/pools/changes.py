@@ -1,4 +1,4 @@
-"""Creates, changes and deletes pools. A node tests Ceph's settings before they are stored."""
+"""Creates, changes and deletes pools. A node tests new settings before they are stored."""
 
 from __future__ import annotations
 
@@ -41,13 +41,13 @@ async def create_pool(context: Context, principal: Principal, new: NewPool) -> P
     """Create a pool and return it. Raises Forbidden, ValidationFailed, what committing raises."""
     command = CreatePool(pool=_new_pool(context, new, needs_key=True), by=principal.author)
     plan = PoolPlan()
-    if new.ceph is not None and context.state.named(Pool, new.name) is None:
+    if context.state.named(Pool, new.name) is None:
         await dry_run(context, command)
         if (plan := await _test(context, command.pool)).errors:
             raise ValidationFailed(plan.errors)
     view = item_after(context, POOLS, await context.execute(command))
     untested = (f"the pool was not tested: {plan.untested}",) if plan.untested else ()
-    return replace(view, warnings=view.warnings + untested)
+    return replace(view, warnings=view.warnings or untested)
 
 
 @needs(write_permission(Pool))

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.resources.pools import node_errors
 from controlplane.commands.shared_objects import may_use_pool
+from controlplane.scheduler.pool_usage import pool_usage
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.services.context import Context, Principal, read_permission
 from controlplane.services.pages import cut, walk
@@ -28,7 +29,6 @@ from shared.derived.problems import named
 from shared.derived.sharing import pool_id, pool_of
 from shared.errors import NotFound
 from shared.model import Node
-from shared.parts.inventory import PoolFacts
 from shared.records.pools import Pool
 
 # Keeps a pool's answer below 30 KB in the largest cluster.
@@ -82,7 +82,7 @@ def all_nodes(state: ClusterState) -> list[Node]:
 
 def pool_nodes(pool: Pool, nodes: Sequence[Node]) -> list[Node]:
     """Return the nodes that are meant to have a pool, or still have it."""
-    return [node for node in nodes if selects(pool, node) or _facts(pool, node)]
+    return [node for node in nodes if selects(pool, node) or _reports(node, pool)]
 
 
 def pool_view(pool: Pool, nodes: Sequence[Node]) -> PoolView:
@@ -132,7 +132,7 @@ def node_state(pool: Pool, node: Node) -> tuple[PoolState, str]:
         return "unknown", "the node is unreachable"
     if fault := node.inventory.pool_faults.get(pool.name):
         return "unavailable", fault
-    if _facts(pool, node) is None:
+    if not _reports(node, pool):
         return "pending", "the node has not reported the pool yet"
     return "ready", "" if selects(pool, node) else "lacks the labels, but still has disks here"
 
@@ -152,24 +152,14 @@ async def _with_status(
 
 def _status(pool: Pool, nodes: Sequence[Node], snapshot: Snapshot) -> PoolStatus:
     rows = []
-    # By node; all nodes that share the pool count once, with a ready one's figures if possible.
-    spaces: dict[str, PoolSpace] = {}
     for node in nodes:
         state, detail = node_state(pool, node)
-        space = _space(pool, node, snapshot)
+        space = _space(pool, [node], snapshot)
         rows.append(PoolNode(name=node.name, state=state, detail=detail, space=space))
-        key = "" if pool.name in node.shared_pools else node.id
-        if space is not None and (state == "ready" or key not in spaces):
-            spaces[key] = space
     states = [row.state for row in rows]
-    total = PoolSpace(
-        capacity_gib=sum(space.capacity_gib for space in spaces.values()),
-        used_gib=sum(space.used_gib for space in spaces.values()),
-        allocated_gib=sum(space.allocated_gib for space in spaces.values()),
-    )
     return PoolStatus(
         state=_overall(set(states)),
-        space=total if spaces else None,
+        space=_space(pool, nodes, snapshot),
         node_count=len(rows),
         ready_nodes=states.count("ready"),
         nodes=tuple(sorted(rows, key=lambda row: row.state == "ready")[:NODES_SHOWN_MAX]),
@@ -184,18 +174,14 @@ def _overall(states: set[PoolState]) -> PoolState:
     return "degraded" if "ready" in states else "unavailable"
 
 
-def _space(pool: Pool, node: Node, snapshot: Snapshot) -> PoolSpace | None:
-    """Return None for a pool with a fault: it reports no free space, but need not be full."""
-    facts, view = _facts(pool, node), snapshot.nodes.get(node.id)
-    if facts is None or view is None or pool.name not in view.pools or view.pools[pool.name].fault:
+def _space(pool: Pool, nodes: Sequence[Node], snapshot: Snapshot) -> PoolSpace | None:
+    usage = pool_usage(snapshot, pool.name, (node.id for node in nodes))
+    if not usage.size_gib:
         return None
     return PoolSpace(
-        capacity_gib=facts.capacity_gib,
-        used_gib=facts.capacity_gib - facts.free_gib,
-        allocated_gib=snapshot.promised_gib(view, pool.name),
+        capacity_gib=usage.size_gib, used_gib=usage.used_gib, allocated_gib=usage.allocated_gib
     )
 
 
-def _facts(pool: Pool, node: Node) -> PoolFacts | None:
-    reported = () if node.inventory is None else node.inventory.pools
-    return next((facts for facts in reported if facts.name == pool.name), None)
+def _reports(node: Node, pool: Pool) -> bool:
+    return node.inventory is not None and any(p.name == pool.name for p in node.inventory.pools)

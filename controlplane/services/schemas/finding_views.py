@@ -45,6 +45,7 @@ class FindingCode(enum.StrEnum):
     POWER_UNPROVEN = "power_unproven"
     NODE_EMULATES = "node_emulates"
     POOL_UNUSABLE = "pool_unusable"
+    POOL_WITHOUT_NODES = "pool_without_nodes"
     NODE_WITHOUT_MIGRATIONS = "node_without_migrations"
     QEMU_LOSES_WRITES = "qemu_loses_writes"
     AGENT_RELEASE = "agent_release"

@@ -1,4 +1,4 @@
-"""Adds volumes, one of them unused, and a snapshot."""
+"""Adds pools, volumes, one of them unused, and a snapshot."""
 
 from __future__ import annotations
 
@@ -6,6 +6,8 @@ from standalone.demo.builder import HISTORY_DAYS, Builder, Step
 from standalone.demo.topics.tenants import ANALYTICS
 from standalone.simulated_node import SHARED_POOL
 
+# A well-formed CephX key whose secret is all zeros.
+CEPH_KEY = "AQAAAAAAAAAAABAAAAAAAAAAAAAAAAAAAAAAAA=="
 # Tenant, size in GiB, and the VM to attach to.
 VOLUMES = {
     "file-shares": ("default", 400, "files"),
@@ -13,6 +15,16 @@ VOLUMES = {
     "old-exports": ("default", 100, ""),
     "warehouse-data": (ANALYTICS, 500, "warehouse"),
 }
+
+
+async def _create_pools(builder: Builder) -> None:
+    await builder.post("/pools", name="nvme", directory="/tank/vms", node_labels={"rack": "a"})
+    ceph = {"monitors": [f"mon{number}.example.com" for number in (1, 2, 3)], "pool": "vms"}
+    await builder.post(
+        "/pools", name="ceph", ceph=ceph, key=CEPH_KEY, overcommit=3, keep_free_percent=5
+    )
+    nodes = builder.state.nodes.values()
+    await builder.wait_for("pool ceph", lambda: all("ceph" in n.record.shared_pools for n in nodes))
 
 
 async def _create_volumes(builder: Builder) -> None:
@@ -26,4 +38,8 @@ async def _take_snapshot(builder: Builder) -> None:
     await builder.post("/vms/shop-web-1/snapshots", name="before-upgrade")
 
 
-STEPS = (Step(HISTORY_DAYS, _create_volumes), Step(5, _take_snapshot))
+STEPS = (
+    Step(HISTORY_DAYS, _create_pools),
+    Step(HISTORY_DAYS, _create_volumes),
+    Step(5, _take_snapshot),
+)

@@ -42,8 +42,8 @@ VMS = (
     SampleVm("warehouse", "xlarge", "db", tenant=ANALYTICS),
     SampleVm("etl-1", "large", "batch", tenant=ANALYTICS),
     SampleVm("reports", "medium", "app", tenant=ANALYTICS),
-    SampleVm("git", "medium", "app", 170),
-    SampleVm("monitoring", "medium", "ops", 156),
+    SampleVm("git", "medium", "app", 170, pool="ceph"),
+    SampleVm("monitoring", "medium", "ops", 156, pool="ceph"),
     SampleVm("ci-runner", "medium", "ci", 143, env="dev"),
     SampleVm("airflow", "small", "batch", 131, ANALYTICS),
     SampleVm("shop-cache", "medium", "db", 115),
@@ -53,8 +53,8 @@ VMS = (
     SampleVm("vpn", "micro", "vpn", 61),
     SampleVm("etl-2", "large", "batch", 47, ANALYTICS),
     SampleVm("shop-staging", "medium", "app", 35, env="test"),
-    SampleVm("dashboards", "medium", "app", 22, ANALYTICS),
-    SampleVm("shop-search", "medium", "web", 10),
+    SampleVm("dashboards", "medium", "app", 22, ANALYTICS, pool="ceph"),
+    SampleVm("shop-search", "medium", "web", 10, pool="ceph"),
     SampleVm("notebook-2", "medium", "app", 6, ANALYTICS, "dev"),
 )
 

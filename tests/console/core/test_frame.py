@@ -72,7 +72,7 @@ def test_every_help_link_has_a_manual_page() -> None:
 
 
 def test_only_the_sample_cluster_is_marked(cell: ServedWorld, open_page: Open) -> None:
-    page = open_page(cell, "/storage")
+    page = open_page(cell, "/storage?tab=volume")
     expect(page.get_by_text("2 volumes")).to_be_visible()
     mark = page.get_by_role("link", name="Sample cluster")
     expect(mark).to_have_count(0)

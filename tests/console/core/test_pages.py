@@ -27,6 +27,8 @@ PAGES = (
     "/nodes",
     "/nodes/n1",
     "/storage",
+    "/storage?tab=volume",
+    "/storage/pools/default",
     "/networks",
     "/placement-rules",
     "/balance",

@@ -44,6 +44,7 @@ def _objects(api: FakeApi, monkeypatch: pytest.MonkeyPatch) -> None:
     api.on("GET", "vms/db-1", a_vm("db-1"))
     api.on("GET", "vms/db-1/snapshots", listing({"name": "monday"}))
     api.on("GET", "nodes", listing(a_node()))
+    api.on("GET", "pools", listing({"name": "default"}))
     api.on("GET", "networks", listing({"name": "lan"}, {"name": "two\nlines"}))
     api.on("GET", "operations", listing(an_operation()))
 

@@ -78,6 +78,9 @@ def check_health(demo: Demo) -> None:
     assert findings["backup_one_target"] == "warning"
     assert "failed" not in findings.values()
     assert get(demo, "operations?state=failed")["items"] == []
+    assert [pool["status"]["state"] for pool in get(demo, "pools")["items"]] == ["ready"] * 4
+    contents = get(demo, "pools/ceph/contents")
+    assert (contents["consumer_count"], contents["orphans"], contents["unchecked"]) == (4, [], [])
     (balancer,) = get(demo, "load-balancers")["items"]
     backends = [(backend["state"], backend["blocked"]) for backend in balancer["backends"]]
     assert (backends, balancer["warnings"]) == ([("healthy", False)] * 2, [])

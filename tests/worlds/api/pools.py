@@ -15,10 +15,12 @@ from shared.runtime.codec import pack, unpack
 
 
 def ceph_key(secret: bytes) -> str:
-    return base64.b64encode(struct.pack("<HIIH", 1, 1_700_000_000, 0, 16) + secret * 16).decode()
+    header = struct.pack("<HIIH", len(secret) // 16, 1_700_000_000, 0, len(secret))
+    return base64.b64encode(header + secret).decode()
 
 
-KEY, OTHER_KEY = ceph_key(b"a"), ceph_key(b"b")
+# A key with slashes and plus signs, and one of the 256 bits that newer Ceph releases use.
+KEY, OTHER_KEY = ceph_key(b"\xfb\xff" * 8), ceph_key(b"b" * 32)
 MANAGING: dict[str, Any] = {
     "manages_pools": True,
     "pool_roots": ("/tank",),

@@ -120,7 +120,7 @@ export interface Answers {
   "DELETE /placement-rules/{}": PlacementRuleView;
   "POST /placement-rules/actions/check": PlacementRuleAnswers;
   "GET /pools": PoolList;
-  "POST /pools": PoolView | PoolPlan | PoolPlan;
+  "POST /pools": PoolView | PoolPlan;
   "GET /pools/{}": PoolView;
   "PATCH /pools/{}": PoolView | PoolPlan;
   "DELETE /pools/{}": PoolView;

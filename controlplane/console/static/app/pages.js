@@ -16,6 +16,11 @@ export const PAGES = [
   { path: /^\/nodes$/, load: () => import("./pages/nodes.js"), section: "/nodes" },
   { path: /^\/nodes\/(?<node>[^/]+)$/, load: () => import("./pages/node.js"), section: "/nodes" },
   { path: /^\/storage$/, load: () => import("./pages/storage.js"), section: "/storage" },
+  {
+    path: /^\/storage\/pools\/(?<pool>[^/]+)$/,
+    load: () => import("./pages/pool.js"),
+    section: "/storage",
+  },
   { path: /^\/networks$/, load: () => import("./pages/networks.js"), section: "/networks" },
   {
     path: /^\/placement-rules$/,
@@ -50,7 +55,7 @@ const GROUPS = {
     ["/", "Overview", "tiles", "o", "vms:read", "console"],
     ["/vms", "VMs", "screen", "v", "vms:read", "use-vms"],
     ["/nodes", "Nodes", "server", "n", "nodes:read", "maintenance"],
-    ["/storage", "Storage", "disk", "d", "volumes:read", "use-vms#disks-and-volumes"],
+    ["/storage", "Storage", "disk", "d", "volumes:read", "storage"],
     ["/networks", "Networks", "network", "t", "networks:read", "networks"],
     ["/library", "Images and templates", "layers", "l", "images:read", "images"],
   ],
@@ -101,6 +106,7 @@ export const MANUAL_BY_TAB = {
   standby: "standbys",
   storage: "storage",
   upkeep: "upgrade",
+  volume: "use-vms#disks-and-volumes",
 };
 
 /** The least role that has a permission, where a tenant's viewer lacks it. */

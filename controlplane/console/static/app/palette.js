@@ -47,6 +47,7 @@ const NAMED = /** @type {const} */ ([
   "router",
   "floating-ip",
   "load-balancer",
+  "pool",
 ]);
 /** @type {import("./core/store.js").Kind[]} */
 const SEARCHED = ["vm", "node", ...NAMED, ...LIBRARY];
@@ -115,9 +116,9 @@ const TABS = [
     "load-balancers:read",
     "lb,vip,port forwarding",
   ],
-  ["/storage", "Volumes", "volumes:read", "disks"],
+  ["/storage?tab=volume", "Volumes", "volumes:read", "disks"],
   ["/", "Alerts", "cluster:read", "alarms,problems,findings"],
-  ["/", "Storage pools", "nodes:read", "capacity,datastores"],
+  ["/storage?tab=pool", "Storage pools", "pools:read", "capacity,ceph,rbd,thin provisioning"],
   ["/vms", "Snapshots of a VM", "vms:read", "snapshots,revert,rollback,roll back"],
   ["/vms", "Size and disks of a VM", "vms:read", "resize,add disk"],
   ["/vms", "Live migration", "vms:read", "vmotion,migrate"],

@@ -33,6 +33,8 @@ def admin(cell, tmp_path):
 def test_directory_pool_is_created_changed_shown_and_deleted(admin):
     admin.does("pool create fast --directory /tank/vms --node-label zone=aa")
     assert "warning: no node has the labels zone=aa: did you mean zone=a?" in admin.stderr
+    admin.run("doctor")
+    assert "no node has the labels zone=aa" in admin.stdout
     assert admin.does("pool set fast --all-nodes --overcommit 2.5 --keep-free 5%") == (
         "fast changed: local directory /tank/vms, overcommit 2.5, keep 5% free\n"
     )

@@ -171,10 +171,8 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         for kind in ("rebalance", "selftest"):
             names[kind] = (await client.post(f"/api/v1/{kind}s", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
+        names |= {"network": "lan", "ssh_key": "ada", "pool": "default"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
-            "network": "lan",
-            "ssh_key": "ada",
-            "pool": "default",
             "placement_rule": "dmz",
             "vault": "cellar",
             "backup_target": "nightly",

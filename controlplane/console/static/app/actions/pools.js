@@ -3,17 +3,17 @@
 import { h } from "../../vendor/ui.js";
 import { may } from "../core/session.js";
 import { table } from "../core/store.js";
-import { SelectField, TextField } from "../parts/fields.js";
+import { SelectField } from "../parts/fields.js";
 import { Band } from "../parts/page.js";
 
-/** Return the kind of each pool by its name; nothing for members of a tenant, who see no nodes. */
+/** Return the kind of each pool by its name. Members of a tenant see no nodes. */
 function poolKinds() {
   /** @type {Map<string, "local" | "shared">} */
   const kinds = new Map();
-  for (const node of table("node").all()) {
-    for (const { name, shared } of node.pools) {
-      if (kinds.get(name) !== "local") kinds.set(name, shared ? "shared" : "local");
-    }
+  const nodes = table("node").all();
+  const pools = may("nodes:read") ? nodes.flatMap((node) => node.pools) : table("pool").all();
+  for (const { name, shared } of pools) {
+    if (kinds.get(name) !== "local") kinds.set(name, shared ? "shared" : "local");
   }
   return kinds;
 }
@@ -28,12 +28,11 @@ export function poolChoices(usual = "default") {
 }
 
 /**
- * Chooses a storage pool. Members of a tenant type its name.
+ * Chooses a storage pool.
  * @param {{label: string, value: string, usual?: string, error?: string,
  *   onChange: (pool: string) => void}} props
  */
 export function Pool({ usual = "default", ...field }) {
-  if (!may("nodes:read")) return h(TextField, { ...field, placeholder: usual });
   return h(SelectField, { ...field, value: field.value || usual, options: poolChoices(usual) });
 }
 

@@ -17,7 +17,7 @@ import { may } from "./session.js";
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
  *   | "backup-plan" | "standby" | "import-source" | "import" | "identity-provider"
- *   | "placement-rule" | "alert-route" | NetworkKind} PlainKind
+ *   | "placement-rule" | "alert-route" | "pool" | NetworkKind} PlainKind
  */
 /** @typedef {"vm" | "node" | "operation" | "alert" | PlainKind} Kind */
 /**
@@ -283,6 +283,7 @@ export const tables = {
   router: plain("router", true),
   "floating-ip": plain("floating-ip", true),
   "load-balancer": plain("load-balancer", true),
+  pool: plain("pool", true),
 };
 
 /**

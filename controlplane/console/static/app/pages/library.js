@@ -19,7 +19,7 @@ export default function Library() {
   useEffect(() => {
     if (!moved) return;
     const query = new URLSearchParams(place.peek().query);
-    query.delete("tab");
+    if (tab === "network") query.delete("tab");
     go(query.size ? `${moved}?${query}` : moved, { replace: true });
   }, [moved]);
   if (moved) return null;

@@ -1,9 +1,8 @@
 /** Networks, security groups, routers, floating IPs and load balancers, with a tab for each. */
 
-import { h, useEffect } from "../../vendor/ui.js";
+import { h } from "../../vendor/ui.js";
 import { place } from "../core/router.js";
 import { may } from "../core/session.js";
-import { tables } from "../core/store.js";
 import { Tabs } from "../parts/page.js";
 import { KindPage } from "./library/kind_page.js";
 import { FLOATING_IP } from "./networks/floating_ips.js";
@@ -14,22 +13,10 @@ import { SECURITY_GROUP } from "./networks/security_groups.js";
 
 const TITLE = "Networks";
 const KINDS = [NETWORK, SECURITY_GROUP, ROUTER, FLOATING_IP, LOAD_BALANCER];
-/** Backends, open ports and gateway faults change without an event of the listed object. */
-const REFRESH_MS = 5000;
 
 export default function Networks() {
   const kinds = KINDS.filter(({ id }) => may(`${id}s:read`));
   const kind = kinds.find(({ id }) => id === place.value.query.get("tab")) ?? NETWORK;
-  useEffect(() => {
-    const objects = tables[kind.id];
-    if (!objects.source.isUnstreamed) return undefined;
-    const refresh = () => {
-      if (!document.hidden && objects.state.peek() === "ready") void objects.refresh();
-    };
-    refresh();
-    const timer = setInterval(refresh, REFRESH_MS);
-    return () => clearInterval(timer);
-  }, [kind]);
   const tabs = kinds.map(({ id, title }) => ({ id, label: title, href: `/networks?tab=${id}` }));
   return h(KindPage, { title: TITLE, kind, tabs: h(Tabs, { tabs, open: kind.id, label: TITLE }) });
 }

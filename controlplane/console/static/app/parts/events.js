@@ -343,14 +343,15 @@ export function libraryPath(kind, id, name) {
   const isAmbiguous = id && rows.some((each) => each.name === name && each.id !== id);
   const search = `q=${segment(isAmbiguous ? id : name)}`;
   if (NETWORK_TABS.includes(kind)) return `/networks?tab=${kind}&${search}`;
-  const page = OWN_PAGES.get(kind);
-  return page ? `${page}?${search}` : `/library?tab=${kind}&${search}`;
+  if (kind === "network") return `/networks?${search}`;
+  return `${OWN_PAGES.get(kind) ?? "/library"}?tab=${kind}&${search}`;
 }
 
 /** @type {Record<string, (name: string, id: string) => string>} */
 const PATHS = {
   vm: (name) => `/vms/${segment(name)}`,
   node: (name) => `/nodes/${segment(name)}`,
+  pool: (name, id) => `/storage/pools/${segment(name || id)}`,
   cluster: () => "/cluster",
   standby: () => "/standbys",
   webhook: (name, id) => (may("webhooks:read") ? `/webhooks?webhook=${segment(id || name)}` : ""),

@@ -154,6 +154,7 @@ function FieldOf({ field, value, error, isFirst, onChange }) {
     rows: type === "lines" ? 4 : undefined,
     type: type === "lines" ? undefined : type,
     min: type === "number" ? 0 : undefined,
+    step: type === "number" ? "any" : undefined,
     autocomplete: type === "password" ? "new-password" : "off",
   });
 }

@@ -9,7 +9,7 @@ import { Ago } from "../../parts/page.js";
 /**
  * @template Row
  * @typedef {object} Kind
- * @property {LibraryKind | NetworkKind} id
+ * @property {LibraryKind | NetworkKind | "pool"} id
  * @property {string} title
  * @property {string} noun
  * @property {string} about what belongs here, in a sentence

@@ -1,13 +1,13 @@
 /** A page that lists, adds and deletes the objects of one kind. */
 
-import { h, useMemo } from "../../../vendor/ui.js";
+import { h, useEffect, useMemo } from "../../../vendor/ui.js";
 import { segment, send } from "../../core/api.js";
 import { counted } from "../../core/format.js";
 import { useKeys } from "../../core/keys.js";
 import { place, setQuery } from "../../core/router.js";
 import { filter } from "../../core/search.js";
 import { forbidden } from "../../core/session.js";
-import { table } from "../../core/store.js";
+import { table, tables } from "../../core/store.js";
 import { Button } from "../../parts/button.js";
 import { grid, ListTools, sorted } from "../../parts/grid.js";
 import { ask, openMenu } from "../../parts/overlay.js";
@@ -16,8 +16,21 @@ import { Empty, Loading, PageHead, ProblemBand } from "../../parts/page.js";
 /** @typedef {{id: string, name: string, protected?: boolean}} Row */
 /** Each kind has its own rows. @typedef {import("./kind.js").Kind<any>} Kind */
 
+/** Backends, gateway faults and free space change without an event of the listed object. */
+const REFRESH_MS = 5000;
+
 /** @param {{title: string, kind: Kind, tabs?: import("../../../vendor/ui.js").Children}} props */
 export function KindPage({ title, kind, tabs }) {
+  useEffect(() => {
+    const objects = tables[kind.id];
+    if (!objects.source.isUnstreamed) return undefined;
+    const refresh = () => {
+      if (!document.hidden && objects.state.peek() === "ready") void objects.refresh();
+    };
+    refresh();
+    const timer = setInterval(refresh, REFRESH_MS);
+    return () => clearInterval(timer);
+  }, [kind]);
   return h(
     "div",
     { class: "list-page library" },

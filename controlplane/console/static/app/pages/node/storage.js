@@ -1,6 +1,7 @@
 /** The storage pools and networks of a node, and what migrations to it use. */
 
 import { h } from "../../../vendor/ui.js";
+import { segment } from "../../core/api.js";
 import { gib } from "../../core/format.js";
 import { Badge } from "../../parts/badge.js";
 import { Card, Facts, Meter } from "../../parts/page.js";
@@ -33,8 +34,7 @@ function Pools({ pools }) {
     return h(
       "p",
       null,
-      "No storage pools, so VMs with disks cannot run here. Add libvirt pools to the agent's " +
-        "configuration.",
+      "No storage pools, so VMs with disks cannot run here. Add one on the Storage page.",
     );
   }
   return h(
@@ -44,7 +44,7 @@ function Pools({ pools }) {
       h(
         "tr",
         null,
-        h("td", null, pool.name),
+        h("td", null, h("a", { href: `/storage/pools/${segment(pool.name)}` }, pool.name)),
         h(
           "td",
           null,

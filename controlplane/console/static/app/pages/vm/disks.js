@@ -105,7 +105,7 @@ function Disks({ vm, not }) {
 function Origin({ disk }) {
   if (disk.volume) {
     const name = table("volume").find(disk.volume)?.name ?? disk.volume;
-    return ["volume ", h("a", { href: `/storage?q=${segment(name)}` }, name)];
+    return ["volume ", h("a", { href: `/storage?tab=volume&q=${segment(name)}` }, name)];
   }
   const image = disk.source?.image;
   if (!image) return h("span", { class: "quiet" }, "blank disk");

@@ -168,7 +168,7 @@ function Salvaged({ volumes }) {
         h(
           "li",
           { key: each.id },
-          h("a", { href: `/storage?q=${segment(each.name)}` }, each.name),
+          h("a", { href: `/storage?tab=volume&q=${segment(each.name)}` }, each.name),
           `: disk ${each.disk}, on ${each.node_name ?? "a node"}`,
           each.waits && ", which is still offline",
         ),
