@@ -35,6 +35,7 @@ from agent.migration.file_fetch import FileFetches
 from agent.migration.image_disks import ImageDisks
 from agent.migration.migrations import Migrations
 from agent.node_health import NodeHealth
+from agent.pools.markers import PoolMarkers
 from agent.pools.queries import answer_pool_query
 from agent.relay.port import Relays, VaultExports
 from agent.relay.reach import Reach, answer_probe, cannot_reach
@@ -60,7 +61,7 @@ from shared.messages.backup_orders import (
     FollowDisks,
     SendDisks,
 )
-from shared.messages.protocol import ImageProgress, MigrationProgress, VmReport
+from shared.messages.protocol import Desired, ImageProgress, MigrationProgress, VmReport
 from shared.messages.queries import QueryKind
 from shared.messages.telemetry import TelemetryHello
 from shared.parts.tpm import FirmwareState
@@ -115,6 +116,7 @@ class VmManagement(Struct, frozen=True):
     fetcher: FileFetcher
     offers: FileOffers
     file_orders: FileOrders
+    markers: PoolMarkers
 
 
 def build_vm_management(
@@ -126,24 +128,23 @@ def build_vm_management(
     """Build the parts from the ports; ``report`` and ``report_progress`` send to the leader."""
     fence = Fence(ports.log, ports.offload)
     queue = WorkQueue()
+    health = NodeHealth(ports.hypervisor)
+
+    def desired() -> dict[str, Desired]:
+        return reconciler.desired()  # the reconciler is built last, since it needs the other parts
+
+    markers = PoolMarkers(ports.hypervisor, desired, health.changed.set, ports.rng)
     copies = ImageCopies(ports.images, node.boot_id, queue.add, report_progress)
     following = DiskFollowing(
         ports.hypervisor, ports.disks, ports.restores, ports.exports, fence, queue.add
     )
     changes = DiskChanges(
-        ports.hypervisor, ports.disks, copies, fence, following, Precedence(queue)
+        ports.hypervisor, ports.disks, copies, fence, following, Precedence(queue), markers
     )
-    fetcher = FileFetcher(ports.disks, ports.relays)
+    fetcher = FileFetcher(ports.disks, ports.relays, markers)
     files = FileFetches(ports.hypervisor, ports.disks, copies, fetcher, queue.add, report_progress)
     offers = FileOffers(ports.relays, node.relay_address)
-    # The reconciler is built last, since it needs the migrations.
-    stopped_files = StoppedVmFiles(
-        ports.hypervisor,
-        ports.disks,
-        changes,
-        fence,
-        lambda: reconciler.desired(),  # noqa: PLW0108
-    )
+    stopped_files = StoppedVmFiles(ports.hypervisor, ports.disks, changes, fence, desired)
     file_orders = FileOrders(
         ports.hypervisor,
         ports.restores,
@@ -175,12 +176,21 @@ def build_vm_management(
     disks = Disks(
         ports.hypervisor, ports.images.pool, copies, changes, moves, merges, node.name, queue.add
     )
-    health = NodeHealth(ports.hypervisor)
     reconciler: VmReconciler = VmReconciler(
         ports.hypervisor, fence, node, report, migrations, disks, queue, ports.rng, health
     )
     return VmManagement(
-        fence, queue, migrations, disks, health, reconciler, copies, fetcher, offers, file_orders
+        fence,
+        queue,
+        migrations,
+        disks,
+        health,
+        reconciler,
+        copies,
+        fetcher,
+        offers,
+        file_orders,
+        markers,
     )
 
 
@@ -219,7 +229,9 @@ class Agent:
         self._guest_monitor: GuestMonitor | None = None
         others: dict[QueryKind, Answering] = {
             QueryKind.RELAY_PORT: partial(answer_probe, ports.reach),
-            QueryKind.POOL: partial(answer_pool_query, ports.hypervisor.pools, ports.disks),
+            QueryKind.POOL: partial(
+                answer_pool_query, ports.hypervisor.pools, self._vms.markers, ports.disks
+            ),
         }
         if ports.guests is not None:
             guests = ports.guests
@@ -234,6 +246,7 @@ class Agent:
             ports.restores,
             ports.exports,
             self._vms.disks.changes.following,
+            self._vms.markers,
             self.reconciler.may_use,
             self._vms.queue.add,
         )
@@ -265,6 +278,7 @@ class Agent:
             ports.hypervisor,
             self.reconciler,
             self._vms.health,
+            self._vms.markers,
             self.fence,
             self._outgoing,
             ports.rng,
@@ -314,6 +328,7 @@ class Agent:
                 tasks.create_task(self._vms.disks.run())
                 tasks.create_task(self.reconciler.run())
                 tasks.create_task(self._vms.health.run())
+                tasks.create_task(self._vms.markers.run())
                 tasks.create_task(self.session.run())
                 tasks.create_task(self._uefi.run())
                 tasks.create_task(self._offers.run())

@@ -14,6 +14,7 @@ from functools import partial
 
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.restores import DiskRestores, Export, short_name
+from agent.pools.markers import PoolMarkers
 from agent.relay.port import VaultExports
 from agent.storage.disk_copy import check_capacity, copy_disk
 from agent.storage.disk_following import DiskFollowing
@@ -63,6 +64,7 @@ class DiskFetches:
         restores: DiskRestores,
         exports: VaultExports,
         following: DiskFollowing,
+        markers: PoolMarkers,
         may_use: Callable[[str, PoolFile], bool],
         wake: Callable[[str], None],
     ) -> None:
@@ -70,6 +72,7 @@ class DiskFetches:
         self._restores = restores
         self._exports = exports
         self._following = following
+        self._markers = markers
         self._may_use = may_use
         self._wake = wake
         self._fetches: dict[str, _Fetch] = {}
@@ -153,6 +156,7 @@ class DiskFetches:
         """Make one volume. Raises HypervisorError with the reason of the vault, if it has one."""
         order, file = fetch.order, _file_of(disk)
         name = short_name(file)
+        await self._markers.check_new_disks([disk.pool])
         await self._discard(order.vm, file)
         socket = await self._exports.open(
             name, order.vault, order.tokens[disk.disk], waits=order.lazily

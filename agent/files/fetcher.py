@@ -10,6 +10,7 @@ import logging
 from collections.abc import Awaitable, Callable
 
 from agent.hypervisor.disks import GuestDisks, OnProgress
+from agent.pools.markers import PoolMarkers
 from agent.relay.port import Relays, RelayTarget
 from shared.errors import (
     HypervisorError,
@@ -57,7 +58,8 @@ class FileFetch:
 class FileFetcher:
     """Runs the fetches of one node. The images below their files must be here already."""
 
-    def __init__(self, disks: GuestDisks, relays: Relays) -> None:
+    def __init__(self, disks: GuestDisks, relays: Relays, markers: PoolMarkers) -> None:
+        self._markers = markers
         self._disks = disks
         self._relays = relays
         self._flushing = asyncio.Lock()
@@ -81,6 +83,7 @@ class FileFetcher:
                 await asyncio.sleep(PAUSE_S)
             tried[name] = None
             try:
+                await self._markers.check_new_disks(file.copy.pool for file in fetch.order.files)
                 await fetch.clear()
                 await self._copy(fetch, name)
                 await self.flush(fetch.flush_within_s)

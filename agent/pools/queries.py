@@ -8,8 +8,16 @@ from typing import Any, cast
 
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.pools import MARKER, NodePools
-from shared.errors import PoolSilent
-from shared.messages.pools import ListedVolume, PoolListing, PoolQuery, TryPool
+from agent.pools.markers import PoolMarkers, foreign_cluster_fault, parse_marker
+from shared.errors import FieldError, PoolSilent
+from shared.messages.pools import (
+    DesiredPool,
+    ListedVolume,
+    PoolListing,
+    PoolQuery,
+    PoolTrial,
+    TryPool,
+)
 from shared.messages.queries import Query
 from shared.runtime.codec import pack, unpack
 
@@ -19,19 +27,31 @@ LISTED_MAX = 5000
 ANSWER_LIMIT_S = 9.0
 
 
-async def answer_pool_query(pools: NodePools, disks: GuestDisks, query: Query) -> bytes:
+async def answer_pool_query(
+    pools: NodePools, markers: PoolMarkers, disks: GuestDisks, query: Query
+) -> bytes:
     question: PoolQuery = unpack(query.payload, cast(Any, PoolQuery))
     try:
         async with asyncio.timeout(ANSWER_LIMIT_S):
-            return await _answer(pools, disks, question)
+            if isinstance(question, TryPool):
+                return pack(await _try_pool(pools, question.pool, markers.cluster_id))
+            return pack(await _list_pool(disks, question.name))
     except TimeoutError:
         raise PoolSilent(f"the storage has not responded within {ANSWER_LIMIT_S:g} s") from None
 
 
-async def _answer(pools: NodePools, disks: GuestDisks, question: PoolQuery) -> bytes:
-    if isinstance(question, TryPool):
-        return pack(await pools.try_pool(question.pool))
-    content = await disks.content(question.name)
+async def _try_pool(pools: NodePools, pool: DesiredPool, cluster_id: str) -> PoolTrial:
+    trial = await pools.try_pool(pool)
+    marker = parse_marker(trial.marker)
+    if marker is None or marker.cluster == cluster_id:
+        return trial
+    pointer = "/directory" if pool.ceph is None else "/ceph/pool"
+    error = FieldError(pointer, "other_cluster", foreign_cluster_fault(pool.name, marker))
+    return PoolTrial(errors=(*trial.errors, error))
+
+
+async def _list_pool(disks: GuestDisks, pool: str) -> PoolListing:
+    content = await disks.content(pool)
     volumes = [
         ListedVolume(
             name=name,
@@ -43,4 +63,4 @@ async def _answer(pools: NodePools, disks: GuestDisks, question: PoolQuery) -> b
         if name != MARKER
     ]
     largest = heapq.nlargest(LISTED_MAX, volumes, key=lambda volume: volume.used_bytes)
-    return pack(PoolListing(volumes=tuple(largest), omitted=len(volumes) - len(largest)))
+    return PoolListing(volumes=tuple(largest), omitted=len(volumes) - len(largest))

@@ -22,6 +22,7 @@ from agent.fence import Fence
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.inventory import NodeFacts, inventory_of
 from agent.node_health import POLL_PERIOD_S, NodeHealth
+from agent.pools.markers import PoolMarkers
 from agent.vm.reconciler import VmReconciler
 from shared.derived.problems import problem_of
 from shared.errors import (
@@ -156,6 +157,7 @@ class Session:
         hypervisor: Hypervisor,
         reconciler: VmReconciler,
         health: NodeHealth,
+        markers: PoolMarkers,
         fence: Fence,
         outgoing: ReportQueue,
         rng: random.Random,
@@ -172,6 +174,7 @@ class Session:
         self._hypervisor = hypervisor
         self._reconciler = reconciler
         self._health = health
+        self._markers = markers
         self._fence = fence
         self._outgoing = outgoing
         self._rng = rng
@@ -232,6 +235,7 @@ class Session:
             assert isinstance(answer, Welcome), "a replica answers a greeting in one of three ways"
             log.info("in session with %s, term %s", address, answer.term)
             self._joined(Joined(answer.node_id, answer.term))
+            self._markers.cluster_id = answer.cluster_id
             self._ended.clear()
             self.connected = self._served = True
             with self._reconciler.leader.connected(channel.send):
@@ -289,7 +293,7 @@ class Session:
         """Return the node's inventory, with the loads of foreign domains, and reports on managed
         domains.
         """
-        inventory = await inventory_of(self._hypervisor, self._node)
+        inventory = self._markers.add_to(await inventory_of(self._hypervisor, self._node))
         domains, foreign = await self._reconciler.list_domains()
         loads = tuple(domain.load for domain in foreign if domain.load is not None)
         report = InventoryReport(
@@ -330,6 +334,7 @@ class Session:
                     await self._take_pools(message)
                 elif isinstance(message, InSync):
                     await self._reconciler.drop_all_but(message.vm_ids)
+                    self._markers.due.set()  # a disk of these VMs may earn a pool its marker
                 elif isinstance(message, Query):
                     answer = asyncio.ensure_future(self._answer(channel, message))
                     answers[answer] = None
@@ -344,6 +349,7 @@ class Session:
         if desired.term < self._fence.term:
             raise StaleTerm(f"the leader of term {desired.term} has been replaced by a newer one")
         await self._hypervisor.pools.configure(desired.pools)
+        self._markers.configure(desired.pools)
         self._health.changed.set()
 
     def _take_heartbeat(self, seen: HeartbeatSeen) -> None:
@@ -446,6 +452,7 @@ class Session:
         if query.kind is QueryKind.MIGRATION_DESTINATION:
             question = unpack(query.payload, DestinationQuestion)
             blockers = await self._hypervisor.check_destination(query.domain_name, question)
+            blockers = blockers or await self._markers.check_arrival(question.spec)
             return pack(DestinationCheck(blockers=blockers))
         if query.kind is QueryKind.DELETE_FILES:
             files = unpack(query.payload, FilesToDelete).files

@@ -442,7 +442,11 @@ class SimulatedDriver:
     def _facts(self) -> HypervisorFacts:
         facts = self._state.facts
         pools = tuple(
-            msgspec.structs.replace(pool, free_gib=self._state.storage.free_gib(pool))
+            msgspec.structs.replace(
+                pool,
+                free_gib=self._state.storage.free_gib(pool),
+                mounted=self._state.stand_ins.get(pool.name, pool.shared),
+            )
             for pool in facts.pools
         )
         return msgspec.structs.replace(facts, pools=pools, ovn=self._state.ovn_facts())

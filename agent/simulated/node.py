@@ -75,6 +75,8 @@ class SimulatedNodeState:
         )
         self.pools = self.storage.pools
         self.markers = VolumeMap(self.fabric.shared_markers, self._mounted)
+        # Shared pools in whose place this node has other storage, and whether that is mounted.
+        self.stand_ins: dict[str, bool] = {}
         self.recorded_pools: dict[str, DesiredPool] = {}
         for pool in facts.pools:
             self.add_pool(pool)
@@ -99,12 +101,16 @@ class SimulatedNodeState:
 
     def add_pool(self, pool: PoolFacts) -> None:
         """Give the node a pool's storage; one that it already has keeps its volumes."""
-        if pool.shared:
+        if pool.shared and pool.name not in self.stand_ins:
             self._mounted.add(pool.name)
             self.pools[pool.name] = self.fabric.shared_pool(pool.name)
         elif pool.name in self._mounted or pool.name not in self.pools:
             self._mounted.discard(pool.name)
             self.pools[pool.name] = {}
+
+    def remount(self, name: str) -> None:
+        """Apply a change of ``stand_ins``."""
+        self.add_pool(next(pool for pool in self.facts.pools if pool.name == name))
 
     def observe(self, observer: Callable[[str], None]) -> None:
         """Send changes to ``observer`` from now on; a node has only one agent."""

@@ -51,7 +51,12 @@ class SimulatedPools:
         state.facts = replace(state.facts, pools=in_order, pool_faults=faults)
 
     async def try_pool(self, pool: DesiredPool) -> PoolTrial:
-        trial = PoolTrial(errors=self._errors(pool), capacity_gib=POOL_GIB, free_gib=POOL_GIB)
+        trial = PoolTrial(
+            errors=self._errors(pool),
+            capacity_gib=POOL_GIB,
+            free_gib=POOL_GIB,
+            marker=self._state.fabric.shared_markers.get((pool.name, ""), b""),
+        )
         return await self._call("try_pool", pool.name, lambda: trial)
 
     async def read_marker(self, pool: str) -> bytes | None:

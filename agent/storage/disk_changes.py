@@ -31,6 +31,7 @@ from agent.hypervisor.disk_plan import (
 )
 from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.port import Caution, Hypervisor
+from agent.pools.markers import PoolMarkers
 from agent.storage.disk_following import DiskFollowing
 from agent.storage.disk_obstacles import merged_by_others
 from agent.storage.disk_steps import DiskSteps
@@ -79,12 +80,14 @@ class DiskChanges:
         fence: Fence,
         following: DiskFollowing,
         precedence: Precedence,
+        markers: PoolMarkers,
     ) -> None:
         self._hypervisor = hypervisor
         self._disks = guest_disks
         self._outcomes: dict[str, Outcome] = {}
         self._fence = fence
         self.following = following
+        self.markers = markers
         self.precedence = precedence
         self.live_merges = LiveMerges(guest_disks, precedence)
         self.drift = DriftTracker(hypervisor, guest_disks, fence)
@@ -93,6 +96,7 @@ class DiskChanges:
             guest_disks,
             copies,
             fence,
+            markers,
             self.drift,
             lambda vm_id: self.outcome(vm_id).merged,
         )

@@ -201,6 +201,8 @@ class DiskMoves:
             if copying.has_failed:
                 await self._stop_failed(desired, copying, runs=runs)
                 return True
+            if not copying.plan:
+                await self._changes.markers.check_new_disks([move.pool])
             step = self._copy_running if runs else self._copy_stopped
             return await step(desired, copying)
         except HypervisorUnavailable as error:

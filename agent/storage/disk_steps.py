@@ -34,6 +34,7 @@ from agent.hypervisor.disk_plan import (
 )
 from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.port import Hypervisor
+from agent.pools.markers import PoolMarkers
 from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_others
 from agent.storage.drift_tracker import DriftTracker
 from agent.storage.image_cache import ImageCopies
@@ -64,6 +65,7 @@ class DiskSteps:
         disks: GuestDisks,
         copies: ImageCopies,
         fence: Fence,
+        markers: PoolMarkers,
         drift: DriftTracker,
         merged: Callable[[str], tuple[PoolFile, ...]],
     ) -> None:
@@ -71,6 +73,7 @@ class DiskSteps:
         self._disks = disks
         self._copies = copies
         self._fence = fence
+        self._markers = markers
         self._drift = drift
         self._merged = merged
         self._guard = DriftGuard(disks, fence)
@@ -225,6 +228,7 @@ class DiskSteps:
         for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks):
             spec = next(entry for entry in desired.spec.disks if entry.name == disk.name)
             if spec.volume is not None and disk.name not in reported:
+                await self._markers.check_new_disks([disk.pool])
                 await self._hypervisor.ensure_volume(disk.pool, disk.files[-1], disk.size_gib)
 
     def _check_detach_timeout(self, vm_id: str, target: str) -> None:

@@ -80,6 +80,7 @@ class Disks:
 
         Raises HypervisorError if a disk cannot be created.
         """
+        await self.changes.markers.check_start(desired)
         if desired.adopted:
             return True  # its own definition names them
         await self.moves.before_start(desired)

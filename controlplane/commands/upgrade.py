@@ -13,6 +13,7 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.pool_markers import record_markers
 from controlplane.commands.transaction import Author, Transaction
 from shared.errors import (
     FieldError,
@@ -80,6 +81,8 @@ class FinalizeUpgrade(Struct, frozen=True, kw_only=True, tag="finalize_upgrade")
         transaction.put(replace(cluster, schema_level=SCHEMA_LEVEL))
         if transaction.find(Tenant, DEFAULT_TENANT) is None:
             transaction.put(default_tenant(transaction.now))
+        for node in transaction.nodes():
+            record_markers(transaction, node)
         transaction.audit("cluster.finalize_upgrade", cluster.id, self.by)
         transaction.event(
             "cluster.upgrade_finalized",

@@ -101,6 +101,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     devices: dict[str, DeviceView] = {}
     hugepages: dict[int, DeviceView] = {}
     shared_pools: frozenset[str] = frozenset()
+    unavailable_pools: frozenset[str] = frozenset()
     virtualization: str = ""
     cpu: CpuFacts | None = None
     qemu: str = ""
@@ -186,6 +187,7 @@ def empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
             for pool in inventory.pools
         },
         shared_pools=frozenset(pool.name for pool in inventory.pools if pool.shared),
+        unavailable_pools=frozenset(pool.name for pool in inventory.pools if pool.unavailable),
         devices={
             device.name: DeviceView(device.count * DEVICE, faults=device.faults)
             for device in inventory.devices

@@ -20,6 +20,8 @@ class DesiredPool(Struct, frozen=True, kw_only=True, gc=False):
     shared: bool = False
     limits: PoolLimits = PoolLimits()
     key: str = ""
+    marker_id: str = ""
+    mounted: bool = False
 
     def __repr__(self) -> str:
         return f"DesiredPool(name={self.name!r}, …)"  # the key stays out of logs
@@ -44,9 +46,12 @@ class TryPool(Struct, frozen=True, kw_only=True, tag="try"):
 
 
 class PoolTrial(Struct, frozen=True, kw_only=True):
+    """``marker`` is the content of a marker that the storage already has."""
+
     errors: tuple[FieldError, ...] = ()
     capacity_gib: float = 0.0
     free_gib: float = 0.0
+    marker: bytes = b""
 
 
 class ListPool(Struct, frozen=True, kw_only=True, tag="list"):

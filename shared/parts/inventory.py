@@ -33,7 +33,10 @@ class NumaCell(Struct, frozen=True, kw_only=True, gc=False):
 class PoolFacts(Struct, frozen=True, kw_only=True, gc=False):
     """``shared``: the other nodes' pools of this name hold the same files.
 
-    ``disks`` are the physical disks below the pool, if known.
+    ``disks`` are the physical disks below the pool, if known. ``unavailable``: the node cannot
+    reach the pool's disks. ``mounted``: the pool is not on the node's root file system.
+    ``marker_id`` and ``marker_pool`` are from the marker that the node finds in the shared pool
+    ``pool_id``, until its record has one.
     """
 
     name: str
@@ -41,6 +44,11 @@ class PoolFacts(Struct, frozen=True, kw_only=True, gc=False):
     free_gib: float
     shared: bool = False
     disks: tuple[str, ...] | None = None
+    unavailable: bool = False
+    mounted: bool = False
+    pool_id: str = ""
+    marker_id: str = ""
+    marker_pool: str = ""
 
 
 class DeviceFacts(Struct, frozen=True, kw_only=True, gc=False):

@@ -16,6 +16,9 @@ class Pool(Record, frozen=True, kw_only=True):
 
     With neither, nodes have the pool by their own configuration, and the record only adds its
     limits and identity. ``secret`` is the Ceph key, encrypted with the key ``key_id``.
+
+    ``marker_id`` identifies a shared pool's storage. ``mounted``: a node has reported the pool on a
+    mounted file system, so no node may write the first marker into its root file system.
     """
 
     name: str
@@ -28,3 +31,5 @@ class Pool(Record, frozen=True, kw_only=True):
     limits: PoolLimits = PoolLimits()
     key_id: str = ""
     secret: bytes = b""
+    marker_id: str = ""
+    mounted: bool = False

@@ -56,8 +56,12 @@ class CephPool(RbdStore):
             async with asyncio.timeout(_TRIAL_LIMIT_S):
                 size_bytes, free_bytes = await self.usage()
                 await self._call("try_blocklist")  # or no VM would start after a crash
-                await (self.probe() if free_bytes else self.read_marker())
-            return PoolTrial(capacity_gib=size_bytes / GIB, free_gib=free_bytes / GIB)
+                marker = await self.read_marker() or b""
+                if free_bytes:
+                    await self.probe()
+            return PoolTrial(
+                capacity_gib=size_bytes / GIB, free_gib=free_bytes / GIB, marker=marker
+            )
         except TimeoutError:
             pointer, why = "/ceph", "Ceph does not respond: the node must reach monitors and OSDs"
         except HypervisorError as error:

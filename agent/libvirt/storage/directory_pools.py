@@ -13,7 +13,7 @@ from pathlib import Path
 
 import libvirt
 
-from agent.hypervisor.pools import MARKER, settings_errors
+from agent.hypervisor.pools import MARKER, MARKER_BYTES_MAX, settings_errors
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.layers import list_pools
@@ -34,7 +34,20 @@ def try_pool(
     except OSError as error:
         return PoolTrial(errors=(_unusable(pool, error),))
     block_gib = space.f_frsize / GIB
-    return PoolTrial(capacity_gib=space.f_blocks * block_gib, free_gib=space.f_bavail * block_gib)
+    return PoolTrial(
+        capacity_gib=space.f_blocks * block_gib,
+        free_gib=space.f_bavail * block_gib,
+        marker=_read_marker(directory / MARKER),
+    )
+
+
+def _read_marker(file: Path) -> bytes:
+    """Read a marker without defining its pool; if that fails, the defined pool is checked."""
+    try:
+        with os.fdopen(os.open(file, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as opened:
+            return opened.read(MARKER_BYTES_MAX) or b""
+    except OSError:
+        return b""
 
 
 def ensure(connection: libvirt.virConnect, settings: LibvirtSettings, pool: DesiredPool) -> None:

@@ -22,6 +22,7 @@ from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import directory_pools, streams, volumes
 from agent.libvirt.storage.pools import LibvirtPools
+from shared.errors import PoolAtWork
 from shared.messages.pools import DesiredPool, PoolTrial
 from shared.runtime import durable_files
 
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
     from agent.libvirt.storage.ceph_pool import CephPool
 
 _MODE = 0o600
+# A marker is created, then written. One that stays blank this long has lost its writer.
+BLANK_LIMIT_S = 60.0
 _log = logging.getLogger("agent.libvirt.pools")
 
 
@@ -37,6 +40,7 @@ class LibvirtNodePools:
         self._link = link
         self._pools = pools
         self._settings = settings
+        self._blank_since_s: dict[str, float] = {}
         self._stored = _read(settings.pools_file)
         self._apply(self._stored)
 
@@ -104,7 +108,17 @@ class LibvirtNodePools:
                 return None
             return streams.OpenVolume(connection, volume).read(0, MARKER_BYTES_MAX)
 
-        return await self._pools.call(pool, read)
+        content = await self._pools.call(pool, read)
+        now_s = asyncio.get_running_loop().time()
+        since_s = self._blank_since_s.pop(pool, now_s)
+        if content is None or any(content):
+            return content
+        if now_s - since_s < BLANK_LIMIT_S:
+            self._blank_since_s[pool] = since_s
+            raise PoolAtWork(f"the marker of storage pool {pool!r} is being written")
+        delete = functools.partial(volumes.delete_volume, pool=pool, volume=MARKER)
+        await self._pools.call(pool, delete)
+        return None
 
     async def create_marker(self, pool: str, content: bytes) -> None:
         if pool in self._pools.ceph:
@@ -113,7 +127,7 @@ class LibvirtNodePools:
 
         def create(connection: libvirt.virConnect) -> None:
             found = volumes.find_pool(connection, pool)
-            if volumes.create(found, volumes.file_xml(MARKER, len(content))):
+            if volumes.create(found, volumes.file_xml(MARKER, len(content), mode="0444")):
                 streams.upload(connection, found.storageVolLookupByName(MARKER), 0, [content])
 
         await self._pools.call(pool, create)

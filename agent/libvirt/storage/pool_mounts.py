@@ -51,6 +51,14 @@ class PoolMounts:
             del self._mounted[name]
         self._write()
 
+    def is_mounted(self, name: str, directory: Path | None) -> bool:
+        """Return whether a pool had a file system of its own at its last ``check``."""
+        return self._mounted.get(name) == str(directory)
+
+    def forget(self, name: str) -> None:
+        if self._mounted.pop(name, None) is not None:
+            self._write()
+
     def _is_mounted(self, directory: Path) -> bool | None:
         """Return whether a directory is on another file system than ``/``; None if unknown."""
         try:

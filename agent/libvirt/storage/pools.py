@@ -114,6 +114,7 @@ class LibvirtPools:
                 known.pop(name, None)
             self._writable.discard(name)
             if new is None:
+                self._mounts.forget(name)
                 remove = functools.partial(directory_pools.remove, name=name)
                 self._pools[name].connections.submit(remove)
 
@@ -221,7 +222,8 @@ class LibvirtPools:
         found = await asyncio.gather(*(self._facts(name, shared) for name, shared in offered))
         self.faults = {name: why for name, why in self.faults.items() if name in dict(offered)}
         return tuple(
-            facts or PoolFacts(name=name, capacity_gib=0.0, free_gib=0.0, shared=True)
+            facts
+            or PoolFacts(name=name, capacity_gib=0.0, free_gib=0.0, shared=True, unavailable=True)
             for (name, shared), facts in zip(offered, found, strict=True)
             if facts or shared
         )
@@ -239,10 +241,11 @@ class LibvirtPools:
         except PoolSilent as error:
             self.faults[name] = str(error)
             known = self._last_facts.get(name)
-            return None if known is None else replace(known, free_gib=0.0)
+            return None if known is None else replace(known, free_gib=0.0, unavailable=True)
         self.faults.pop(name, None)
         if facts is None:
             return None
+        facts = replace(facts, mounted=self._mounts.is_mounted(name, self._directories.get(name)))
         if fault := self._write_faults.get(name):
             # Calls are still made: guests may use the disks that the pool has.
             self.faults[name], facts = fault, replace(facts, free_gib=0.0)

@@ -419,7 +419,7 @@ def sized_volume_xml(name: str, size_bytes: int, over: Backing | None = None) ->
     return str(etree.tostring(root, encoding="unicode"))
 
 
-def file_xml(name: str, size_bytes: int, *, read_only: bool = True) -> str:
+def file_xml(name: str, size_bytes: int, *, read_only: bool = True, mode: str = "0400") -> str:
     """Return the XML of a raw volume, whose bytes libvirt stores unchanged."""
     root = etree.Element("volume")
     etree.SubElement(root, "name").text = name
@@ -428,5 +428,5 @@ def file_xml(name: str, size_bytes: int, *, read_only: bool = True) -> str:
     target = etree.SubElement(root, "target")
     etree.SubElement(target, "format", type="raw")
     if read_only:
-        etree.SubElement(etree.SubElement(target, "permissions"), "mode").text = "0400"
+        etree.SubElement(etree.SubElement(target, "permissions"), "mode").text = mode
     return str(etree.tostring(root, encoding="unicode"))

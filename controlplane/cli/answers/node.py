@@ -41,6 +41,11 @@ class PoolFacts(Struct, frozen=True):
     free_gib: float | None = None
     shared: bool = False
     disks: tuple[str, ...] | None = None
+    unavailable: bool = False
+    mounted: bool = False
+    pool_id: str = ""
+    marker_id: str = ""
+    marker_pool: str = ""
 
 
 class BridgeFacts(Struct, frozen=True):

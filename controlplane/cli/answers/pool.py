@@ -48,6 +48,7 @@ class PoolView(Struct, frozen=True):
     node_labels: dict[str, str] = {}
     overcommit: float | None = None
     keep_free_percent: float | None = None
+    marker_id: str = ""
     warnings: tuple[str, ...] = ()
     status: PoolStatus | None = None
 

@@ -133,6 +133,12 @@ def create_pool(invocation: Invocation, /, dry_run: bool, form: str | None, **op
 
 @pool.command("set")
 @click.argument("name", metavar="POOL")
+@click.option(
+    "--reset-marker",
+    is_flag=True,
+    default=None,
+    help="Accept the next marker that a node finds or writes in this shared pool.",
+)
 @click.option("--all-nodes", is_flag=True, help="Remove the pool's node labels.")
 @_settings
 @output_option
@@ -256,6 +262,7 @@ def _fields(view: PoolView) -> list[tuple[str, str]]:
     return [
         *fields,
         selector if view.managed else ("Defined by", "the nodes' configuration"),
+        *([("Marker", view.marker_id or "none yet")] if view.shared else ()),
         ("State", status.state),
         *zip(("Size", "Used", "Allocated"), _sizes(status.space), strict=True),
         ("Overcommit", f"{view.overcommit:g}"),

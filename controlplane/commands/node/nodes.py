@@ -7,11 +7,18 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.admission import refusal_of, revoke_certificates
 from controlplane.commands.node.replacement import check_replacement
+from controlplane.commands.pool_markers import record_markers
 from controlplane.commands.resources.shares import forget_share
 from controlplane.commands.resources.volumes import reassign_volumes
 from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, check_agent, require_level
+from controlplane.commands.upgrade import (
+    HARDWARE_LEVEL,
+    TOPOLOGY_LEVEL,
+    check_agent,
+    has_level,
+    require_level,
+)
 from shared.derived.problems import named
 from shared.errors import StateConflict, Unauthenticated
 from shared.journals.migration import DrainJournal
@@ -94,6 +101,8 @@ class JoinNode(Struct, frozen=True, kw_only=True):
         _emit_fault_events(transaction, node, joined, self.by)
         if joined != known:
             transaction.put(replace(joined, updated_at=transaction.now))
+        if has_level(transaction, TOPOLOGY_LEVEL):
+            record_markers(transaction, joined)
         return node.id
 
 
@@ -116,6 +125,8 @@ class ReportInventory(Struct, frozen=True, kw_only=True):
         if changed != node:
             _emit_fault_events(transaction, node, changed, Author(f"agent:{node.name}"))
             transaction.put(replace(changed, updated_at=transaction.now))
+        if has_level(transaction, TOPOLOGY_LEVEL):
+            record_markers(transaction, changed)
 
 
 class TouchNode(Struct, frozen=True, kw_only=True):

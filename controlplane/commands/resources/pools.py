@@ -65,6 +65,7 @@ class ChangePool(Struct, frozen=True, kw_only=True, tag="change_pool"):
     ceph: CephSource | None = None
     key_id: str | None = None
     secret: bytes | None = None
+    reset_marker: bool = False
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -84,6 +85,8 @@ class ChangePool(Struct, frozen=True, kw_only=True, tag="change_pool"):
     def applied_to(self, pool: Pool) -> Pool:
         limits = replace(pool.limits, **self._given("overcommit", "keep_free_percent"))
         fields = self._given("shared", "node_labels", "ceph", "key_id", "secret")
+        if self.reset_marker or self.shared is False:
+            pool = replace(pool, marker_id="", mounted=False)
         return replace(pool, limits=limits, **fields)
 
     def _given(self, *fields: str) -> dict[str, object]:

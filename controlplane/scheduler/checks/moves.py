@@ -90,6 +90,10 @@ def shared_pools(
 ) -> Reason | None:
     if request.move is None or not node.known:
         return None
+    for name in request.move.shared_pools:
+        if name in node.unavailable_pools:
+            fault = node.pools[name].fault or f"storage pool {name!r} does not respond"
+            return Reason(ReasonCode.POOL_NOT_SHARED, fault)
     missing = [name for name in request.move.shared_pools if name not in node.shared_pools]
     if not missing:
         return None

@@ -100,6 +100,7 @@ def pool_view(pool: Pool, nodes: Sequence[Node]) -> PoolView:
         node_labels=pool.node_labels,
         overcommit=pool.limits.overcommit,
         keep_free_percent=pool.limits.keep_free_percent,
+        marker_id=pool.marker_id,
         warnings=tuple(pool_warnings(pool, nodes)),
     )
 

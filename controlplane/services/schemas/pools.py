@@ -64,7 +64,10 @@ class CephPatch(Struct, frozen=True, kw_only=True):
 
 
 class PoolPatch(Struct, frozen=True, kw_only=True):
-    """``node_labels`` replace the present ones. A node tests ``ceph`` and ``key`` first."""
+    """``node_labels`` replace the present ones. A node tests ``ceph`` and ``key`` first.
+
+    ``reset_marker``: a shared pool takes the next marker that a node finds or writes.
+    """
 
     ceph: CephPatch | UnsetType = UNSET
     key: Keyring | UnsetType = UNSET
@@ -72,6 +75,7 @@ class PoolPatch(Struct, frozen=True, kw_only=True):
     node_labels: Labels | UnsetType = UNSET
     overcommit: Overcommit | UnsetType = UNSET
     keep_free_percent: KeepFree | UnsetType = UNSET
+    reset_marker: bool | UnsetType = UNSET
 
     def without_secrets(self) -> PoolPatch:
         return replace(self, key=UNSET)
@@ -106,7 +110,7 @@ class PoolView(Struct, frozen=True, kw_only=True):
     """A pool is ``managed`` through this API, or else defined by its nodes' configuration.
 
     Without a role in the whole cluster, the fields from ``directory`` on are empty. Only GET
-    returns ``status``.
+    returns ``status``. ``marker_id`` identifies a shared pool's storage, from its first disk on.
     """
 
     id: str
@@ -119,6 +123,7 @@ class PoolView(Struct, frozen=True, kw_only=True):
     node_labels: dict[str, str] = {}
     overcommit: float | None = None
     keep_free_percent: float | None = None
+    marker_id: str = ""
     warnings: tuple[str, ...] = ()
     status: PoolStatus | None = None
 

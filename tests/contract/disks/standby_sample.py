@@ -6,6 +6,7 @@ One pool holds both sides: the VM's disk with its dirty bitmap, and the series o
 from __future__ import annotations
 
 import asyncio
+import random
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -17,6 +18,7 @@ from msgspec.structs import replace
 from agent.append_log import MemoryLog
 from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
+from agent.pools.markers import PoolMarkers
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from agent.standby.series import SeriesStore
 from shared.messages.standby_orders import KeepCopies, ReceiveCopy, StandbyJobState
@@ -52,7 +54,8 @@ async def standby_node(process: LibvirtProcess) -> AsyncIterator[tuple[Node, Ser
     settings = replace(libvirt_settings(process), pool_dirs={"default": POOL})
     async with libvirt_driver(settings) as driver:
         # Local copies use no relay.
-        fetcher = FileFetcher(driver.disks, SimulatedRelays(SimulatedFabric(), "n1"))
+        markers = PoolMarkers(driver, dict, lambda: None, random.Random())
+        fetcher = FileFetcher(driver.disks, SimulatedRelays(SimulatedFabric(), "n1"), markers)
         fence = Fence(MemoryLog(), inline)
         keeper = SeriesStore(driver, driver.standbys, driver.disks, fetcher, fence, dict)
         try:

@@ -4216,7 +4216,9 @@ export interface PoolContents {
 
 /**
  * `shared`: the other nodes' pools of this name hold the same files. `disks` are the physical
- * disks below the pool, if known.
+ * disks below the pool, if known. `unavailable`: the node cannot reach the pool's disks.
+ * `mounted`: the pool is not on the node's root file system. `marker_id` and `marker_pool` are
+ * from the marker that the node finds in the shared pool `pool_id`, until its record has one.
  */
 export interface PoolFacts {
   name: string;
@@ -4224,6 +4226,11 @@ export interface PoolFacts {
   free_gib: number;
   shared: boolean;
   disks: string[] | null;
+  unavailable: boolean;
+  mounted: boolean;
+  pool_id: string;
+  marker_id: string;
+  marker_pool: string;
 }
 
 export interface PoolList {
@@ -4239,7 +4246,10 @@ export interface PoolNode {
   space: PoolSpace | null;
 }
 
-/** `node_labels` replace the present ones. A node tests `ceph` and `key` first. */
+/**
+ * `node_labels` replace the present ones. A node tests `ceph` and `key` first. `reset_marker`: a
+ * shared pool takes the next marker that a node finds or writes.
+ */
 export interface PoolPatchInput {
   ceph?: CephPatchInput;
   key?: string;
@@ -4247,6 +4257,7 @@ export interface PoolPatchInput {
   node_labels?: Record<string, string>;
   overcommit?: number;
   keep_free_percent?: number;
+  reset_marker?: boolean;
 }
 
 /**
@@ -4290,7 +4301,7 @@ export interface PoolStatus {
 /**
  * A pool is `managed` through this API, or else defined by its nodes' configuration. Without a
  * role in the whole cluster, the fields from `directory` on are empty. Only GET returns
- * `status`.
+ * `status`. `marker_id` identifies a shared pool's storage, from its first disk on.
  */
 export interface PoolView {
   id: string;
@@ -4303,6 +4314,7 @@ export interface PoolView {
   node_labels: Record<string, string>;
   overcommit: number | null;
   keep_free_percent: number | null;
+  marker_id: string;
   warnings: string[];
   status: PoolStatus | null;
 }

@@ -84,6 +84,7 @@ class World:
             it.driver.restores,
             it.exports,
             it.vms.disks.changes.following,
+            it.vms.markers,
             it.agent.may_use,
             it.vms.queue.add,
         )

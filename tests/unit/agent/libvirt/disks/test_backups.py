@@ -56,6 +56,6 @@ async def test_an_agent_leaves_the_files_of_other_nodes_in_a_shared_pool() -> No
 
     link = cast(Any, SimpleNamespace(add_connection_pool=lambda *_: None, read=read))
     settings = LibvirtSettings(node="n2", pools=("nfs",), shared_pools=("nfs",))
-    pools = cast(Any, SimpleNamespace(call=call))
+    pools = cast(Any, SimpleNamespace(call=call, offered={"nfs": True}))
     await LibvirtBackups(link, pools, settings, cast(Any, None)).end_leftovers()
     assert pool.files == ["vm-9-root.qcow2", theirs]

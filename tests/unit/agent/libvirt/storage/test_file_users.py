@@ -129,6 +129,7 @@ class BusyPools:
 
     def __init__(self) -> None:
         self.refreshed: list[str] = []
+        self.offered = {"default": False, "busy": False}
 
     async def ask_all(self, work: object) -> dict[str, PoolPlace]:
         names = ("busy", "default", "somebodys")
