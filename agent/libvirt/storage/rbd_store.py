@@ -127,6 +127,7 @@ class RbdStore:
         return Backing(f"rbd:{self.client.source.pool}/{name}", format)
 
     async def ensure(self, name: str, size_gib: int, *, make: bool) -> None:
+        await self.probe()  # a start then waits with its permit unused
         if make and not await self.has(name):
             await self.create(name, size_gib * GIB)
         size_bytes = qcow2_header.disk_bytes(await self._header(name))

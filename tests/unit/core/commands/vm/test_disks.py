@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.resources.pools import CreatePool
 from controlplane.commands.resources.volumes import (
     DeleteVolume,
     NoteVolumeGone,
@@ -15,6 +16,8 @@ from controlplane.commands.vm.vms import DeleteVm
 from shared.errors import NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.model import ObservedPower, OperationState
 from shared.parts.attachments import PoolFile
+from shared.parts.pools import CephSource
+from shared.records.pools import Pool
 from tests.worlds.commands.disks import (
     FULL,
     ROOT,
@@ -53,6 +56,17 @@ def test_a_disk_grows_once_its_node_says_so(world: CoreWorld, vm_id: str) -> Non
     assert isinstance(again, StateConflict)
     made(world, vm_id)
     assert world.ended(operation_id).state is OperationState.SUCCEEDED
+
+
+def test_running_disk_in_ceph_grows_in_a_new_overlay(world: CoreWorld) -> None:
+    ceph, now = CephSource(monitors=("mon",), pool="vms", user="novacron"), world.clock.now()
+    pool = Pool(id="", name="fast", ceph=ceph, shared=True, created_at=now, updated_at=now)
+    world.apply(CreatePool(pool=pool, by=USER))
+    vm_id = world.running(disks=(ROOT, replace(ROOT, name="data", pool="fast")))
+    for disk in ("data", "root"):
+        world.apply(GrowDisk(vm_id=vm_id, disk=disk, size_gib=20, by=USER))
+        made(world, vm_id)
+    assert files(world, vm_id) == {"root": ["root"], "data": ["data", "data+1"]}
 
 
 def test_disks_never_shrink(world: CoreWorld, vm_id: str) -> None:
