@@ -45,7 +45,8 @@ class GuestDisks(Protocol):
     async def attached(self, name: str, generation: int) -> tuple[AttachedDisk, ...]:
         """Return the disks of a running guest, in the order of their device names.
 
-        A file outside the node's pools is given by its path.
+        A file outside the node's pools is given by its path. While a Ceph pool of the guest is
+        down or full, QEMU is not asked: all disks are ``busy`` then, and have no size.
         """
         ...
 

@@ -19,6 +19,8 @@ class NodePools(Protocol):
         """The names of the shared pools that the node offers."""
         ...
 
+    def is_ceph(self, pool: str) -> bool: ...
+
     async def configure(self, pools: Sequence[DesiredPool]) -> None:
         """Use these pools besides those of the node's configuration; waits for no storage.
 

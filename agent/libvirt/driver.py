@@ -68,7 +68,7 @@ from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.stores import store_of
 from agent.libvirt.storage.unused_files import delete_unused
 from agent.libvirt.xml.domain import build_domain_xml
-from shared.errors import FieldError
+from shared.errors import FieldError, HypervisorError, PoolSilent
 from shared.journals.migration import MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
 from shared.messages.protocol import DestinationLayout
@@ -262,7 +262,6 @@ class LibvirtDriver:
         return await self._link.read(reboot_ends.armed_domains)
 
     async def reset(self, name: str, generation: int) -> None:
-        await check_responding(self._link, self._pools, name)
         await self._act(name, generation, reboot_ends.reset)
 
     async def undefine(self, name: str, generation: int, *, keep_log: bool = False) -> None:
@@ -373,6 +372,11 @@ class LibvirtDriver:
         return replace(end, state=self._incoming.end_state(name, end.state))
 
     async def check_source(self, name: str, generation: int) -> SourceCheck:
+        try:
+            # The destination's QEMU would blocklist a guest that cannot reach Ceph.
+            await check_responding(self._link, self._pools, name)
+        except PoolSilent as error:
+            return SourceCheck(blockers=(FieldError("", error.code, str(error)),))
         has_run = self._incoming.has_run(name)
         return await self._link.read_job(
             functools.partial(live.check_source, name=name, generation=generation, has_run=has_run)
@@ -392,11 +396,15 @@ class LibvirtDriver:
     async def migrate(self, name: str, generation: int, outgoing: MigrationParameters) -> None:
         self._figures.forget(name)
         ceph = {name: pool.client.source for name, pool in self._pools.ceph.items()}
-        await self._link.run_long(
-            functools.partial(
-                live.migrate, name=name, generation=generation, outgoing=outgoing, ceph=ceph
+        await check_responding(self._link, self._pools, name)
+        try:
+            await self._link.run_long(
+                lambda connection: live.migrate(connection, name, generation, outgoing, ceph)
             )
-        )
+        except HypervisorError:
+            if ceph:
+                self.disks.retake_locks(name, generation)
+            raise
         self._adopted.forget(name)
         await self._figures.wait_for(name)
 

@@ -25,6 +25,9 @@ class SimulatedPools:
     def shared(self) -> frozenset[str]:
         return frozenset(pool.name for pool in self._state.facts.pools if pool.shared)
 
+    def is_ceph(self, pool: str) -> bool:
+        return pool in self._state.storage.ceph_pools
+
     async def configure(self, pools: Sequence[DesiredPool]) -> None:
         state = self._state
         before = state.recorded_pools

@@ -136,7 +136,9 @@ class VmReconciler:
         self._vm_of_domain: dict[str, str] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
         self._operations: dict[str, dict[str, str]] = {}
-        self._workers = VmWorkers(queue, self._desired, self._operations, self._reconcile, rng)
+        self._workers = VmWorkers(
+            queue, self._desired, self._operations, self._reconcile, rng, hypervisor.pools
+        )
         self._adoption_reports = AdoptionReports(
             hypervisor, self._adoptions, self._reports, self._reporter.send
         )

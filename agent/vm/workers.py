@@ -7,6 +7,7 @@ import random
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 
 from agent.definition import has_ovn_nics
+from agent.hypervisor.pools import NodePools
 from agent.workqueue import WorkQueue
 from shared.errors import NovacronError, StaleRevision, StaleTerm
 from shared.messages.protocol import Desired
@@ -18,8 +19,9 @@ log = logging.getLogger(__name__)
 # libvirt takes this many requests at once on one connection.
 WORKERS = 5
 # While Open vSwitch is dead or hangs, libvirt holds a domain for 5 s for each overlay NIC that it
-# removes, also when the guest ends by itself. The remaining workers are left to the other VMs.
-OVN_WORKERS_MAX = 3
+# removes, also when the guest ends by itself. A slow Ceph holds each call for up to 10 s. The
+# remaining workers are left to the other VMs.
+SLOW_WORKERS_MAX = 3
 # While libvirtd is away it is retried soon: guests may have ended meanwhile.
 RETRY_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 
@@ -34,14 +36,16 @@ class VmWorkers:
         log_fields: Mapping[str, dict[str, str]],
         reconcile: Callable[[Desired], Awaitable[None]],
         rng: random.Random,
+        pools: NodePools,
     ) -> None:
+        self._pools = pools
         self._queue = queue
         self._desired = desired
         self._log_fields = log_fields
         self._reconcile = reconcile
         self._rng = rng
         self._retries: dict[str, Iterator[float]] = {}
-        queue.limit(self._may_wait_for_switch, OVN_WORKERS_MAX)
+        queue.limit(self._may_be_slow, SLOW_WORKERS_MAX)
 
     async def run(self) -> None:
         """Be one worker until cancelled."""
@@ -50,10 +54,14 @@ class VmWorkers:
             with bound(vm=vm_id, **self._log_fields.get(vm_id, {})):
                 await self._process(vm_id)
 
-    def _may_wait_for_switch(self, vm_id: str) -> bool:
+    def _may_be_slow(self, vm_id: str) -> bool:
         """Migrations are few, and a guest may be paused until their next step: they never wait."""
         desired = self._desired.get(vm_id)
-        return desired is not None and desired.migration is None and has_ovn_nics(desired)
+        if desired is None or desired.migration is not None:
+            return False
+        return has_ovn_nics(desired) or any(
+            self._pools.is_ceph(disk.pool) for disk in desired.spec.disks
+        )
 
     async def _process(self, vm_id: str) -> None:
         try:

@@ -119,6 +119,7 @@ class LibvirtBackups:
         # The node's name separates its scratch files from those of other nodes in a shared pool.
         self._own_scratch = f"{_SCRATCH_PREFIX}{settings.node}@"
         self._scratch: dict[str, tuple[PoolFile, ...]] = {}
+        self._closing: dict[str, asyncio.Task[None]] = {}
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     def starts(self, name: str) -> asyncio.Lock:
@@ -126,6 +127,8 @@ class LibvirtBackups:
         return self._locks.setdefault(name, asyncio.Lock())
 
     async def begin(self, source: BackupSource) -> OpenDisks:
+        if source.name in self._closing:
+            raise PoolAtWork("an earlier backup of the VM is still open")
         await check_responding(self._link, self._pools, source.name)
         pools = {disk.name: await self._scratch_pool(disk.pool) for disk in source.disks}
         await self._check_space({*pools.values()})
@@ -182,7 +185,11 @@ class LibvirtBackups:
     async def end_leftovers(self) -> None:
         for name in await self._link.read(lambda connection: sorted({*_leftovers(connection)})):
             log.warning("%s: aborting a backup from before the agent's restart", name)
-            await self._close(name, None)
+            try:
+                await self._close(name, None)
+            except PoolSilent:  # backups of VMs in other pools must not wait for Ceph
+                if name not in self._closing:
+                    self._closing[name] = asyncio.create_task(self._close_later(name))
         for pool in self._pools.offered:
             try:
                 names = await self._pools.call(
@@ -196,6 +203,13 @@ class LibvirtBackups:
                 raise
             except HypervisorError as error:
                 log.info("cannot search pool %s for leftover backup files: %s", pool, error)
+
+    async def _close_later(self, name: str) -> None:
+        while name in self._closing:
+            await asyncio.sleep(CLOSE_LIMIT_S)
+            with contextlib.suppress(HypervisorError):
+                await self._close(name, None)
+                del self._closing[name]
 
     async def _act(self, function: LibvirtCall[T]) -> T:
         return await self._link.call(self._connections, function, CALL_TIMEOUT_S)

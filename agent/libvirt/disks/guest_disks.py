@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import os
 from collections.abc import Callable, Collection, Mapping
@@ -69,6 +70,7 @@ from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
     PoolAtWork,
+    PoolSilent,
 )
 from shared.messages.file_orders import FileCopy
 from shared.parts.attachments import PoolFile
@@ -86,6 +88,9 @@ _JOBS_OF_OTHERS: dict[int, str] = {
     libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_ACTIVE_COMMIT: "a commit",
     libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_BACKUP: "a backup",
 }
+
+# By then the destination has closed the images, or Ceph has noticed its death.
+_RETAKE_AFTER_S = 35.0
 
 _SNAPSHOT_FLAGS = (
     libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_DISK_ONLY
@@ -111,11 +116,31 @@ class LibvirtDisks:
         self._pools = pools
         self._image_pool = image_pool
         self._definitions = DefinitionReader()
+        self._background: set[asyncio.Task[None]] = set()
         self._fetches: dict[LibvirtFetch, bool] = {}
 
     async def attached(self, name: str, generation: int) -> tuple[AttachedDisk, ...]:
         directories = await self._pools.directories(())
-        return await self._of(name, generation, lambda domain: _attached(domain, directories))
+        try:
+            return await self._of(name, generation, lambda domain: _attached(domain, directories))
+        except PoolSilent:
+            disks = await self._unchecked(name, generation, _live_disks)
+            return tuple(_described(disk, directories) for disk in disks)
+
+    def retake_locks(self, name: str, generation: int) -> None:
+        """Have an idle guest lock its RBD images again, after a failed migration has taken them.
+
+        Not at once: QEMU would stand still until it has the locks.
+        """
+
+        async def read_images() -> None:
+            await asyncio.sleep(_RETAKE_AFTER_S)
+            with contextlib.suppress(HypervisorError):
+                await self.attached(name, generation)  # QEMU reads from each to describe it
+
+        task = asyncio.create_task(read_images())
+        self._background.add(task)
+        task.add_done_callback(self._background.discard)
 
     async def definitions(self, name: str, wanted: tuple[WantedDisk, ...]) -> Definitions:
         directories = await self._pools.directories(sorted({disk.pool for disk in wanted}))
@@ -149,7 +174,7 @@ class LibvirtDisks:
         await self._of(name, generation, lambda domain: _detach(domain, target))
 
     async def cdroms(self, name: str, generation: int) -> tuple[str | None, ...]:
-        return await self._of(name, generation, _cdroms)
+        return await self._unchecked(name, generation, _cdroms)
 
     async def change_cd(self, name: str, generation: int, drive: int, image: str | None) -> None:
         path = None
@@ -172,7 +197,8 @@ class LibvirtDisks:
         if any(file.pool in self._pools.ceph for file in files.values()):
             # QEMU would create RBD images that grow by writing. The flag holds for all disks.
             flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REUSE_EXT
-            for disk in await self.attached(name, generation):
+            read = partial(_attached, directories=await self._pools.directories(()))
+            for disk in await self._of(name, generation, read):
                 if (file := files.get(disk.target)) is not None:
                     await self._prepare_overlay(disk, file, (sizes_gib or {}).get(file.name, 0))
         sources = {
@@ -247,7 +273,7 @@ class LibvirtDisks:
         )
 
     async def end_early_merges(self, name: str, generation: int) -> None:
-        await self._of(name, generation, end_early)
+        await self._unchecked(name, generation, end_early)
 
     async def begin_copy(
         self, name: str, generation: int, target: str, file: PoolFile, mode: CopyMode = WHOLE_COPY
@@ -276,7 +302,7 @@ class LibvirtDisks:
             found = disk_copies.find(domain, target)
             return found and replace(found, file=file_name(found.file, directories))
 
-        return await self._of(name, generation, read)
+        return await self._unchecked(name, generation, read)
 
     async def switch_to_copy(self, name: str, generation: int, target: str) -> None:
         direct = {
@@ -295,7 +321,7 @@ class LibvirtDisks:
         await self._of(name, generation, switch)
 
     async def end_copy(self, name: str, generation: int, target: str) -> None:
-        await self._of(name, generation, lambda domain: disk_copies.end(domain, target))
+        await self._unchecked(name, generation, lambda domain: disk_copies.end(domain, target))
 
     async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:
         directories = await self._pools.directories({file.pool for file in (*old, new)})
@@ -369,6 +395,13 @@ class LibvirtDisks:
         self, name: str, generation: int, function: Callable[[libvirt.virDomain], T]
     ) -> T:
         """Call ``function`` with a running domain of exactly that generation."""
+        await check_responding(self._link, self._pools, name)
+        return await self._unchecked(name, generation, function)
+
+    async def _unchecked(
+        self, name: str, generation: int, function: Callable[[libvirt.virDomain], T]
+    ) -> T:
+        """Do the same for a call in which QEMU never waits for Ceph."""
 
         def find(connection: libvirt.virConnect) -> T:
             domain = libvirt_domains.find_domain(connection, name)
@@ -377,7 +410,6 @@ class LibvirtDisks:
             libvirt_domains.check_generation(domain, name, generation)
             return function(domain)
 
-        await check_responding(self._link, self._pools, name)
         return await self._link.read(find)
 
 
@@ -386,15 +418,20 @@ def _attached(domain: libvirt.virDomain, directories: Directories) -> tuple[Atta
     for disk in _live_disks(domain):
         job = domain.blockJobInfo(disk.target, 0)
         found.append(
-            AttachedDisk(
-                target=disk.target,
+            replace(
+                _described(disk, directories),
                 size_bytes=domain.blockInfo(disk.target)[0],
-                files=tuple(file_name(path, directories) for path in reversed(disk.paths)),
                 busy=bool(job),
                 job=_JOBS_OF_OTHERS.get(job["type"], "") if job else "",
             )
         )
     return tuple(found)
+
+
+def _described(disk: _LiveDisk, directories: Directories) -> AttachedDisk:
+    """Return what is known of a disk without asking QEMU."""
+    files = tuple(file_name(path, directories) for path in reversed(disk.paths))
+    return AttachedDisk(target=disk.target, size_bytes=0, files=files, busy=True)
 
 
 def _cdroms(domain: libvirt.virDomain) -> tuple[str | None, ...]:

@@ -17,6 +17,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Mapping
+from functools import partial
 from itertools import pairwise
 from typing import Any
 
@@ -74,18 +75,25 @@ async def merge_stopped(
     name = MERGE_HELPER_PREFIX + domain_name
     if (merge.lower, merge.upper) not in pairwise(disk.files[:-1]):
         raise HypervisorError(f"disk {disk.name!r} does not use {merge.upper!r}")
-    await store.claim(disk.files[-1])
+    for volume in (disk.files[-1], merge.lower):
+        await store.claim(volume)
     lower = await store.backing(merge.lower)
     upper, last = await store.source(merge.upper), await store.source(disk.files[-1])
 
-    def steps(connection: libvirt.virConnect) -> None:
-        _commit(connection, name, merge.lower, upper, cancelled)
-        _check(cancelled)
+    def bypass(connection: libvirt.virConnect) -> None:
         top = last.apply(disk_element(_TARGET, "", "merged", IoLimits()))
         with running_helper(connection, name, top, writes_below=True) as domain:
             _bypass(domain, disk.files, merge.upper, lower.path)
 
-    await _until_ended(link.run_long(steps), cancelled)
+    async def steps() -> None:
+        await link.run_long(
+            partial(_commit, name=name, lower=merge.lower, upper=upper, cancelled=cancelled)
+        )
+        await store.claim(disk.files[-1])  # the commit may have taken long
+        _check(cancelled)
+        await link.run_long(bypass)
+
+    await _until_ended(steps(), cancelled)
 
 
 async def _until_ended(steps: Awaitable[None], cancelled: asyncio.Event) -> None:

@@ -129,6 +129,8 @@ class LibvirtRestores:
     async def _source(self, source: Export | PoolFile) -> etree._Element:
         """Return a helper's disk, which is only read."""
         if isinstance(source, PoolFile):
+            if (ceph := self._pools.ceph.get(source.pool)) is not None:
+                await ceph.share(source.name)
             format, found = "qcow2", await store_of(self._pools, source.pool).source(source.name)
         else:
             format, found = "raw", DiskSource("", (source,))

@@ -72,7 +72,12 @@ class LibvirtStandbys:
     async def prepare_capture(self, source: CaptureSource) -> Mapping[str, DiskNeed]:
         if not source.generation:
             await self._backups.start_helper(CAPTURE_HELPER_PREFIX, source.name, source.disks)
-        return await self._on(source, partial(_prepare, source=source))
+        in_ceph = {  # QEMU does not tell the space that RBD images take
+            disk.name: await self._pools.ceph[disk.pool].used_bytes(disk.files[-1])
+            for disk in source.disks
+            if disk.pool in self._pools.ceph
+        }
+        return await self._on(source, partial(_prepare, source=source, used_bytes=in_ceph))
 
     async def begin_capture(self, source: CaptureSource, files: tuple[CapturedDisk, ...]) -> None:
         disks = await self._on(source, partial(backups.find_disks, wanted=source.disks))
@@ -145,7 +150,9 @@ class LibvirtStandbys:
         )
 
 
-def _prepare(domain: libvirt.virDomain, source: CaptureSource) -> dict[str, DiskNeed]:
+def _prepare(
+    domain: libvirt.virDomain, source: CaptureSource, used_bytes: Mapping[str, int]
+) -> dict[str, DiskNeed]:
     disks, base = backups.find_disks(domain, source.disks), checkpoint_of(source.base)
     if any(checkpoint_of(source.copy) in disk.checkpoints for disk in disks.values()):
         # The standby's node may have the files of that capture. A new checkpoint of this name would
@@ -163,7 +170,7 @@ def _prepare(domain: libvirt.virDomain, source: CaptureSource) -> dict[str, Disk
         why = why_whole.get(name, "") if name in based else NO_BASE
         # A guest that discards all its free space dirties many blocks, which need no storage.
         changed_bytes = disk.size_bytes if why else disk.changed_bytes[base]
-        needed_bytes = min(changed_bytes, disk.allocated_bytes)
+        needed_bytes = min(changed_bytes, used_bytes.get(name, disk.allocated_bytes))
         needs[name] = DiskNeed(needed_bytes=needed_bytes, why_whole=why, suffix=suffix)
     return needs
 

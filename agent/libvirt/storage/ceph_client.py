@@ -108,7 +108,7 @@ class CephClient:
         self._python = python
         self._worker: _Worker | None = None
         self._connecting: asyncio.Task[None] | None = None
-        self._failure: CephUnreachable | None = None
+        self._failure: PoolSilent | None = None
         self._retry_at_s = 0.0
         self._overdue: set[asyncio.Future[_Reply]] = set()
         self._is_closed = False
@@ -133,6 +133,8 @@ class CephClient:
         reply = pending.result()
         if reply.errno in _NEEDS_NEW_CONNECTION:
             worker.kill()
+            if reply.errno == errno.ETIMEDOUT:
+                self._failure = self._unresponsive()
             raise self._unresponsive()
         if reply.errno:
             raise self._error(reply, args)
@@ -161,7 +163,8 @@ class CephClient:
         if self._failure is not None:
             raise self._failure.with_traceback(None)
         if self._worker is None or not self._connecting.done():
-            raise self._unresponsive()
+            self._failure = self._unresponsive()
+            raise self._failure
         return self._worker
 
     async def _connect(self) -> None:
@@ -175,7 +178,7 @@ class CephClient:
             "rbd_cache": "false",
         }
         with contextlib.suppress(OSError):
-            command = (*self._python, "-I", _WORKER)
+            command = (*self._python, "-I", str(_WORKER))
             self._worker = worker = _Worker(
                 await asyncio.create_subprocess_exec(
                     *command, stdin=PIPE, stdout=PIPE, stderr=DEVNULL, limit=_LINE_BYTES_MAX
@@ -189,19 +192,25 @@ class CephClient:
         if reply.errno:
             self._retry_at_s = asyncio.get_running_loop().time() + RECONNECT_PERIOD_S
 
-    def _connect_error(self, step: str, code: int) -> CephUnreachable:
+    def _connect_error(self, step: str, code: int) -> PoolSilent:
+        if step == "open_pool" and code != errno.ENOENT:
+            return self._denied() if code in _DENIED else self._unresponsive()
         source = self.source
         if code == errno.EPIPE:
             pointer = "/ceph"
             why = "the node lacks python3-rbd: set agent_ceph in the inventory, or install it"
         elif code in _DENIED:
             pointer, why = "/key", f"Ceph rejects the key of client.{source.user} (ceph auth get)"
-        elif code == errno.ENOENT and step == "open_pool":
+        elif step == "open_pool":
             pointer, why = "/ceph/pool", f"Ceph has no pool {source.pool!r} (ceph osd pool ls)"
         else:
             pointer = "/ceph/monitors"
             why = f"no Ceph monitor is reachable ({os.strerror(code)}): check their addresses"
         return CephUnreachable(f"storage pool {self.name!r}: {why}", pointer)
+
+    def _denied(self) -> CephUnreachable:
+        why = f"client.{self.source.user} lacks the capabilities for it (ceph auth caps)"
+        return CephUnreachable(f"storage pool {self.name!r}: {why}", "/ceph/user")
 
     def _unresponsive(self) -> PoolSilent:
         return PoolSilent(f"storage pool {self.name!r} does not respond: check Ceph (ceph status)")
@@ -221,6 +230,5 @@ class CephClient:
                 why = "RBD needs a replicated pool, not an erasure-coded one"
                 return CephUnreachable(f"{pool}: {why}", "/ceph/pool")
             case errno.EPERM | errno.EACCES:
-                why = f"client.{self.source.user} lacks the capabilities for it (ceph auth caps)"
-                return CephUnreachable(f"{pool}: {why}", "/ceph/user")
+                return self._denied()
         return HypervisorError(f"{pool}, {volume}: {reply.error}")

@@ -14,6 +14,7 @@ from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import find_domain
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.xml.domain import parse_xml
+from shared.errors import DiskLocked, PoolSilent
 from shared.parts.attachments import PoolFile
 
 
@@ -27,10 +28,14 @@ async def check_responding(link: LibvirtLink, pools: LibvirtPools, name: str) ->
 
 
 async def claim_disks(link: LibvirtLink, pools: LibvirtPools, name: str) -> None:
-    """Prepare the Ceph disks of a stopped domain for its start. Raises DiskLocked, PoolSilent."""
+    """Prepare the Ceph disks of a stopped domain for its start. Raises DiskLocked."""
     for *_, top in await _chains(link, pools, name, running=False):
         if (store := pools.ceph.get(top.pool)) is not None:
-            await store.claim(top.name)
+            try:
+                await store.claim(top.name)
+            except PoolSilent as error:
+                # The permit is used by now. For this error, the leader issues another.
+                raise DiskLocked(str(error)) from error
 
 
 async def _chains(

@@ -17,7 +17,7 @@ from agent.libvirt.storage.ceph_client import CephUnreachable, ImageExists
 from agent.libvirt.storage.file_claims import KeepReason, Use
 from agent.libvirt.storage.rbd_store import RbdStore, is_base_image
 from shared.derived.ceph_images import base_volume
-from shared.errors import DiskMissing, FieldError, HypervisorError, PoolSilent
+from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork, PoolSilent
 from shared.messages.pools import PoolTrial
 from shared.parts.attachments import PoolFile
 from shared.parts.inventory import PoolFacts
@@ -126,10 +126,12 @@ class CephPool(RbdStore):
                 raise HypervisorError(f"{image} differs from the original in pool {self.name!r}")
 
         try:
-            await self._call("create", upload, length + -length % _SECTOR_BYTES, {})
+            await self._call("create_empty", upload, length + -length % _SECTOR_BYTES)
             await self._link.run_long(fill)
             with contextlib.suppress(ImageExists):
                 await self._call("rename", upload, name)
+            if not await self.has(name):
+                raise PoolAtWork(f"another node is copying {image} into pool {self.name!r}")
         finally:
             with contextlib.suppress(HypervisorError):
                 await self.delete(upload)

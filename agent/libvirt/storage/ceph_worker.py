@@ -13,6 +13,7 @@ import json
 import os
 import sys
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -25,11 +26,12 @@ _KEYS_PER_PAGE = 500
 _BLOCKLIST_S = 365 * 24 * 3600.0
 _DELETED = "novacron-deleted-"
 _DRAFT = ".new"
-_FEATURES = (
-    rbd.RBD_FEATURE_LAYERING
-    | rbd.RBD_FEATURE_EXCLUSIVE_LOCK
-    | rbd.RBD_FEATURE_OBJECT_MAP
-    | rbd.RBD_FEATURE_FAST_DIFF
+# A rename takes milliseconds.
+_RENAME_LIMIT_S = 3.0
+# An image's option that makes librbd take its lock for reads too, as a key of its header object.
+_LOCK_ON_READ = "metadata_conf_rbd_clone_copy_on_read"
+_LOCK_FEATURES = (
+    rbd.RBD_FEATURE_EXCLUSIVE_LOCK | rbd.RBD_FEATURE_OBJECT_MAP | rbd.RBD_FEATURE_FAST_DIFF
 )
 
 
@@ -46,6 +48,7 @@ class Pool:
         self._io = self._cluster.open_ioctx(name)
         # A full pool then refuses writes instead of blocking them, and accepts deletions.
         (getattr(self._io, "set_pool_full_try", None) or self._io.set_osdmap_full_try)()
+        self.names(_DELETED)  # the connection counts only once an OSD answers
         self._purger.submit(self._purge)
 
     def usage(self) -> dict[str, int]:
@@ -68,9 +71,9 @@ class Pool:
                     return keys
                 keys += found
 
-    def add_key(self, name: str, key: str) -> None:
+    def add_key(self, name: str, key: str, value: str = "") -> None:
         with rados.WriteOpCtx() as operation:
-            self._io.set_omap(operation, (key,), (b"",))
+            self._io.set_omap(operation, (key,), (value.encode(),))
             self._io.operate_write_op(operation, name)
 
     def read_object(self, name: str) -> bytes:
@@ -95,18 +98,24 @@ class Pool:
             if error.errno != errno.EINVAL:
                 raise
 
-    def evict(self, name: str) -> None:
-        """Blocklist the holder of an image's lock, if it has stopped answering Ceph."""
+    def lock_on_read(self, name: str, enabled: bool) -> None:
+        """Set this for the image's next clients. librbd's own call would take the lock."""
         with self._read_only(name) as image:
-            locks = image.list_lockers()
-            if not locks or list(image.watchers_list()):
-                return
+            self.add_key(f"rbd_header.{image.id()}", _LOCK_ON_READ, json.dumps(enabled))
+
+    def evict(self, name: str) -> list[str]:
+        """Return an image's live clients; if it has none, blocklist the holder of its lock."""
+        with self._read_only(name) as image:
+            locks, clients = image.list_lockers(), _clients(image)
+            if clients or not locks:
+                return clients
         for client, cookie, address in locks["lockers"]:
             with rbd.Image(self._io, name) as image, contextlib.suppress(rbd.ImageNotFound):
                 image.break_lock(client, cookie)
             # Not by rbd_blocklist_expire_seconds: with it, Ceph 16 cannot break any lock.
             self._command("osd blocklist", blocklistop="add", addr=address, expire=_BLOCKLIST_S)
         self._cluster.wait_for_latest_osdmap()
+        return []
 
     def names(self, prefix: str) -> list[str]:
         # librbd can only list all images.
@@ -116,13 +125,13 @@ class Pool:
     def status(self, name: str) -> tuple[int, list[str]]:
         """Return an image's size, and the addresses of the clients that have it open."""
         with self._read_only(name) as image:
-            return image.size(), [watcher["addr"] for watcher in image.watchers_list()]
+            return image.size(), _clients(image)
 
     def sizes(self, name: str) -> tuple[int, int]:
         """Return an image's size, and the size of its allocated objects."""
         with self._read_only(name) as image:
             if not image.features() & rbd.RBD_FEATURE_FAST_DIFF:
-                return image.size(), image.size()  # another tool's; counting would take minutes
+                return image.size(), image.size()  # counting could take minutes
             return image.size(), sum(length for _, length in _extents(image, whole_objects=True))
 
     def extents(self, name: str) -> list[tuple[int, int]]:
@@ -133,20 +142,22 @@ class Pool:
         with self._read_only(name) as image:
             return bytes(image.read(offset, size_bytes)) if offset < image.size() else b""
 
-    def create(
-        self, name: str, size_bytes: int, options: dict[str, str], head: bytes = b""
-    ) -> None:
-        """Create an image, which gets its name once it has its options and its first bytes."""
+    def create(self, name: str, size_bytes: int, head: bytes) -> None:
+        """Create a disk's image, which gets its name once it has its first bytes."""
         if name in self.names(name):
             raise OSError(errno.EEXIST, "it exists")
         draft = name + _DRAFT
         self.remove(draft)
-        rbd.RBD().create(self._io, draft, size_bytes, old_format=False, features=_FEATURES)
-        with rbd.Image(self._io, draft) as image:
-            for option, value in options.items():
-                image.metadata_set(f"conf_{option}", value)
-            image.write(head, 0)
+        self.create_empty(draft, size_bytes, _LOCK_FEATURES)
+        self.write_head(draft, head)
+        self.lock_on_read(draft, True)
         self.rename(draft, name)
+
+    def create_empty(self, name: str, size_bytes: int, features: int = 0) -> None:
+        """Without ``features`` it has no lock, so none of its readers can blocklist another."""
+        self._free_name(name)
+        features |= rbd.RBD_FEATURE_LAYERING
+        rbd.RBD().create(self._io, name, size_bytes, old_format=False, features=features)
 
     def write_head(self, name: str, head: bytes) -> None:
         with rbd.Image(self._io, name) as image:
@@ -167,7 +178,16 @@ class Pool:
             image.resize(size_bytes, allow_shrink=False)
 
     def rename(self, name: str, new_name: str) -> None:
+        self._free_name(new_name)
         rbd.RBD().rename(self._io, name, new_name)
+
+    def _free_name(self, name: str) -> None:
+        """Remove the id object that an interrupted rename has left under an unlisted name."""
+        with contextlib.suppress(rados.ObjectNotFound):
+            image_id = self._io.read(f"rbd_id.{name}")
+            time.sleep(_RENAME_LIMIT_S)  # another node may be renaming its upload right now
+            if name not in self.names(name) and image_id == self._io.read(f"rbd_id.{name}"):
+                self._io.remove_object(f"rbd_id.{name}")
 
     def remove(self, name: str) -> None:
         for found in {name, name + _DRAFT}.intersection(self.names(name)):
@@ -178,7 +198,7 @@ class Pool:
         """Free an image's name at once, and its space in the background: that may take minutes."""
         self.close(name)
         with self._read_only(name) as image:
-            if list(image.watchers_list()):
+            if _clients(image):
                 raise OSError(errno.EBUSY, "a client has it open")
             if list(image.list_snaps()):
                 raise OSError(errno.ENOTEMPTY, "it has RBD snapshots (rbd snap purge)")
@@ -206,6 +226,10 @@ class Pool:
     def _read_only(self, name: str) -> rbd.Image:
         """Open an image without a watch or a lock, so that its guest does not notice."""
         return rbd.Image(self._io, name, read_only=True)
+
+
+def _clients(image: rbd.Image) -> list[str]:
+    return [watcher["addr"] for watcher in image.watchers_list()]
 
 
 def _extents(image: rbd.Image, *, whole_objects: bool) -> list[tuple[int, int]]:

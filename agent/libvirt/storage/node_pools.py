@@ -48,6 +48,9 @@ class LibvirtNodePools:
     def shared(self) -> frozenset[str]:
         return self._pools.shared
 
+    def is_ceph(self, pool: str) -> bool:
+        return pool in self._pools.ceph
+
     async def configure(self, pools: Sequence[DesiredPool]) -> None:
         before = self._pools.ceph
         self._apply(pools)

@@ -44,9 +44,6 @@ _READS_AT_ONCE_MAX = 8
 # libvirt opens no longer chain; this also ends one that has a loop.
 _CHAIN_MAX = 200
 _PROBE_VALID_S = 1.0
-# Stored in each image, so it holds for QEMU. It makes librbd take the image's lock for reads too:
-# the lock then names even an idle guest, and the next start can evict one that was only frozen.
-_DISK_OPTIONS = {"rbd_clone_copy_on_read": "true"}
 
 
 def image_bytes(size_bytes: int) -> int:
@@ -116,6 +113,11 @@ class RbdStore:
     async def free_bytes(self) -> int:
         return (await self.usage())[1]
 
+    async def used_bytes(self, name: str) -> int:
+        """Return the space that a volume takes with its backing chain."""
+        images = [layer.name for layer in await self._chain(name) if isinstance(layer, RbdImage)]
+        return sum(volume.used_bytes for volume in await self._inspect_all(images) if volume)
+
     async def source(self, name: str) -> DiskSource:
         """Read a volume's backing chain, and give libvirt the key: it forgets it at a restart."""
         chain = await self._chain(name)
@@ -150,7 +152,7 @@ class RbdStore:
         if below and not is_base_image(below) and _family(below) != _family(name):
             await self._call("add_key", _OVERLAY_INDEX, f"{_family(below)}/{_family(name)}")
         size_bytes = image_bytes(max(length, qcow2_header.disk_bytes(head)))
-        await self._call("create", name, size_bytes, _DISK_OPTIONS, data=head)
+        await self._call("create", name, size_bytes, data=head)
 
     async def grow(self, name: str, size_bytes: int) -> None:
         if qcow2_header.disk_bytes(await self._header(name)) >= size_bytes:
@@ -195,22 +197,31 @@ class RbdStore:
         still needs its permit. Also extends the images of a disk that grew while they were open.
         """
         await self._call("try_write")  # in a full pool, QEMU would hang as it opens the image
-        if clients := (await self._call("status", name))[1]:
+        if clients := await self._call("evict", name):
             raise DiskLocked(
                 f"volume {name!r} in pool {self.name!r} is still open at {clients[0]}; the VM "
                 "starts once it is free. Ceph takes 30 s to notice that a client has died"
             )
+        # The lock then names even an idle guest, so that the next start can evict it.
+        await self._call("lock_on_read", name, True)
         size_bytes = qcow2_header.disk_bytes(await self._header(name))
         for layer in (await self.source(name)).chain:
             if isinstance(layer, RbdImage) and not is_base_image(layer.name):
                 await self._call("evict", layer.name)
                 await self.extend(layer.name, size_bytes)
 
+    async def share(self, name: str) -> None:
+        """Let a helper read a volume's chain beside a guest. If it took their locks, it would
+        blocklist a guest that has lost Ceph for a while.
+        """
+        for layer in await self._chain(name):
+            if isinstance(layer, RbdImage) and not is_base_image(layer.name):
+                await self._call("lock_on_read", layer.name, False)
+
     async def check_closed(self, name: str) -> None:
         """Raise PoolAtWork while a client on any node has a volume open; evict a dead one."""
-        if clients := (await self._call("status", name))[1]:
+        if clients := await self._call("evict", name):
             raise PoolAtWork(f"volume {name!r} in pool {self.name!r} is open at {clients[0]}")
-        await self._call("evict", name)
 
     async def probe(self, names: Collection[str] = ()) -> None:
         """Raise PoolSilent unless the pool takes writes, and these volumes can be read."""

@@ -44,7 +44,7 @@ from shared.derived.vm_properties import (
 )
 from shared.errors import FieldError, NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.messages.protocol import VmReport
-from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Vm
+from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Power, Vm
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.spec_parts import CDROMS_MAX, Cdrom
 from shared.parts.tpm import EncryptedFirmware
@@ -76,7 +76,8 @@ class GrowDisk(Struct, frozen=True, kw_only=True, tag="grow_disk"):
         disks = tuple(grown if each is disk else each for each in vm.spec.disks)
         resize_volumes(transaction, (grown,))
         state = vm.disks
-        if is_running(vm) and ceph_pools_of(transaction.all_of(Pool), (disk,)):
+        may_run = is_running(vm) or (vm.status.has_run and vm.spec.power is not Power.STOPPED)
+        if may_run and ceph_pools_of(transaction.all_of(Pool), (disk,)):
             # An open RBD image cannot be resized, so the guest continues in a larger one.
             overlay = next_file(vm.id, disk, state.change + 1)
             files = tuple(

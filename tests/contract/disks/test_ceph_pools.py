@@ -127,6 +127,22 @@ async def test_overlay_with_another_name_protects_its_backing_volume(node):
     assert len((await driver.disks.content("default", ["volume-1.qcow2"])).sizes_bytes) == 3
 
 
+async def test_interrupted_rename_does_not_block_a_name(node, ceph):
+    await node.driver.ensure_volume("default", f"{ROOT}.new", 1)
+    ceph.admin("rados", "-p", "vms", "cp", f"rbd_id.{ROOT}.new", f"rbd_id.{ROOT}")
+    await node.driver.ensure_volume("default", ROOT, 2)
+    assert (await node.driver.disks.content("default")).sizes_bytes == {ROOT: 2 * GIB}
+
+
+async def test_helper_reads_a_backing_volume_without_taking_the_guests_lock(node, ceph):
+    await start(node)
+    await snapshot(node.driver, ROOT_1)
+    locks = ceph.admin("rbd", "lock", "ls", f"vms/{ROOT}")
+    await node.driver.restores.copy(in_ceph(ROOT), in_directory(ROOT), 1, lambda *_: None)
+    assert "exclusive lock" in locks
+    assert ceph.admin("rbd", "lock", "ls", f"vms/{ROOT}") == locks
+
+
 async def test_running_disk_moves_out_and_back_with_its_snapshot_and_checkpoint(node):
     driver, (lower, top) = node.driver, (in_ceph(ROOT), in_ceph(ROOT_1))
     await start(node)
@@ -207,7 +223,9 @@ async def test_calls_fail_and_metrics_continue_while_ceph_hangs(node, ceph):
     node.write(1, 1)
     with ceph.frozen("osd"):
         with pytest.raises(PoolSilent):
-            await driver.disks.attached(NAME, 1)
+            await driver.pause(NAME, 1)
+        assert (await driver.disks.attached(NAME, 1))[0].files == (ROOT,)
+        assert (await driver.check_source(NAME, 1)).blockers[0].code == "pool_silent"
         facts = await driver.facts()
         assert list(facts.pool_faults) == ["default"]
         assert [(pool.shared, pool.free_gib > 0) for pool in facts.pools] == [
@@ -217,7 +235,7 @@ async def test_calls_fail_and_metrics_continue_while_ceph_hangs(node, ceph):
         assert [sample.object for sample in await driver.samples()] == [NAME]
         await driver.ensure_volume("shared", ROOT, 1)
         assert not await driver.delete_unused([in_directory(ROOT)], Caution.ALL_POOLS)
-    await succeeds(lambda: driver.disks.attached(NAME, 1), PoolSilent)
+    await succeeds(lambda: driver.pause(NAME, 1), PoolSilent)
 
 
 async def test_full_pool_refuses_a_start_and_allows_a_deletion(node, ceph):
@@ -225,7 +243,7 @@ async def test_full_pool_refuses_a_start_and_allows_a_deletion(node, ceph):
     await driver.ensure_volume("default", ROOT, 1)
     await driver.define(definition(disks=SPEC))
     with ceph.full():
-        with pytest.raises(PoolSilent, match="is full"):
+        with pytest.raises(DiskLocked, match="is full"):
             await driver.start(NAME, 1)
         await driver.delete_volume("default", ROOT)
 

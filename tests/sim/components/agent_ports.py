@@ -157,6 +157,9 @@ class ProcessPools:
     def shared(self) -> frozenset[str]:
         return self._pools.shared
 
+    def is_ceph(self, pool: str) -> bool:
+        return self._pools.is_ceph(pool)
+
     async def configure(self, pools: Sequence[DesiredPool]) -> None:
         await self._pools.configure(pools)
 
