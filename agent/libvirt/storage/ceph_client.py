@@ -11,6 +11,7 @@ import contextlib
 import errno
 import itertools
 import os
+import signal
 from asyncio.subprocess import DEVNULL, PIPE, Process
 from collections.abc import Sequence
 from pathlib import Path
@@ -79,7 +80,8 @@ class _Worker:
 
     def kill(self) -> None:
         with contextlib.suppress(ProcessLookupError):
-            self._process.kill()
+            if self._process.returncode is None:  # Process.kill races with the child watcher
+                os.kill(self._process.pid, signal.SIGKILL)
 
     async def _read(self) -> None:
         output = self._process.stdout

@@ -109,10 +109,9 @@ class Pool:
             locks, clients = image.list_lockers(), _clients(image)
             if clients or not locks:
                 return clients
-        for client, cookie, address in locks["lockers"]:
-            with rbd.Image(self._io, name) as image, contextlib.suppress(rbd.ImageNotFound):
-                image.break_lock(client, cookie)
-            # Not by rbd_blocklist_expire_seconds: with it, Ceph 16 cannot break any lock.
+        for _, _, address in locks["lockers"]:
+            # librbd then breaks the lock, and Ceph keeps the first entry's expiry. With
+            # rbd_blocklist_expire_seconds instead, Ceph 16 cannot break any lock.
             self._command("osd blocklist", blocklistop="add", addr=address, expire=_BLOCKLIST_S)
         self._cluster.wait_for_latest_osdmap()
         return []
