@@ -36,7 +36,7 @@ from agent.migration.image_disks import ImageDisks
 from agent.migration.migrations import Migrations
 from agent.node_health import NodeHealth
 from agent.pools.markers import PoolMarkers
-from agent.pools.queries import answer_pool_query
+from agent.pools.queries import PoolListings, answer_pool_query
 from agent.relay.port import Relays, VaultExports
 from agent.relay.reach import Reach, answer_probe, cannot_reach
 from agent.session.session import Answering, Dial, Joined, ReportQueue, Session
@@ -230,7 +230,10 @@ class Agent:
         others: dict[QueryKind, Answering] = {
             QueryKind.RELAY_PORT: partial(answer_probe, ports.reach),
             QueryKind.POOL: partial(
-                answer_pool_query, ports.hypervisor.pools, self._vms.markers, ports.disks
+                answer_pool_query,
+                ports.hypervisor.pools,
+                self._vms.markers,
+                PoolListings(ports.disks),
             ),
         }
         if ports.guests is not None:

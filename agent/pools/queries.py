@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+from functools import partial
 from typing import Any, cast
 
 from agent.hypervisor.disks import GuestDisks
@@ -25,19 +26,49 @@ from shared.runtime.codec import pack, unpack
 LISTED_MAX = 5000
 # The leader waits 10 s.
 ANSWER_LIMIT_S = 9.0
+# Longer than the leader waits before it asks again.
+LATE_LISTING_VALID_S = 120.0
+
+
+class PoolListings:
+    """A listing that outlasts its query continues, and answers the next one: in a Ceph pool, each
+    image takes about 10 ms.
+    """
+
+    def __init__(self, disks: GuestDisks) -> None:
+        self._disks = disks
+        self._tasks: dict[str, asyncio.Task[PoolListing]] = {}
+
+    async def read(self, pool: str) -> PoolListing:
+        if (task := self._tasks.get(pool)) is None:
+            task = self._tasks[pool] = asyncio.create_task(_list_pool(self._disks, pool))
+            task.add_done_callback(partial(self._expire, pool))
+        await asyncio.wait({task})
+        self._forget(pool, task)
+        return task.result()
+
+    def _expire(self, pool: str, task: asyncio.Task[PoolListing]) -> None:
+        valid_s = 0.0 if task.cancelled() or task.exception() else LATE_LISTING_VALID_S
+        task.get_loop().call_later(valid_s, self._forget, pool, task)
+
+    def _forget(self, pool: str, task: asyncio.Task[PoolListing]) -> None:
+        if self._tasks.get(pool) is task:
+            del self._tasks[pool]
 
 
 async def answer_pool_query(
-    pools: NodePools, markers: PoolMarkers, disks: GuestDisks, query: Query
+    pools: NodePools, markers: PoolMarkers, listings: PoolListings, query: Query
 ) -> bytes:
     question: PoolQuery = unpack(query.payload, cast(Any, PoolQuery))
     try:
         async with asyncio.timeout(ANSWER_LIMIT_S):
             if isinstance(question, TryPool):
                 return pack(await _try_pool(pools, question.pool, markers.cluster_id))
-            return pack(await _list_pool(disks, question.name))
+            return pack(await listings.read(question.name))
     except TimeoutError:
-        raise PoolSilent(f"the storage has not responded within {ANSWER_LIMIT_S:g} s") from None
+        raise PoolSilent(
+            f"the storage has not responded within {ANSWER_LIMIT_S:g} s: try again"
+        ) from None
 
 
 async def _try_pool(pools: NodePools, pool: DesiredPool, cluster_id: str) -> PoolTrial:

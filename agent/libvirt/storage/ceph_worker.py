@@ -155,6 +155,9 @@ class Pool:
     def create_empty(self, name: str, size_bytes: int, features: int = 0) -> None:
         """Without ``features`` it has no lock, so none of its readers can blocklist another."""
         self._free_name(name)
+        with contextlib.suppress(rados.ObjectExists):
+            # librbd deletes images through this object, and cannot create it in a full pool.
+            self.create_object("rbd_trash", b"")
         features |= rbd.RBD_FEATURE_LAYERING
         rbd.RBD().create(self._io, name, size_bytes, old_format=False, features=features)
 
@@ -192,6 +195,8 @@ class Pool:
         for found in {name, name + _DRAFT}.intersection(self.names(name)):
             with contextlib.suppress(rbd.ImageNotFound):
                 self._remove(found)
+            if found in self.names(found):  # librbd reports other failures as "not found" too
+                raise OSError(errno.EIO, "Ceph has not deleted it")
 
     def _remove(self, name: str) -> None:
         """Free an image's name at once, and its space in the background: that may take minutes."""
