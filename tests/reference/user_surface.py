@@ -46,8 +46,9 @@ def facts() -> list[str]:
 
 def _import_all(package: str) -> None:
     for module in pkgutil.walk_packages([str(ROOT / package)], f"{package}."):
-        # Borg is Debian's, and not there for this Python.
-        if not module.name.startswith("vault.engine") and not module.name.endswith("__main__"):
+        # Borg and librbd's bindings are Debian's, and not there for this Python.
+        is_debians = module.name.startswith("vault.engine") or module.name.endswith("ceph_worker")
+        if not is_debians and not module.name.endswith("__main__"):
             importlib.import_module(module.name)
 
 
