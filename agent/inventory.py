@@ -38,7 +38,7 @@ async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
         hugepages=facts.hugepages,
         cpu=facts.cpu,
         numa=facts.numa,
-        pools=facts.pools,
+        pools=hypervisor.pools.space.to_report(facts.pools),
         pool_faults=facts.pool_faults,
         manages_pools=True,
         pool_roots=facts.pool_roots,

@@ -37,7 +37,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.derived.vm_sizes",
     ),
     # Pure: what will be full follows from the ledger's days alone.
-    "controlplane/features/forecast": ("shared.records.ledger",),
+    "controlplane/features/forecast": ("shared.parts.pools", "shared.records.ledger"),
     # Costs follow from the ledger's days and a price list; budgets are health figures.
     "controlplane/features/costs": (
         "controlplane.ports.ledger",

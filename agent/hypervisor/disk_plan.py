@@ -210,6 +210,14 @@ def chain_of_disk(disk: WantedDisk, chains: Collection[tuple[str, ...]]) -> tupl
     return next((chain for chain in chains if disk.files[-1] in chain), None) or next(similar, ())
 
 
+def disks_by_target(
+    wanted: tuple[WantedDisk, ...], attached: tuple[AttachedDisk, ...]
+) -> dict[str, WantedDisk]:
+    """Return the desired disks that a guest has, by device name."""
+    targets = {disk.files: disk.target for disk in attached}
+    return {targets[chain]: disk for disk in wanted if (chain := chain_of_disk(disk, targets))}
+
+
 def next_step_running(
     wanted: tuple[WantedDisk, ...], attached: tuple[AttachedDisk, ...]
 ) -> DiskStep | None:

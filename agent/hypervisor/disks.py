@@ -25,6 +25,7 @@ from shared.errors import HypervisorError
 from shared.messages.file_orders import FileCopy
 from shared.messages.protocol import Desired
 from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import IoLimits
 
 NO_FREE_PORT = (
     "all PCIe ports of the running guest are in use: detach a disk, or stop the VM and start it "
@@ -100,6 +101,14 @@ class GuestDisks(Protocol):
         ...
 
     async def resize(self, name: str, generation: int, target: str, size_gib: int) -> None: ...
+
+    async def set_limits(self, name: str, generation: int, target: str, limits: IoLimits) -> None:
+        """Throttle a disk of a running guest; returns only if QEMU reports these limits."""
+        ...
+
+    async def io_errors(self, name: str, generation: int) -> dict[str, bool]:
+        """Return the targets that have paused a guest, each with whether it lacks space."""
+        ...
 
     async def merge(self, name: str, generation: int, merge: Merge) -> None:
         """Start a commit of one file into its backing file; the disk is ``busy`` until it ends."""

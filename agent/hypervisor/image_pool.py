@@ -13,11 +13,12 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from shared.parts.pools import COPY_RESERVE_GIB
 from shared.records.images import ImageFormat
 from shared.text.units import GIB
 
 # The pool usually shares its file system with guests' disks, and guests pause when it is full.
-RESERVE_BYTES = 2 * GIB
+RESERVE_BYTES = COPY_RESERVE_GIB * GIB
 # In this time, even a fast disk writes less than the free space reserve.
 SPACE_CHECK_PERIOD_S = 2.0
 COPY_SUFFIX = ".img"

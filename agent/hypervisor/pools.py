@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from pathlib import PurePath
 from typing import Protocol
 
+from agent.hypervisor.pool_space import PoolSpace
 from shared.errors import FieldError
 from shared.messages.pools import DesiredPool, PoolTrial
 
@@ -14,6 +15,8 @@ MARKER_BYTES_MAX = 4096
 
 
 class NodePools(Protocol):
+    space: PoolSpace
+
     @property
     def shared(self) -> frozenset[str]:
         """The names of the shared pools that the node offers."""

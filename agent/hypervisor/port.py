@@ -60,7 +60,7 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     and MiB of memory that NovaCron has defined it with; None if unknown. ``migrated``: libvirt says
     that it is paused or stopped because of a migration. ``starting``: libvirt is still starting it,
     or preparing it for an incoming migration, so ``power`` is no result yet. ``start_error``: why
-    it is CRASHED, if libvirt has given up its start.
+    it is CRASHED, if libvirt has given up its start. ``io_error``: a failed disk request paused it.
     """
 
     name: str
@@ -73,6 +73,7 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     rebooted: bool = False
     migrated: bool = False
     starting: bool = False
+    io_error: bool = False
     start_error: HypervisorError | None = None
     size: tuple[int, int] | None = None
     virtualization: str = ""

@@ -48,6 +48,10 @@ class DiskRestores(Protocol):
         """End the copy into a volume that an agent has left when it died."""
         ...
 
+    def reserve_bytes(self, pool: str) -> int:
+        """Return the space that copies must leave free in a pool."""
+        ...
+
     async def free_bytes(self, pool: str) -> int: ...
 
 

@@ -119,6 +119,8 @@ class LibvirtLink:
         self._rng = rng
         self._prepare = prepare
         self._events_lost = events_lost
+        # By domain and device alias: the reasons of the I/O errors since the guest last ran.
+        self.io_failures: dict[str, dict[str, str]] = {}
         self._domain_changed = domain_changed
         self._job_completed = job_completed
         self._facts_changed = facts_changed
@@ -315,7 +317,14 @@ class LibvirtLink:
         def changed(
             _connection: object, domain: Any, event: int, detail: int, _opaque: object
         ) -> None:
+            if event in (libvirt.VIR_DOMAIN_EVENT_RESUMED, libvirt.VIR_DOMAIN_EVENT_STOPPED):
+                self.io_failures.pop(domain.name(), None)
             _call_on_loop(loop, self._domain_changed, domain.name(), event, detail)
+
+        def io_failed(_connection: object, domain: Any, *event: Any) -> None:
+            _path, alias, action, reason, _opaque = event
+            if action == libvirt.VIR_DOMAIN_EVENT_IO_ERROR_PAUSE:
+                self.io_failures.setdefault(domain.name(), {})[alias] = reason
 
         def rebooted(_connection: object, domain: Any, _opaque: object) -> None:
             _call_on_loop(loop, self._domain_changed, domain.name(), REBOOTED, 0)
@@ -339,6 +348,7 @@ class LibvirtLink:
         events = (
             (libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE, changed),
             (libvirt.VIR_DOMAIN_EVENT_ID_REBOOT, rebooted),
+            (libvirt.VIR_DOMAIN_EVENT_ID_IO_ERROR_REASON, io_failed),
             (libvirt.VIR_DOMAIN_EVENT_ID_JOB_COMPLETED, completed),
             # Sent for changes by any tool: a disk or a NIC was added or removed, or files were
             # merged.

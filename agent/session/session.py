@@ -81,6 +81,8 @@ GREETING_TIMEOUT_S = 15.0
 RECONNECT_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 # Disk space and domains of others change slowly; an unchanged inventory is not sent.
 INVENTORY_PERIOD_S = 60.0
+# While a pool is close to the space that it keeps free.
+NEAR_LIMIT_PERIOD_S = 10.0
 # A leader records an agent's orderly stop within milliseconds; a slow etcd must not delay the stop.
 SHUTDOWN_NOTICE_LIMIT_S = 2.0
 # Domains that others start take resources at once. This gap collects those of a node that starts
@@ -348,6 +350,7 @@ class Session:
     async def _take_pools(self, desired: DesiredPools) -> None:
         if desired.term < self._fence.term:
             raise StaleTerm(f"the leader of term {desired.term} has been replaced by a newer one")
+        self._hypervisor.pools.space.configure(desired.pools)
         await self._hypervisor.pools.configure(desired.pools)
         self._markers.configure(desired.pools)
         self._health.changed.set()
@@ -419,8 +422,11 @@ class Session:
         async def wait_for_health() -> None:
             await health.wait()
 
+        is_near_limit = self._hypervisor.pools.space.is_near_limit
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(INVENTORY_PERIOD_S):
+            async with asyncio.timeout(
+                NEAR_LIMIT_PERIOD_S if is_near_limit else INVENTORY_PERIOD_S
+            ):
                 await until_one_ends(wait_for_foreign(), wait_for_health())
         health.clear()
         foreign.clear()

@@ -35,6 +35,7 @@ from shared.errors import (
 from shared.messages.file_orders import FileCopy
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import IoLimits
 from shared.text.units import GIB, MIB
 
 # libvirt refuses these calls while a backup job has the disks.
@@ -145,6 +146,18 @@ class SimulatedDisks:
             self._storage.pool(file.pool)[file.name] = size_gib
 
         await self._change("resize_disk", name, generation, resize)
+
+    async def set_limits(self, name: str, generation: int, target: str, limits: IoLimits) -> None:
+        def limit(domain: SimulatedDomain) -> None:
+            domain.limits[target] = limits
+
+        if self._running(name, generation).limits.get(target, IoLimits()) != limits:
+            await self._change("set_limits", name, generation, limit)
+
+    async def io_errors(self, name: str, generation: int) -> dict[str, bool]:
+        return await self._call(
+            "io_errors", name, lambda: dict(self._running(name, generation).failing)
+        )
 
     async def merge(self, name: str, generation: int, merge: Merge) -> None:
         def begin(domain: SimulatedDomain) -> None:
@@ -278,7 +291,9 @@ class SimulatedDisks:
             below = {name: under for (there, name), under in storage.over.items() if there == pool}
             return PoolVolumes(
                 sizes_bytes=sizes,
-                allocated_bytes=sizes,
+                allocated_bytes={
+                    name: int(size * storage.written_fraction(pool)) for name, size in sizes.items()
+                },
                 below=below,
                 has_base_images=pool in storage.ceph_pools,
             )

@@ -26,7 +26,7 @@ from shared.messages.samples import Sample
 from shared.model import ObservedPower, VmSpec
 from shared.parts.attachments import PoolFile
 from shared.parts.inventory import ForeignLoad
-from shared.parts.spec_parts import Watchdog
+from shared.parts.spec_parts import IoLimits, Watchdog
 from shared.parts.virtualization import EMULATION
 from shared.text.units import KIB, MIB
 
@@ -116,6 +116,10 @@ class SimulatedDomain:
         self.generation_id = ""
         self.spec = spec
         self.disks: dict[str, PoolFile] = {}  # by device name in the guest
+        self.limits: dict[str, IoLimits] = {}
+        # Disks whose requests fail, each with whether it lacks space; whether one paused the guest.
+        self.failing: dict[str, bool] = {}
+        self.io_error = False
         # Copies of running disks, with the time at which they are complete.
         self.copies: dict[str, tuple[PoolFile, float]] = {}
         # Until when QEMU writes its disks into files for a standby.
@@ -175,6 +179,7 @@ class SimulatedDomain:
             load=self._load() if self.vm_id is None and self.is_active() else None,
             reboots=self._reboots,
             rebooted=self.rebooted,
+            io_error=self.io_error,
             migrated=self.migrated or self.end_state() is EndState.AWAY,
             size=None if self.spec is None else (self.spec.vcpus, self.spec.memory_mib),
             virtualization=self.virtualization if self.vm_id and self.is_active() else "",
@@ -242,7 +247,7 @@ class SimulatedDomain:
         self.copies.clear()
         self.captured_until = None
         self.off_while_armed = self.armed and power is ObservedPower.SHUT_OFF
-        self.armed = False
+        self.armed = self.io_error = False
         self.power = power
         self.pause_reason = PauseReason.NONE
         self.resumed_by_libvirt = False
@@ -260,8 +265,16 @@ class SimulatedDomain:
         if self.power is ObservedPower.PAUSED:
             self._continue()
             self.pause_reason = PauseReason.NONE
-            self.resumed_by_libvirt = False
+            self.resumed_by_libvirt = self.io_error = False
             self._set_power(ObservedPower.RUNNING)
+            self.fail_io(self.failing)
+
+    def fail_io(self, failing: dict[str, bool]) -> None:
+        """Fail the requests to some disks from now on, which pauses the guest."""
+        self.failing = failing
+        if failing and self.power is ObservedPower.RUNNING:
+            self.io_error = True
+            self.pause()
 
     def pause_by_agent(self) -> None:
         """Be paused by an agent that does not know whether the guest runs on another node."""

@@ -15,6 +15,7 @@ from agent.hypervisor.definitions import DefinedNic
 from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.network_names import recorded_bridge
 from agent.hypervisor.ovn_faults import OvnFault, cannot_connect, with_faults
+from agent.hypervisor.pool_space import PoolSpace
 from agent.hypervisor.port import DomainDefinition, HypervisorFacts
 from agent.simulated.fabric import OpenDisk, SimulatedFabric
 from agent.simulated.guest import ConsoleLog, SimulatedDomain
@@ -77,6 +78,7 @@ class SimulatedNodeState:
         self.markers = VolumeMap(self.fabric.shared_markers, self._mounted)
         # Shared pools in whose place this node has other storage, and whether that is mounted.
         self.stand_ins: dict[str, bool] = {}
+        self.space = PoolSpace()
         self.recorded_pools: dict[str, DesiredPool] = {}
         for pool in facts.pools:
             self.add_pool(pool)

@@ -20,6 +20,7 @@ class SimulatedPools:
     def __init__(self, state: SimulatedNodeState, call: Call) -> None:
         self._state = state
         self._call = call
+        self.space = state.space
 
     @property
     def shared(self) -> frozenset[str]:
@@ -30,6 +31,7 @@ class SimulatedPools:
 
     async def configure(self, pools: Sequence[DesiredPool]) -> None:
         state = self._state
+        state.storage.overcommitted = {pool.name for pool in pools if pool.limits.is_overcommitted}
         before = state.recorded_pools
         offered = {pool.name: pool for pool in state.facts.pools if pool.name not in before}
         faults = {name: why for name, why in state.facts.pool_faults.items() if name not in before}

@@ -90,6 +90,9 @@ class SimulatedRestores:
     async def end_leftover(self, file: PoolFile) -> None:
         await self._call("end_leftover_copy", file.name, lambda: None)
 
+    def reserve_bytes(self, pool: str) -> int:
+        return self._state.space.reserve_bytes(pool)
+
     async def free_bytes(self, pool: str) -> int:
         return await self._call("free_bytes", pool, lambda: self._state.free_bytes(pool))
 

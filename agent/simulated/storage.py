@@ -90,6 +90,7 @@ class SimulatedStorage:
         self.unflushed: dict[VolumeKey, None] = {}
         self.blank: dict[VolumeKey, None] = {}
         self.lazy: dict[VolumeKey, str] = {}
+        self.overcommitted: set[str] = set()
         self._flushed: dict[str, None] = {}
 
     def pool(self, name: str) -> dict[str, int]:
@@ -98,7 +99,12 @@ class SimulatedStorage:
         return self.pools[name]
 
     def free_gib(self, pool: PoolFacts) -> float:
-        return pool.capacity_gib - sum(self.pools[pool.name].values())
+        used_gib = sum(self.pools[pool.name].values()) * self.written_fraction(pool.name)
+        return max(0.0, pool.capacity_gib - used_gib)
+
+    def written_fraction(self, pool: str) -> float:
+        """Return how much of its size each volume takes: full ones would defeat overcommit."""
+        return 0.25 if pool in self.overcommitted else 1.0
 
     def ensure_volume(self, pool: str, volume: str, size_gib: int, *, make: bool) -> None:
         volumes = self.pool(pool)

@@ -83,7 +83,7 @@ class DiskChanges:
         markers: PoolMarkers,
     ) -> None:
         self._hypervisor = hypervisor
-        self._disks = guest_disks
+        self._disks = self.port = guest_disks
         self._outcomes: dict[str, Outcome] = {}
         self._fence = fence
         self.following = following

@@ -23,33 +23,38 @@ async def copy_disk(
     size_gib: int,
     on_progress: OnProgress,
     mib_per_s: int = 0,
+    *,
+    keep_free: bool = True,
 ) -> None:
     """Make a volume with the content of an export or a disk. Raises HypervisorError.
 
     A failed or cancelled copy leaves a partial volume.
     """
-    await check_capacity(restores, file.pool)
+    await check_capacity(restores, file.pool, keep_free=keep_free)
     copying = asyncio.ensure_future(restores.copy(source, file, size_gib, on_progress, mib_per_s))
     try:
         while not copying.done():
             await asyncio.wait({copying}, timeout=SPACE_CHECK_PERIOD_S)
             if not copying.done():
-                await check_capacity(restores, file.pool)
+                await check_capacity(restores, file.pool, keep_free=keep_free)
         copying.result()
     finally:
         copying.cancel()
         await asyncio.wait({copying})
 
 
-async def check_capacity(restores: DiskRestores, pool: str) -> None:
-    """Raise HypervisorError if a copy must not take more space: guests pause when a pool is
-    full.
+async def check_capacity(restores: DiskRestores, pool: str, *, keep_free: bool = True) -> None:
+    """Raise HypervisorError if a copy must not take more space: a full pool pauses guests.
+
+    Without ``keep_free`` the pool's own limit is ignored, for copies that a VM needs to start.
     """
     free_bytes = await restores.free_bytes(pool)
-    if free_bytes < RESERVE_BYTES:
+    reserve_bytes = restores.reserve_bytes(pool) if keep_free else RESERVE_BYTES
+    if free_bytes < reserve_bytes:
         raise HypervisorError(
-            f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and {RESERVE_BYTES / GIB:g} "
-            "GiB must stay free for guests: free some space there, or choose another pool"
+            f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and "
+            f"{round(reserve_bytes / GIB, 1):g} GiB must stay free for guests: free some space "
+            "there, or choose another pool"
         )
 
 

@@ -219,7 +219,7 @@ class DiskFollowing:
         self._note(vm_id, each, copy.done_bytes, copy.total_bytes)
         if not copy.has_all or copy.total_bytes - copy.done_bytes > SWITCH_BYTES_MAX:
             try:
-                await check_capacity(self._restores, each.new.pool)
+                await check_capacity(self._restores, each.new.pool, keep_free=False)
             except HypervisorUnavailable:
                 raise
             except HypervisorError:
@@ -286,7 +286,9 @@ class DiskFollowing:
             await self._restores.end_leftover(each.new)
             await self._free_space(each.new)
             note = partial(self._note, vm_id, each)
-            await copy_disk(self._restores, each.old, each.new, each.disk.size_gib, note)
+            await copy_disk(
+                self._restores, each.old, each.new, each.disk.size_gib, note, keep_free=False
+            )
             await self._fence.record_complete_file(vm_id, each.new.name)
             self._need_stop.pop(each.new, None)
         finally:
@@ -294,7 +296,7 @@ class DiskFollowing:
 
     async def _free_space(self, new: PoolFile) -> None:
         """Delete what an earlier attempt has left of the new file; no guest has written to it."""
-        await check_capacity(self._restores, new.pool)
+        await check_capacity(self._restores, new.pool, keep_free=False)
         retained = await self._hypervisor.delete_unused((new,), Caution.KNOWN)
         if retained:
             raise HypervisorError(f"a partial copy is in use: {retained[0]}")

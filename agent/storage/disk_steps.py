@@ -25,6 +25,7 @@ from agent.hypervisor.disk_plan import (
     DiskStep,
     Resize,
     SwitchToOverlays,
+    disks_by_target,
     followed_disks,
     is_quiesced_snapshot,
     new_files,
@@ -90,6 +91,9 @@ class DiskSteps:
             attached = without_foreign_files(await self._read_disks(desired), wanted, found)
             step = next_step_running(wanted, attached)
             if step is None:
+                name, generation = desired.domain_name, desired.generation
+                for target, disk in disks_by_target(wanted, attached).items():
+                    await self._disks.set_limits(name, generation, target, disk.limits)
                 return True
             check(desired, found, runs=True)
             if isinstance(step, SwitchToOverlays | Resize) and any(disk.busy for disk in attached):

@@ -25,7 +25,7 @@ from shared.errors import (
 from shared.messages.protocol import Desired
 from shared.model import ObservedPower
 
-# A guest that pauses again right after each resume (its pool is full) is not resumed more often.
+# A guest that pauses again right after each resume is not resumed more often.
 RESUME_PERIOD_S = 10.0
 
 
@@ -64,6 +64,8 @@ class VmActions:
         if action is Action.PAUSE:
             self._resumed_s.pop(desired.vm_id, None)
             await self._hypervisor.pause(name, generation)
+        elif action is Action.RESUME and domain is not None and domain.io_error:
+            await self._hypervisor.resume(name, generation)  # paced by ``IoPauses``
         elif action is Action.RESUME:
             await self._resume(desired)
         elif action is Action.REBOOT and domain is not None:
@@ -122,8 +124,7 @@ class VmActions:
         resumed_s = self._resumed_s.get(desired.vm_id)
         if resumed_s is not None and now_s - resumed_s < RESUME_PERIOD_S:
             raise HypervisorError(
-                "the guest pauses again as soon as it is resumed: check whether its pools are "
-                "full, and the vault of a VM that was started from its backup; read QEMU's log"
+                "the guest pauses again as soon as it is resumed: read QEMU's log on its node"
             )
         await self._hypervisor.resume(desired.domain_name, desired.generation)
         self._resumed_s[desired.vm_id] = now_s

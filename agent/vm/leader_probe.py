@@ -11,6 +11,8 @@ from shared.messages.protocol import Heartbeat
 
 # A commit takes milliseconds, and a guest is off while its agent waits.
 ANSWER_LIMIT_S = 3.0
+# Each answer costs a commit, so callers within this time share one.
+SHARED_FOR_S = 2.0
 
 Send = Callable[[Heartbeat], Awaitable[None]]
 
@@ -22,6 +24,9 @@ class LeaderProbe:
         self._send: Send | None = None
         self._number = 0
         self._waiting: dict[int, asyncio.Event] = {}
+        self._is_in_sync = False
+        self._confirming = asyncio.Lock()
+        self._confirmed, self._confirmed_until_s = False, 0.0
 
     @contextlib.contextmanager
     def connected(self, send: Send) -> Iterator[None]:
@@ -30,7 +35,23 @@ class LeaderProbe:
         try:
             yield
         finally:
-            self._send = None
+            self._send, self._is_in_sync, self._confirmed_until_s = None, False, 0.0
+
+    def note_in_sync(self) -> None:
+        """Record that this session has delivered the desired states of all VMs."""
+        self._is_in_sync = True
+
+    async def confirms_desired(self) -> bool:
+        """Return whether the desired states are current, so that this node has not been fenced.
+
+        A leader closes the session of a node that it records as off.
+        """
+        now_s = asyncio.get_running_loop().time
+        async with self._confirming:
+            if self._is_in_sync and now_s() >= self._confirmed_until_s:
+                self._confirmed = await self.can_commit()
+                self._confirmed_until_s = now_s() + SHARED_FOR_S
+            return self._is_in_sync and self._confirmed
 
     async def can_commit(self) -> bool:
         """Return whether a leader has answered a question that was asked after this call began."""

@@ -38,6 +38,7 @@ from agent.vm.actions import VmActions
 from agent.vm.adoption import ADOPTION_INTENTS, Adoptions
 from agent.vm.adoption_reports import AdoptionReports
 from agent.vm.domain_report import describe_domains
+from agent.vm.io_pauses import IoPauses
 from agent.vm.leader_probe import LeaderProbe
 from agent.vm.next_action import Action, next_action
 from agent.vm.outside_migrations import OutsideMigrations
@@ -118,12 +119,16 @@ class VmReconciler:
         self.own_reboots = OwnReboots(hypervisor)
         self._disks = disks
         self._reports = VmReports(fence, disks, self._power_requests)
+        self._io_pauses = IoPauses(
+            disks.changes.port, hypervisor.pools, self.leader, queue, self._desired
+        )
         self._reporter = VmReporter(
             hypervisor,
             fence,
             disks.changes,
             self._starts,
             self._restarts,
+            self._io_pauses,
             self._reports,
             lambda outgoing: report(self._with_firewall_fault(tpms.add_to(outgoing))),
         )
@@ -260,6 +265,7 @@ class VmReconciler:
         bound = {vm_id for vm_id in vm_ids if vm_id in known and known[vm_id].term >= term}
         for vm_id in sorted(set(self._desired) - bound):
             self._drop(vm_id)
+        self.leader.note_in_sync()
         self._networks.note_all_vms_known()
         await self._strays.sync(vm_ids)
 
@@ -360,15 +366,9 @@ class VmReconciler:
             if await self._restart(desired, domain):
                 self._queue.add(desired.vm_id)
                 return
-            action = next_action(
-                desired,
-                domain,
-                self._fence.facts(desired.vm_id),
-                self._node.boot_id,
-                self._power_requests.shutdown_state(desired),
-            )
-            if action in (Action.SETTLED, Action.REBOOT, Action.RESET):
-                await self.own_reboots.arm(domain)
+            action = await self._next_action(desired, domain)
+            if action is None:
+                return
             changes_cd = action is Action.SETTLED and desired.disks_change
             if action is not Action.START and not changes_cd:
                 self._disks.stop_waiting(desired.vm_id)
@@ -398,6 +398,23 @@ class VmReconciler:
         raise HypervisorError(
             f"{desired.name} did not reach its desired state in {STEPS_MAX} steps"
         )
+
+    async def _next_action(self, desired: Desired, domain: DomainInfo | None) -> Action | None:
+        """Return the next action; None if the VM waits until it is queued again."""
+        planned = next_action(
+            desired,
+            domain,
+            self._fence.facts(desired.vm_id),
+            self._node.boot_id,
+            self._power_requests.shutdown_state(desired),
+        )
+        if planned in (Action.SETTLED, Action.REBOOT, Action.RESET):
+            await self.own_reboots.arm(domain)
+        action = await self._io_pauses.filter(planned, desired, domain)
+        if planned is Action.RESUME and action is Action.SETTLED:
+            # At once: the work on its disks may wait for the failed pool.
+            self._reporter.report_state(desired, domain, action)
+        return action
 
     async def _restart(self, desired: Desired, domain: DomainInfo | None) -> bool:
         """Restart a guest whose reboot has ended its QEMU, if no leader answers.
@@ -488,6 +505,7 @@ class VmReconciler:
         self._power_requests.forget(vm_id)
         self._restarts.forget(vm_id)
         self._actions.forget(vm_id)
+        self._io_pauses.forget(vm_id)
         self._tpms.forget(vm_id)
         if self._firewalls is not None:
             self._firewalls.forget(vm_id)

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from agent.fence import Fence
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.storage.disk_changes import DiskChanges
+from agent.vm.io_pauses import IoPauses
 from agent.vm.next_action import Action
 from agent.vm.outside_migrations import OutsideMigrations
 from agent.vm.restarts import Restarts
@@ -43,6 +44,7 @@ class VmReporter:
         changes: DiskChanges,
         starts: Starts,
         restarts: Restarts,
+        io_pauses: IoPauses,
         reports: VmReports,
         send: Callable[[VmReport], None],
     ) -> None:
@@ -51,11 +53,14 @@ class VmReporter:
         self._changes = changes
         self._starts = starts
         self._restarts = restarts
+        self._io_pauses = io_pauses
         self._reports = reports
         self._send = send
         self.powers: dict[str, ObservedPower] = {}
 
     def send(self, report: VmReport) -> None:
+        if report.power is ObservedPower.PAUSED and (fault := self._io_pauses.fault(report.vm_id)):
+            report = replace(report, fault=fault)
         self._restarts.note_report(report)
         self._send(report)
 

@@ -29,6 +29,11 @@ ROUTES: tuple[Route, ...] = (
         "Grow a disk of a VM, running or not",
     ),
     post(
+        f"{_VM}/disks/{{disk}}/actions/limit",
+        disks.limit_disk,
+        "Set the I/O limits of a disk of a VM, running or not",
+    ),
+    post(
         f"{_VM}/disks/{{disk}}/actions/move",
         disk_moves.move_disk,
         "Move a disk of a VM to another pool, running or not",

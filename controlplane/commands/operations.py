@@ -58,9 +58,10 @@ GROW_DISK, ATTACH, DETACH = "vm.grow_disk", "vm.attach_volume", "vm.detach_volum
 SNAPSHOT, DELETE_SNAPSHOT, REVERT = "vm.snapshot", "vm.delete_snapshot", "vm.revert"
 INSERT_CD, EJECT_CD = "vm.insert_cd", "vm.eject_cd"
 REMOVE_DISK = "vm.remove_disk"
+LIMIT_DISK = "vm.limit_disk"
 DISK_CHANGES = (
     *(GROW_DISK, ATTACH, DETACH, SNAPSHOT, DELETE_SNAPSHOT, REVERT),
-    *(INSERT_CD, EJECT_CD, REMOVE_DISK),
+    *(INSERT_CD, EJECT_CD, REMOVE_DISK, LIMIT_DISK),
 )
 DELETE = f"vm.{VmAction.DELETE}"
 ADOPT, MANAGE, RELEASE = "vm.adopt", "vm.manage", "vm.release"

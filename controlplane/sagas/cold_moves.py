@@ -15,6 +15,9 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.unpinned_vms import reason_to_stay, rebind
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.context import Done, Outcome, StepContext, StepFailed, Waits
+from controlplane.sagas.copy_space import (
+    with_copy_space,
+)
 from controlplane.sagas.preflight import arrival_blockers
 from controlplane.scheduler.moves import avoiding, cold_request
 from controlplane.scheduler.place import Candidate, plan
@@ -70,6 +73,9 @@ async def choose_cold(context: StepContext, vm: Vm, source: Node, wanted: str | 
     candidates = [
         candidate for candidate in decision.candidates if wanted in (None, candidate.node)
     ]
+    candidates = await with_copy_space(
+        context.nodes.ask, context.operation.id, snapshot, vm, candidates
+    )
     best = next((candidate.node for candidate in candidates if candidate.fits), None)
     if best is None:
         errors = tuple(_reasons(candidates))

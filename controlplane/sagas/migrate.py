@@ -49,6 +49,7 @@ from controlplane.sagas.context import (
 )
 from controlplane.sagas.migration_choice import (
     ask_blockers,
+    check_reserve,
     choose,
     choose_again,
     explain_node,
@@ -249,6 +250,7 @@ async def _transfer(context: StepContext) -> Outcome:
         if _has_job_ended(context, claim, report):
             return Writes(to_stage(MigrationStage.LOOK))
         _check_may_begin(context, claim, report)
+        check_reserve(context, vm, claim)
         return Waits("the guest is migrating")
     decided = _decide(context, vm, claim)
     if decided is MigrationOutcome.WAIT:

@@ -20,6 +20,10 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
+from controlplane.sagas.copy_space import (
+    copy_shortage,
+    with_copy_space,
+)
 from controlplane.sagas.migration_queue import await_slot, first_free, yield_queue_position
 from controlplane.sagas.migration_refusals import blocked, unschedulable
 from controlplane.sagas.preflight import blockers_of
@@ -28,9 +32,12 @@ from controlplane.scheduler.place import Candidate, explain, plan
 from controlplane.scheduler.snapshot import Snapshot
 from shared.derived.problems import problem
 from shared.derived.standby_rules import copy_nodes
+from shared.derived.states import POOL_FULL
 from shared.errors import FieldError, NovacronError
 from shared.journals.migration import MigrationClaim, MigrationJournal
 from shared.model import Node, Operation, Problem, Vm
+from shared.parts.pools import DEFAULT_LIMITS
+from shared.records.pools import Pool
 
 
 async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits | Writes:
@@ -43,6 +50,9 @@ async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | W
         list(await _plan(context, snapshot, vm))
         if wanted is None
         else [explain_node(context, snapshot, vm, wanted)]
+    )
+    candidates = await with_copy_space(
+        context.nodes.ask, context.operation.id, snapshot, vm, candidates
     )
     fitting = [candidate for candidate in candidates if candidate.fits]
     if not fitting:
@@ -84,6 +94,22 @@ async def no_destination(context: StepContext, vm: Vm, candidates: list[Candidat
     check_nobody_stays(context, vm, candidates)
     wanted = journal_of(context.operation).requested
     raise StepFailed(await _refused(context, vm, wanted, candidates))
+
+
+def check_reserve(context: StepContext, vm: Vm, claim: MigrationClaim) -> None:
+    """Raise StepFailed once a pool with limits has no more space for a migration's copies."""
+    for name in sorted({disk.pool for disk in vm.spec.disks if disk.name in claim.copied}):
+        record = context.state.named(Pool, name)
+        if record is None or record.limits == DEFAULT_LIMITS:
+            continue
+        node = context.parts.capacity.current().nodes.get(claim.destination or "")
+        pool = None if node is None else node.pools.get(name)
+        if pool is not None and not pool.fault and copy_shortage(name, pool):
+            detail = (
+                f"pool {name} of the destination has reached the space that must stay free: free "
+                "some space there, or choose another node"
+            )
+            raise StepFailed(problem(POOL_FULL, detail))
 
 
 def explain_node(context: StepContext, snapshot: Snapshot, vm: Vm, node_id: str) -> Candidate:

@@ -59,6 +59,7 @@ from shared.records.admission import Admission
 from shared.records.images import Image
 from shared.records.pools import Pool
 from shared.records.security_groups import SecurityGroup
+from shared.records.standbys import StandbySeries
 from shared.records.tpm import TpmState
 from shared.records.volumes import Volume
 from shared.runtime.ids import IdSource
@@ -442,6 +443,8 @@ class AgentSessions:
         for record in (before, after):
             if isinstance(record, Vm):
                 self.mark(record)
+            elif isinstance(record, StandbySeries) and (vm := self._state.find(Vm, record.vm)):
+                self.mark(vm)
         if isinstance(group := after or before, SecurityGroup):
             for vm_id in self._state.vm_ids_in_group(group.tenant, group.name):
                 if filtered_nics(member := self._state.vms[vm_id].record):

@@ -112,6 +112,8 @@ class DesiredSender:
         if desired is not None:
             desired = with_tpm(desired, self._state, self._encryptor)
             desired = with_firewalls(desired, stored.record, node.record.id, self._state)
+        if desired is not None and self._state.standby_series_of(vm_id):
+            desired = replace(desired, has_standby=True)
         if desired is not None and desired.seeded:
             desired = with_seed(desired, stored.record, self._state, self._encryptor)
         if desired is not None and desired.intent is Intent.RUN and stored.record.next_size:

@@ -26,8 +26,10 @@ from controlplane.telemetry.windows import Windows
 from shared.model import Cluster, Node, NodeState
 from shared.parts.node_power import NodeLossSettings
 from shared.parts.ovn import OvnState
+from shared.parts.pools import DEFAULT_LIMITS
 from shared.records.coordination import Replica
 from shared.records.imports import Import
+from shared.records.pools import Pool
 from shared.runtime.clock import Clock
 from shared.text.units import GIB
 
@@ -83,6 +85,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     "novacron_pool_free_bytes": (
         OF_POOL,
         "Free space of a storage pool; a shared pool has no node.",
+    ),
+    "novacron_pool_below_keep_free": (
+        OF_POOL,
+        "1 if a pool with limits has too little free space for new disks.",
     ),
     "novacron_pool_capacity_bytes": (OF_POOL, "Size of a storage pool; a shared pool has no node."),
     "novacron_certificate_end_timestamp_seconds": (
@@ -278,6 +284,9 @@ class HealthFigures:
             "novacron_node_overlay_fault": overlays,
             "novacron_pool_free_bytes": pools.free,
             "novacron_pool_capacity_bytes": pools.capacity,
+            "novacron_pool_below_keep_free": pools.below_keep_free(
+                stored.record for stored in self._state.all_of(Pool)
+            ),
         }
 
     def _of_cell(self) -> Iterator[tuple[str, float]]:
@@ -373,6 +382,14 @@ class _Pools:
         self.capacity: Rows = {}
         # By name: whether the node is connected, the free space with a minus, and the size.
         self._shared: dict[str, tuple[bool, float, float]] = {}
+
+    def below_keep_free(self, pools: Iterable[Pool]) -> Rows:
+        limits = {pool.name: pool.limits for pool in pools if pool.limits != DEFAULT_LIMITS}
+        return {
+            key: int(free / GIB <= limits[key[1]].keep_free_gib(self.capacity[key] / GIB))
+            for key, free in self.free.items()
+            if key[1] in limits and self.capacity[key]
+        }
 
     def add(self, node: Node) -> None:
         inventory = node.inventory

@@ -38,7 +38,8 @@ TENANT_EVENTS = _kinds(
         changed_outside clone_requested cloned crashed created delete_requested
         delete_snapshot_requested deleted detach_volume_requested disk_moved displaced
         eject_cd_requested failed files_kept files_merged_outside found_released
-        grow_disk_requested insert_cd_requested leftover located lost_with_node merge_failed
+        grow_disk_requested insert_cd_requested io_failed leftover limit_disk_requested
+        located lost_with_node merge_failed
         migrate_requested migrated migrating migration_undone move_disk_requested nic_added
         nic_changed nic_removed node_lost not_found pause_requested paused placed reboot_failed
         reboot_requested rebound released remove_disk_requested reset_failed reset_requested
@@ -132,7 +133,7 @@ AUDIT_ACTIONS = _kinds(
     """vm:
         add_nic adopt apply_recommendation attach_volume backup change clone
         console_screenshot console_serial console_vnc create delete delete_snapshot
-        detach_volume dismiss_recommendation eject_cd grow_disk import insert_cd locate
+        detach_volume dismiss_recommendation eject_cd grow_disk import insert_cd limit_disk locate
         manage merge migrate move_disk pause reboot release remove_disk remove_nic reset
         restore resume revert set_nic shutdown snapshot standby_start start stop
         undismiss_recommendation""",

@@ -151,6 +151,8 @@ _PHASES_SEEN: dict[ObservedPower, VmPhase] = {
     ObservedPower.UNKNOWN: _P.UNKNOWN,
 }
 
+# The codes of the faults of a guest that its storage has paused.
+POOL_FULL, DISK_IO_ERROR = IO_FAULTS = ("pool_full", "disk_io_error")
 RUNNING_POWERS = frozenset({ObservedPower.RUNNING, ObservedPower.PAUSED})
 
 State = TypeVar("State", bound=enum.Enum)

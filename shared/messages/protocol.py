@@ -407,6 +407,8 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     uefi_sum: int = 0
     uefi_variables: bytes = b""
     uefi_restored: bool = False
+    # Another node has copies of its disks, from which the VM could be started.
+    has_standby: bool = False
     # The largest packed variables that this leader accepts.
     uefi_bytes_max: int = PACKED_BYTES_MAX_IN_0_6
     ends_at_reboot: bool = False

@@ -90,11 +90,15 @@ class Cdrom(Struct, frozen=True, kw_only=True, gc=False):
     pinned: str | None = None
 
 
+Iops = Annotated[int, Meta(ge=0, le=10_000_000)]
+MibPerS = Annotated[int, Meta(ge=0, le=1_000_000)]
+
+
 class IoLimits(Struct, frozen=True, kw_only=True, gc=False):
     """Limits of a disk's I/O, reads and writes together; 0 for no limit."""
 
-    iops: Annotated[int, Meta(ge=0, le=10_000_000)] = 0
-    mib_per_s: Annotated[int, Meta(ge=0, le=1_000_000)] = 0
+    iops: Iops = 0
+    mib_per_s: MibPerS = 0
 
 
 class NewDisk(Struct, frozen=True, kw_only=True, gc=False):

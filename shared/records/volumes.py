@@ -6,6 +6,7 @@ from datetime import datetime
 
 from shared.journals.standby_starts import Salvage
 from shared.model import DEFAULT_TENANT, Record
+from shared.parts.spec_parts import IoLimits
 
 
 class Volume(Record, frozen=True, kw_only=True):
@@ -33,3 +34,4 @@ class Volume(Record, frozen=True, kw_only=True):
     deleting: bool = False
     restore: str = ""
     salvage: Salvage | None = None
+    limits: IoLimits = IoLimits()

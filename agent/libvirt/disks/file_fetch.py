@@ -20,7 +20,7 @@ import libvirt
 from msgspec import Struct
 
 from agent.hypervisor.disks import OnProgress
-from agent.hypervisor.image_pool import COPY_SUFFIX, RESERVE_BYTES, SPACE_CHECK_PERIOD_S
+from agent.hypervisor.image_pool import COPY_SUFFIX, SPACE_CHECK_PERIOD_S
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.connection_pool import close_quietly, is_alive, open_connection
 from agent.libvirt.disks.local_copies import copy_by_helper
@@ -129,11 +129,12 @@ class LibvirtFetch:
     async def _check_space(self, pool: str, size_bytes: int = 0) -> None:
         """Raise HypervisorError unless a pool has enough space: guests pause on a full pool."""
         free_bytes = await store_of(self._pools, pool).free_bytes()
-        if free_bytes - RESERVE_BYTES < size_bytes:
+        reserve_bytes = self._pools.space.reserve_bytes(pool)
+        if free_bytes - reserve_bytes < size_bytes:
             size_text = f", and the files need {size_bytes / GIB:.1f}" if size_bytes else " now"
             raise HypervisorError(
                 f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free{size_text}; "
-                f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests"
+                f"{round(reserve_bytes / GIB, 1):g} GiB must stay free for guests"
             )
 
     def _find(self, peer: libvirt.virConnect, file: FileCopy) -> _Original:

@@ -40,7 +40,7 @@ from agent.libvirt.definitions.reader import (
     resolved,
     with_pool_files,
 )
-from agent.libvirt.disks import disk_copies, offline_merges
+from agent.libvirt.disks import disk_copies, io_control, offline_merges
 from agent.libvirt.disks.active_merges import end_early, merge_down
 from agent.libvirt.disks.backups import end_helper
 from agent.libvirt.disks.file_fetch import LibvirtFetch
@@ -172,6 +172,15 @@ class LibvirtDisks:
 
     async def detach(self, name: str, generation: int, target: str) -> None:
         await self._of(name, generation, lambda domain: _detach(domain, target))
+
+    async def set_limits(self, name: str, generation: int, target: str, limits: IoLimits) -> None:
+        await self._of(
+            name, generation, lambda domain: io_control.set_limits(domain, target, limits)
+        )
+
+    async def io_errors(self, name: str, generation: int) -> dict[str, bool]:
+        events = self._link.io_failures.get(name, {})
+        return await self._of(name, generation, lambda domain: io_control.io_errors(domain, events))
 
     async def cdroms(self, name: str, generation: int) -> tuple[str | None, ...]:
         return await self._unchecked(name, generation, _cdroms)

@@ -112,6 +112,9 @@ class LibvirtRestores:
     async def end_leftover(self, file: PoolFile) -> None:
         await self._link.act(partial(end_leftover, name=helper_name(file)))
 
+    def reserve_bytes(self, pool: str) -> int:
+        return self._pools.space.reserve_bytes(pool)
+
     async def free_bytes(self, pool: str) -> int:
         return await store_of(self._pools, pool).free_bytes()
 

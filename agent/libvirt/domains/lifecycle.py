@@ -71,6 +71,7 @@ _MIGRATED = frozenset(
     }
 )
 _STARTING = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP)
+_IO_ERROR = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERROR)
 _NO_METADATA = (libvirt.VIR_ERR_NO_DOMAIN_METADATA, libvirt.VIR_ERR_NO_DOMAIN)
 # The ways in which a running guest stops.
 _ENDS = frozenset({ObservedPower.SHUT_OFF, ObservedPower.CRASHED})
@@ -149,6 +150,7 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
         power=power,
         migrated=(state, reason) in _MIGRATED and (metadata is None or metadata.started or runs),
         starting=(state, reason) == _STARTING,
+        io_error=(state, reason) == _IO_ERROR,
         load=load,
         virtualization=virtualization,
         size=None if metadata is None else metadata.size,

@@ -21,7 +21,6 @@ from lxml import etree
 
 from agent.hypervisor.image_pool import (
     COPY_SUFFIX,
-    RESERVE_BYTES,
     DiskFacts,
     ImageDisk,
     PoolContent,
@@ -42,6 +41,7 @@ from agent.libvirt.storage.volumes import (
     file_xml,
     find_pool,
     find_volume,
+    free_bytes,
     known_volume,
     pool_target,
     refresh,
@@ -50,6 +50,7 @@ from agent.libvirt.storage.volumes import (
 )
 from shared.errors import HypervisorError, PoolAtWork
 from shared.parts.attachments import PoolFile
+from shared.text.units import GIB
 
 
 class LibvirtImages:
@@ -151,7 +152,7 @@ class LibvirtImages:
             await ceph.upload_base(
                 disk.image,
                 lambda connection: OpenVolume(connection, self._copy(connection, disk.image)),
-                RESERVE_BYTES,
+                self._pools.space.reserve_bytes(disk.pool),
             )
             await ceph.create_disk(self._restores, disk)
             return
@@ -218,6 +219,13 @@ class LibvirtImages:
             existing = known_volume(pool, name)
             if existing is not None:
                 delete(pool, existing)
+        if keep_bytes := self._pools.space.keep_free_bytes(disk.pool):
+            size_bytes = self._copy(connection, disk.image).info()[2]
+            if free_bytes(connection, disk.pool) - keep_bytes < size_bytes:
+                raise HypervisorError(
+                    f"the image needs {size_bytes / GIB:.1f} GiB in pool {disk.pool!r}, where "
+                    f"{keep_bytes / GIB:.1f} GiB must stay free: free some space there"
+                )
 
 
 def file_of_copy(image: str) -> str:

@@ -39,6 +39,7 @@ class LibvirtNodePools:
     def __init__(self, link: LibvirtLink, pools: LibvirtPools, settings: LibvirtSettings) -> None:
         self._link = link
         self._pools = pools
+        self.space = pools.space
         self._settings = settings
         self._blank_since_s: dict[str, float] = {}
         self._stored = _read(settings.pools_file)

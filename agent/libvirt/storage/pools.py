@@ -21,6 +21,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_names import ceph_directory
+from agent.hypervisor.pool_space import PoolSpace
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import ConnectionPool, LibvirtCall
 from agent.libvirt.settings import LibvirtSettings
@@ -67,6 +68,7 @@ class LibvirtPools:
     def __init__(self, link: LibvirtLink, settings: LibvirtSettings) -> None:
         self.faults: dict[str, str] = {}
         self.ceph: Mapping[str, CephPool] = {}
+        self.space = PoolSpace()
         self._link = link
         self._settings = settings
         self._mounts = PoolMounts(settings.mounts_file)

@@ -9,7 +9,9 @@ PoolAtWork.
 
 from __future__ import annotations
 
+import contextlib
 import logging
+import os
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
@@ -67,7 +69,7 @@ def read_pool(connection: libvirt.virConnect, name: str, *, shared: bool) -> Poo
     """Return the facts of a pool; None when libvirt does not know it."""
     try:
         pool = connection.storagePoolLookupByName(name)
-        state, capacity, _, available = pool.info()
+        state, capacity, available = _measure(pool)
         disks = _disks_below(pool)
     except libvirt.libvirtError as error:
         if error.get_error_code() != libvirt.VIR_ERR_NO_STORAGE_POOL:
@@ -78,6 +80,23 @@ def read_pool(connection: libvirt.virConnect, name: str, *, shared: bool) -> Poo
     return PoolFacts(
         name=name, capacity_gib=capacity / GIB, free_gib=free_gib, shared=shared, disks=disks
     )
+
+
+def _measure(pool: libvirt.virStoragePool) -> tuple[int, int, int]:
+    """Return a pool's state, size and free bytes.
+
+    libvirt's figures date from its last refresh, which opens every volume. So that is only for a
+    directory that the agent cannot reach.
+    """
+    if pool.isActive():
+        with contextlib.suppress(OSError, HypervisorError):
+            found = os.statvfs(target_of(pool))
+            running = libvirt.VIR_STORAGE_POOL_RUNNING
+            return running, found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize
+        with contextlib.suppress(HypervisorError, libvirt.libvirtError):
+            refresh(pool)
+    state, capacity, _, available = pool.info()
+    return state, capacity, available
 
 
 def _disks_below(pool: libvirt.virStoragePool) -> tuple[str, ...] | None:

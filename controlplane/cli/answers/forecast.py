@@ -33,6 +33,7 @@ class ForecastView(Struct, frozen=True):
     promised: int = 0
     used: int | None = None
     limit: int = 0
+    used_limit: int | None = None
     spare: int = 0
     added: int = 0
     is_full: bool = False

@@ -29,6 +29,10 @@ EXAMPLES = {
         "Resize a running VM at its next start": "web-1 --memory 8GiB --next-start",
     },
     "vm grow-disk": {"Grow the root disk to 40 GiB": "web-1 root 40GiB"},
+    "vm limit-disk": {
+        "Throttle a disk": "db-1 data --iops 500 --mib-per-s 50",
+        "Remove its IOPS limit": "db-1 data --iops 0",
+    },
     "vm move-disk": {
         "Move one disk": "web-1 root --pool fast",
         "Empty a pool, with a bandwidth limit": "--from-pool old --pool fast --mib-per-s 50",

@@ -40,7 +40,9 @@ SECTIONS = {
         "Basics": "ls show create clone set label rm protect unprotect",
         "Power": "start shutdown stop reboot reset pause resume",
         "Console and monitoring": "console screenshot logs guest top events",
-        "Disks and devices": "snapshot grow-disk move-disk remove-disk cdrom nic reset-tpm",
+        "Disks and devices": (
+            "snapshot grow-disk limit-disk move-disk remove-disk cdrom nic reset-tpm"
+        ),
         "Placement": "migrate explain",
         "Working with virsh and other tools": "manage release locate merge",
     },

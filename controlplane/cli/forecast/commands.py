@@ -105,7 +105,9 @@ def _dates(each: ForecastView, made_on: date | None) -> Row:
     allocated = _amount(each, each.promised)
     if each.added:
         allocated += f" + {_amount(each, each.added)}"
-    if each.used is not None and (each.fills_by_use or each.used > each.promised):
+    if each.used is not None and each.used_limit and each.used_limit != each.limit:
+        allocated += f", {_amount(each, each.used)} of {_amount(each, each.used_limit)} used"
+    elif each.used is not None and (each.fills_by_use or each.used > each.promised):
         allocated += f", {_amount(each, each.used)} used"
     later = f"not within {each.horizon_days} days" if each.horizon_days else "too little history"
     probable, earliest = (

@@ -30,7 +30,7 @@ from controlplane.cli.vm.clone import clone
 from controlplane.cli.vm.console import console, screenshot
 from controlplane.cli.vm.create import create
 from controlplane.cli.vm.disk_moves import move_disk
-from controlplane.cli.vm.disks import cdrom, grow_disk, remove_disk, snapshot
+from controlplane.cli.vm.disks import cdrom, grow_disk, limit_disk, remove_disk, snapshot
 from controlplane.cli.vm.explain import explain
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.file_merges import merge_files
@@ -114,6 +114,7 @@ vm.add_command(locate)
 vm.add_command(reset_tpm)
 vm.add_command(set_fields)
 vm.add_command(grow_disk)
+vm.add_command(limit_disk)
 vm.add_command(remove_disk)
 vm.add_command(move_disk)
 vm.add_command(manage_vms)

@@ -1,4 +1,4 @@
-"""Implements `novacron vm grow-disk`, `remove-disk`, `cdrom` and `snapshot`."""
+"""Implements `novacron vm grow-disk`, `limit-disk`, `remove-disk`, `cdrom` and `snapshot`."""
 
 from __future__ import annotations
 
@@ -45,6 +45,39 @@ def grow_disk(
         return invocation.client.post(path, {"size_gib": size})
 
     change(invocation, (vm,), form, submit, f"now has {size} GiB on disk {disk}", no_wait, timeout)
+
+
+@click.command("limit-disk")
+@click.argument("vm", metavar="VM")
+@click.argument("disk", metavar="DISK")
+@click.option("--iops", type=int, metavar="N", help="Requests per second; 0 for no limit.")
+@click.option("--mib-per-s", type=int, metavar="N", help="MiB per second; 0 for no limit.")
+@output_option
+@wait_options
+@pass_invocation
+def limit_disk(
+    invocation: Invocation,
+    vm: str,
+    disk: str,
+    form: str | None,
+    no_wait: bool,
+    timeout: float | None,
+    iops: int | None,
+    mib_per_s: int | None,
+) -> None:
+    """Throttle a disk or attached volume of a running or stopped VM.
+
+    The limits cover reads and writes together. An omitted limit is unchanged.
+    """
+    limits = {"iops": iops, "mib_per_s": mib_per_s}
+    body = {name: limit for name, limit in limits.items() if limit is not None}
+    if not body:
+        raise click.UsageError("specify --iops, --mib-per-s or both; 0 removes a limit")
+
+    def submit(_: str) -> Response:
+        return invocation.client.post(path_of("vms", vm, "disks", disk, "actions", "limit"), body)
+
+    change(invocation, (vm,), form, submit, f"has new I/O limits on disk {disk}", no_wait, timeout)
 
 
 @click.command("remove-disk")

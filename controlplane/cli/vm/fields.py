@@ -98,7 +98,10 @@ def _boot(boot: BootSpec) -> str:
 
 def _disk(disk: DiskSpec) -> str:
     origin = "" if disk.source is None else f", from image {disk.source.image}"
-    return f"{disk.name}: {disk.size_gib} GiB in pool {disk.pool}{origin}"
+    rates = ((disk.limits.iops, "IOPS"), (disk.limits.mib_per_s, "MiB/s"))
+    limits = " and ".join(f"{rate} {unit}" for rate, unit in rates if rate)
+    limited = f", limited to {limits}" if limits else ""
+    return f"{disk.name}: {disk.size_gib} GiB in pool {disk.pool}{origin}{limited}"
 
 
 def _nic(nic: NicSpec | NicStatusView, wanted: NicSpec) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from controlplane.cli.answers.problem import Problem
 from controlplane.cli.answers.vm import (
     Adoption,
     FailedStarts,
@@ -16,17 +17,26 @@ from controlplane.cli.core.client import decode
 
 
 def state_of(vm: VmView) -> str:
-    """Return the phase, with notes on a migration, an unreachable node and an adoption."""
+    """Return the phase, with notes on storage, a migration, an unreachable node and an adoption."""
     status, adoption = vm.status, vm.adoption
     waits = status.node_off_since is not None and status.phase == "Starting"
     unreachable = "node unreachable" if status.node_silent_since else ""
     notes = (
         "Waiting" if waits else status.phase,
+        _io_fault(status),
         "moving" if status.migration else "",
         "node off" if status.node_off_since else unreachable,
         "" if adoption is None or adoption.stage == "managed" else "watched",
     )
     return ", ".join(filter(None, notes))
+
+
+def _io_fault(status: VmStatusView) -> str:
+    """Return the cause of a pause by storage, such as "pool fast is full (disk root)"."""
+    fault = status.fault
+    if fault is None or fault.code not in ("pool_full", "disk_io_error"):
+        return ""
+    return fault.detail.partition(":")[0]
 
 
 def node_of(vm: VmView) -> str:
@@ -42,6 +52,7 @@ def describe_failed(starts: FailedStarts) -> str:
 def vm_of_row(item: msgspec.Raw) -> VmView:
     """Return a VM as far as a table shows it."""
     row = decode(item, VmRow)
+    waits = row.waits
     return VmView(
         id=row.id,
         name=row.name,
@@ -51,6 +62,7 @@ def vm_of_row(item: msgspec.Raw) -> VmView:
         spec=VmSpec(vcpus=row.vcpus, memory_mib=row.memory_mib),
         status=VmStatusView(
             phase=row.phase,
+            fault=None if waits is None else Problem(code=waits.code, detail=waits.message),
             node=row.node,
             node_name=row.node_name,
             addresses=row.addresses,

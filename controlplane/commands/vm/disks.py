@@ -74,7 +74,7 @@ class GrowDisk(Struct, frozen=True, kw_only=True, tag="grow_disk"):
             raise ValidationFailed((FieldError("/size_gib", "too_small", message),))
         grown = replace(disk, size_gib=self.size_gib)
         disks = tuple(grown if each is disk else each for each in vm.spec.disks)
-        resize_volumes(transaction, (grown,))
+        update_volumes(transaction, (grown,))
         state = vm.disks
         may_run = is_running(vm) or (vm.status.has_run and vm.spec.power is not Power.STOPPED)
         if may_run and ceph_pools_of(transaction.all_of(Pool), (disk,)):
@@ -127,7 +127,11 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
                 f"{'start it first' if vm.status.node is None else remedy}"
             )
         disk = DiskSpec(
-            name=self.disk, size_gib=volume.size_gib, pool=volume.pool, volume=volume.id
+            name=self.disk,
+            size_gib=volume.size_gib,
+            pool=volume.pool,
+            volume=volume.id,
+            limits=volume.limits,
         )
         # No new file of the volume may reuse the name of an earlier one, in any VM.
         state = replace(vm.disks, change=max(vm.disks.change, volume.change))
@@ -325,7 +329,7 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
         refused = vm.disks_before.refused
         if refused is None or not report.disks_went_on:
             return vm
-        resize_volumes(transaction, vm.disks_before.disks)
+        update_volumes(transaction, vm.disks_before.disks)
         if vm.disks_before.tpm_replaced:
             undo_replacement(transaction, vm.id)
         return _with_refused_change(vm, refused)
@@ -343,7 +347,7 @@ def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
         volume = None if disk.volume is None else transaction.find(Volume, disk.volume)
         if volume is not None and disk.name not in wanted:
             new_files -= {PoolFile(pool=volume.pool, name=name) for name in volume.files}
-    resize_volumes(transaction, before.disks)
+    update_volumes(transaction, before.disks)
     discarded = (*before.state.discarded, *sorted(new_files, key=_pool_and_name))
     state = replace(before.state, change=vm.disks.change + 1, discarded=discarded)
     if before.tpm_replaced:
@@ -381,12 +385,13 @@ def with_invalid_bitmaps(state: DiskState) -> DiskState:
     return replace(state, rewound=state.change + 1, misleading=None)
 
 
-def resize_volumes(transaction: Transaction, disks: Iterable[DiskSpec]) -> None:
-    """Give the records of attached volumes the sizes that their disks have."""
+def update_volumes(transaction: Transaction, disks: Iterable[DiskSpec]) -> None:
+    """Give the records of attached volumes the sizes and I/O limits of their disks."""
     for disk in disks:
         volume = None if disk.volume is None else transaction.find(Volume, disk.volume)
-        if volume is not None and volume.size_gib != disk.size_gib:
-            transaction.put(replace(volume, size_gib=disk.size_gib, updated_at=transaction.now))
+        if volume is not None and (volume.size_gib, volume.limits) != (disk.size_gib, disk.limits):
+            changed = replace(volume, size_gib=disk.size_gib, limits=disk.limits)
+            transaction.put(replace(changed, updated_at=transaction.now))
 
 
 def without_disk(vm: Vm, name: str) -> Vm:

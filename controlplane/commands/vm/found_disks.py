@@ -99,7 +99,13 @@ def _with_volume(transaction: Transaction, vm: Vm, volume: Volume, files: tuple[
         put_vm(transaction, without_disk(holder, volume.disk))
     used_names = {disk.name for disk in vm.spec.disks}
     name = next(n for n in (volume.disk, volume.name, volume.id) if n and n not in used_names)
-    disk = DiskSpec(name=name, size_gib=volume.size_gib, pool=volume.pool, volume=volume.id)
+    disk = DiskSpec(
+        name=name,
+        size_gib=volume.size_gib,
+        pool=volume.pool,
+        volume=volume.id,
+        limits=volume.limits,
+    )
     own = _own_files(files)
     recorded = (*vm.disks.files, DiskFiles(disk=name, files=own))
     transaction.put(

@@ -44,6 +44,7 @@ from controlplane.commands.vm.outside_changes import (
     with_reported_files,
 )
 from shared.derived.states import (
+    IO_FAULTS,
     RUNNING_POWERS,
     AttemptEvent,
 )
@@ -202,11 +203,16 @@ def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> 
     elif report.uefi_variables is not None and has_level(transaction, HARDWARE_LEVEL):
         vm = replace(vm, uefi_variables=report.uefi_variables)
     vm = with_uefi_status(transaction, vm, report)
+    fault = report.disk_fault or report.fault
+    if fault is not None and fault.code in IO_FAULTS and fault != vm.status.fault:
+        transaction.event(
+            "vm.io_failed", vm.id, by, tenant=vm.tenant, node=vm.status.node, detail=fault.detail
+        )
     status = replace(
         vm.status,
         observed_revision=max(vm.status.observed_revision, report.revision),
         answered_request=max(vm.status.answered_request, report.answered_request),
-        fault=report.disk_fault or report.fault,
+        fault=fault,
         kept_gib=vm.status.kept_gib if report.kept_gib is None else report.kept_gib,
     )
     status = _resume_earlier_attempt(status, report)

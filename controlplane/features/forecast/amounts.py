@@ -11,6 +11,7 @@ import numpy as np
 from msgspec import Struct
 
 from controlplane.features.forecast.simulation import YEAR, Floats, Series
+from shared.parts.pools import DEFAULT_LIMITS, PoolLimits
 from shared.records.ledger import NodeCapacity, PoolRoom, Room
 
 # The oldest forecast that is tried is a year old, and was made of the year before it.
@@ -35,12 +36,16 @@ class Subject(Struct, frozen=True, order=True):
 
 
 class Amount(Struct, frozen=True):
-    """``limit`` excludes the ``spare`` capacity for a node failure. Only a pool has ``used``."""
+    """``limit`` excludes the ``spare`` capacity for a node failure.
+
+    Only a pool has ``used``, and its limit ``used_limit``.
+    """
 
     allocated: int
     limit: int
     spare: int = 0
     used: int | None = None
+    used_limit: int | None = None
 
 
 class DemandHistory(Struct, frozen=True):
@@ -57,7 +62,13 @@ def group_of(labels: Mapping[str, str], by: str) -> str:
     return f"{by}={labels[by]}" if by in labels else f"without {by}"
 
 
-def amounts_of(capacity: Room, by: str, *, keeps_spare: bool = False) -> dict[Subject, Amount]:
+def amounts_of(
+    capacity: Room,
+    by: str,
+    *,
+    keeps_spare: bool = False,
+    pool_limits: Mapping[str, PoolLimits] | None = None,
+) -> dict[Subject, Amount]:
     """Return the amounts of each group, as if it were a cluster. Shared pools are in no group.
 
     A node that is away counts: an outage is no reason to buy another.
@@ -72,9 +83,12 @@ def amounts_of(capacity: Room, by: str, *, keeps_spare: bool = False) -> dict[Su
     found = dict(_of_groups(groups, keeps_spare))
     for (group, name, shared), parts in pools.items():
         total = max if shared else sum
+        limits = (pool_limits or {}).get(name, DEFAULT_LIMITS)
+        sizes = [part.capacity_gib for part in parts]
         found[Subject(group, ForecastResource.POOL, name, shared)] = Amount(
             allocated=sum(part.promised_gib for part in parts),
-            limit=total([part.capacity_gib for part in parts]),
+            limit=int(total(sizes) * limits.overcommit),
+            used_limit=total([round(size - limits.keep_free_gib(size)) for size in sizes]),
             used=total([part.used_gib for part in parts]),
         )
     # A size of 0 is one that no node has reported.

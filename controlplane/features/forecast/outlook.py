@@ -62,17 +62,21 @@ class Outlook(Struct, frozen=True, kw_only=True):
     accuracy: tuple[Accuracy, ...] = ()
 
 
-def outlook_of(history: DemandHistory, limit: int, step: Step) -> Outlook:
-    """Return the forecast of allocation, or that of usage if usage reaches the limit first."""
+def outlook_of(
+    history: DemandHistory, limit: int, step: Step, used_limit: int | None = None
+) -> Outlook:
+    """Return the forecast of allocation, or that of usage if usage reaches its limit first."""
     series, is_of_use = history.allocated, False
     if not series.horizon_days:
         return Outlook(series=series)
     dates = steady_dates(series, limit, step)
     if history.used.horizon_days:
         # New disks are thin-provisioned: much is allocated and little is used.
-        by_use = steady_dates(history.used, limit, Step())
-        if _urgency(history.used, by_use) < _urgency(series, dates):
+        used_limit = used_limit or limit
+        by_use = steady_dates(history.used, used_limit, Step())
+        if _urgency(history.used, by_use, used_limit) < _urgency(series, dates, limit):
             series, dates, step, is_of_use = history.used, by_use, Step(), True
+            limit = used_limit
     return Outlook(
         series=series,
         is_of_use=is_of_use,
@@ -84,8 +88,8 @@ def outlook_of(history: DemandHistory, limit: int, step: Step) -> Outlook:
     )
 
 
-def _urgency(series: Series, dates: Dates) -> tuple[date, date, float]:
-    return dates[0] or date.max, dates[1] or date.max, -series.last_year()[-1]
+def _urgency(series: Series, dates: Dates, limit: int) -> tuple[date, date, float]:
+    return dates[0] or date.max, dates[1] or date.max, -series.last_year()[-1] / limit
 
 
 def steady_dates(series: Series, limit: int, step: Step) -> Dates:

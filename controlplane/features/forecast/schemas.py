@@ -34,7 +34,8 @@ class ForecastView(Struct, frozen=True, kw_only=True):
 
     ``group`` names the nodes, such as ``rack=a``; empty: all. ``promised`` (allocated), a pool's
     ``used`` and ``limit`` are current values; the limit excludes the ``spare`` capacity for a
-    failed node. ``added`` is what the planned VMs need.
+    failed node. ``added`` is what the planned VMs need. A pool's ``limit`` includes its
+    overcommit ratio, and ``used_limit`` is its size less the space that it keeps free.
 
     It is full by ``probably_full_on`` with a probability of 50 %, and by ``earliest_full_on`` with
     10 %; null: not within ``horizon_days``, which is 0 while there are too few ``known_days``.
@@ -51,6 +52,7 @@ class ForecastView(Struct, frozen=True, kw_only=True):
     promised: int
     used: int | None
     limit: int
+    used_limit: int | None = None
     spare: int
     added: int
     is_full: bool

@@ -18,7 +18,7 @@ from controlplane.services.pages import LIMIT_DEFAULT, LIMIT_MAX, CursorText, Li
 from controlplane.services.schemas.image_views import ImageView
 from controlplane.services.schemas.views import VmView
 from shared.model import OperationState, VmPhase, VmSpec
-from shared.parts.spec_parts import DiskGib, OsPreset
+from shared.parts.spec_parts import DiskGib, Iops, MibPerS, OsPreset
 from shared.records.admission import GENERATIONS_SHOWN_MAX, REQUEST_BYTES_MAX, Renewal
 from shared.records.flavors import Flavor
 from shared.records.spec_patch import LabelChanges, SpecParts
@@ -112,6 +112,13 @@ class NewVm(Struct, frozen=True, kw_only=True):
     cloud_init: CloudInit | None = None
     flavor: Flavor | None = None
     template: Template | None = None
+
+
+class LimitOrder(Struct, frozen=True, kw_only=True):
+    """Limits for reads and writes together. 0 removes a limit; an omitted limit is unchanged."""
+
+    iops: Iops | None = None
+    mib_per_s: MibPerS | None = None
 
 
 class GrowOrder(Struct, frozen=True, kw_only=True):

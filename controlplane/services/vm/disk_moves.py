@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import Annotated
 
 from msgspec import Meta, Struct
@@ -10,8 +11,13 @@ from msgspec.structs import replace
 from controlplane.commands.vm.disk_moves import MOVE_DISK, MoveDisk
 from controlplane.commands.vm.disks import disk_of
 from controlplane.commands.vm.moved_disks import in_pool
+from controlplane.sagas.copy_space import (
+    copy_shortage,
+    stored_bytes,
+)
 from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.scheduler.moves import loss_blocker
+from controlplane.scheduler.node_view import PoolView
 from controlplane.scheduler.request import disks_by_pool
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
@@ -22,13 +28,8 @@ from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.plan_views import PlannedDiskMove, PlanView, ReasonView
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
-from shared.derived.vm_properties import files_with_snapshots
 from shared.errors import FieldError, MoveRefused, NovacronError
-from shared.messages.disk_move_queries import AskFileSizes
-from shared.messages.queries import Query, QueryKind
 from shared.model import DiskSpec, Node, Vm
-from shared.parts.attachments import PoolFile
-from shared.runtime.codec import pack, unpack
 from shared.text.names import Name
 from shared.text.units import GIB, MIB
 
@@ -74,7 +75,11 @@ async def plan_disk_move(
     reasons += await _lack_of_space(context, principal, vm, moving, order.pool)
     node, size_bytes = context.state.find(Node, vm.status.node or ""), None
     try:
-        size_bytes = 0 if node is None else await _size(context, principal, vm, moving, node)
+        size_bytes = (
+            0
+            if node is None
+            else await stored_bytes(context.ask, principal.request_id, vm, (moving,))
+        )
     except NovacronError as error:
         if all(reason.code != error.code for reason in reasons):
             why = str(error) if principal.sees_cell else "the VM's node does not respond: try again"
@@ -122,12 +127,17 @@ async def _reasons(context: Context, command: MoveDisk) -> tuple[FieldError, ...
 async def _lack_of_space(
     context: Context, principal: Principal, vm: Vm, disk: DiskSpec, pool: str
 ) -> tuple[FieldError, ...]:
-    """Return why the new pool cannot allocate the disk's full size; empty if it can."""
+    """Return why the new pool cannot take the disk; empty if it can."""
     snapshot = await snapshot_now(context)
     node = snapshot.nodes.get(vm.status.node or "")
     is_in_progress = vm.disks.move is not None and vm.disks.move.disk == disk.name
     if node is None or pool not in node.pools or pool == disk.pool or is_in_progress:
         return ()
+    facts = node.pools[pool]
+    if facts.limits.is_overcommitted and (
+        lack := await _lack_of_free_space(context, principal, vm, disk, pool, facts)
+    ):
+        return lack
     needed_gib = disks_by_pool(vm, (disk.name,))[disk.pool]
     free_gib = max(0.0, snapshot.free_gib(node, pool))
     if needed_gib <= free_gib:
@@ -140,17 +150,17 @@ async def _lack_of_space(
     return (FieldError("/pool", "no_room", why),)
 
 
-async def _size(context: Context, principal: Principal, vm: Vm, disk: DiskSpec, node: Node) -> int:
-    """Return the bytes that the files of a disk and its snapshots take."""
-    names = files_with_snapshots(vm.id, vm.spec, vm.disks, disk.name)
-    query = Query(
-        id=principal.request_id,
-        kind=QueryKind.DISK_MOVE,
-        vm_id=vm.id,
-        domain_name=vm.domain_name,
-        payload=pack(AskFileSizes(files=tuple(PoolFile(pool=disk.pool, name=n) for n in names))),
-    )
-    return unpack(await context.ask(node.id, query), int)
+async def _lack_of_free_space(
+    context: Context, principal: Principal, vm: Vm, disk: DiskSpec, name: str, pool: PoolView
+) -> tuple[FieldError, ...]:
+    """Return why an overcommitted pool cannot take the disk's data; its node checks that again."""
+    size_bytes = 0
+    with contextlib.suppress(NovacronError):
+        size_bytes = await stored_bytes(context.ask, principal.request_id, vm, (disk,))
+    if not (why := copy_shortage(name, pool, size_bytes)):
+        return ()
+    why = why if principal.sees_cell else f"pool {name} has too little free space"
+    return (FieldError("/pool", "no_room", f"{why}: free up space there, or choose another pool"),)
 
 
 def _notes(move: PlannedDiskMove, mib_per_s: int) -> tuple[str, ...]:

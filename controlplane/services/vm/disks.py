@@ -1,4 +1,4 @@
-"""Changes the disks of existing VMs: grow or remove one, insert and eject CDs, take snapshots."""
+"""Changes the disks of existing VMs: grow, limit or remove one, change CDs, take snapshots."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from controlplane.commands.vm.disk_limits import LimitDisk
 from controlplane.commands.vm.disk_removal import RemoveDisk
 from controlplane.commands.vm.disks import EjectCd, GrowDisk, InsertCd
 from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot, snapshot_of
@@ -17,11 +18,12 @@ from controlplane.services.schemas.requests import (
     EjectCdOrder,
     GrowOrder,
     InsertCdOrder,
+    LimitOrder,
     NewSnapshot,
 )
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
-from shared.errors import NotFound, StateConflict
+from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.parts.attachments import VmSnapshot
 from shared.parts.pools import DEFAULT_LIMITS
@@ -57,6 +59,24 @@ async def grow_disk(
         raise NotFound(f"{vm.name!r} has no disk {disk!r}")
     await check_capacity(context, principal, vm, known.pool, order.size_gib - known.size_gib)
     command = GrowDisk(vm_id=vm.id, disk=disk, size_gib=order.size_gib, by=principal.author)
+    return await start_operation(context, command)
+
+
+@needs(Permission.VMS_WRITE)
+async def limit_disk(
+    context: Context, principal: Principal, reference: str, disk: str, order: LimitOrder
+) -> OperationView:
+    """Start changing the I/O limits of a disk; for a running VM, success means that QEMU has them.
+
+    Raises Forbidden, NotFound, ValidationFailed, StateConflict, and what committing raises.
+    """
+    vm = find_vm(context, principal, reference).record
+    if order == LimitOrder():
+        message = "is required unless mib_per_s is given; 0 removes a limit"
+        raise ValidationFailed((FieldError("/iops", "missing", message),))
+    command = LimitDisk(
+        vm_id=vm.id, disk=disk, iops=order.iops, mib_per_s=order.mib_per_s, by=principal.author
+    )
     return await start_operation(context, command)
 
 

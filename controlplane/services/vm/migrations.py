@@ -14,6 +14,10 @@ from controlplane.commands.vm.migration_queue import MigrationQueue
 from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.rules.masks import PlacementRules
+from controlplane.sagas.copy_space import (
+    with_candidates,
+    with_copy_space,
+)
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.migration_refusals import with_group_hint
 from controlplane.sagas.preflight import arrival_blockers, blockers_of, stopped_blockers
@@ -86,6 +90,10 @@ async def plan_migration(
     snapshot, rules = (await snapshot_now(context)).without(vm), PlacementRules(context.state)
     asked = leaving_request(vm, source)
     decision = await context.offload(lambda: plan(snapshot, rules.applied(vm, asked)))
+    checked = await with_copy_space(
+        context.ask, principal.request_id, snapshot, vm, decision.candidates
+    )
+    decision = with_candidates(decision, checked)
     decision = avoiding(decision, copy_nodes(context.state.standby_series_of(vm.id)))
     wanted = _destination(context, principal, order)
     if wanted is not None:

@@ -213,6 +213,17 @@ def test_second_disk_of_a_stopped_vm_is_removed(cell: ServedWorld, open_page: Op
     assert vm_named(cell, "spare-1").spec.disks == disks[:1]
 
 
+def test_io_limits_of_a_disk_are_set(cell: ServedWorld, open_page: Open) -> None:
+    page = open_page(cell, "/vms/web-2?tab=disks")
+
+    page.get_by_role("button", name="Limit root").click()
+    page.get_by_label("IOPS").fill("500")
+    page.get_by_label("MiB per second").fill("50")
+    page.get_by_role("dialog").get_by_role("button", name="Save").click()
+
+    expect(page.get_by_role("row", name="root")).to_contain_text("500 IOPS, 50 MiB/s")
+
+
 def test_tpm_is_added_reset_and_removed_after_a_warning(cell: ServedWorld, open_page: Open) -> None:
     def set_tpm(*, wanted: bool) -> None:
         page.get_by_role("button", name="Edit").click()

@@ -15,12 +15,13 @@ from msgspec.structs import replace
 from agent.hypervisor.definitions import Definition
 from agent.hypervisor.disk_plan import AttachedDisk, CopyMode, Merge, WantedDisk
 from agent.hypervisor.port import Caution
+from agent.simulated.driver import SimulatedDriver
 from agent.storage.unfinished_overlays import unfinished_overlay
 from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavailable
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
-from shared.parts.spec_parts import Cdrom, Watchdog
-from shared.text.units import GIB
+from shared.parts.spec_parts import Cdrom, IoLimits, Watchdog
+from shared.text.units import GIB, MIB
 from tests.contract.disks.disk_files import qemu_img, shows_the_same
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
@@ -398,3 +399,26 @@ async def test_a_volume_that_somebody_needs_stays(driver: Driver) -> None:
     for left in (ROOT_1, ROOT):
         await driver.delete_unused((PoolFile(pool="default", name=left),), Caution.ALL_POOLS)
     assert await driver.volumes("default") == ()
+
+
+async def test_io_limits_are_set_changed_and_removed(
+    driver: Driver, request: pytest.FixtureRequest
+) -> None:
+    def applied() -> IoLimits:
+        if isinstance(driver, SimulatedDriver):
+            return driver._state.domains[NAME].limits["vda"]
+        lines = request.getfixturevalue("libvirtd").virsh("blkdeviotune", NAME, "vda")
+        found = dict(line.split(":") for line in lines.replace(" ", "").split())
+        return IoLimits(
+            iops=int(found["total_iops_sec"]), mib_per_s=int(found["total_bytes_sec"]) // MIB
+        )
+
+    before = await driver.disks.definitions(NAME, ())
+    for iops, mib_per_s in ((10_000_000, 1_000_000), (0, 0), (0, 1), (1, 0)):
+        limits = IoLimits(iops=iops, mib_per_s=mib_per_s)
+        await driver.disks.set_limits(NAME, 1, "vda", limits)
+        assert applied() == limits
+    assert await driver.disks.definitions(NAME, ()) == before, "limits are no drift"
+    assert await driver.disks.io_errors(NAME, 1) == {}
+    with pytest.raises(GenerationMismatch):
+        await driver.disks.set_limits(NAME, 2, "vda", IoLimits())

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from agent.hypervisor.image_pool import DiskFacts, ImageDisk, ImagePool
+from agent.hypervisor.pool_space import PoolSpace
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
@@ -146,6 +147,19 @@ async def test_disk_copied_whole_from_an_image_does_not_need_the_image(
     assert await driver.volumes(pool) == (ROOT,)
     await driver.delete_volume(pool, ROOT)
     await images.clear(pool, ROOT)
+
+
+@pytest.mark.libvirt
+@pytest.mark.parametrize("driver", ["libvirt"], indirect=True)
+async def test_image_is_not_copied_into_the_space_that_a_pool_keeps_free(
+    driver: LibvirtDriver, content: bytes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await bring(driver.images, content)
+    monkeypatch.setattr(PoolSpace, "keep_free_bytes", lambda *_: 2**62)
+    with pytest.raises(HypervisorError, match="must stay free"):
+        await driver.images.copy_into(disk("shared"))
+    await driver.images.clear("shared", ROOT)
+    assert await driver.volumes("shared") == ()
 
 
 async def test_volumes_can_be_made_in_a_pool_while_an_image_is_copied_there(

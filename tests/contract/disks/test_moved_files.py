@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from agent.hypervisor.disk_plan import WantedDisk
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.image_pool import ImageDisk
+from agent.hypervisor.pool_space import PoolSpace
 from agent.hypervisor.port import DomainDefinition, Hypervisor, MigrationEnd
 from agent.libvirt.disks import file_fetch
 from agent.libvirt.driver import LibvirtDriver
@@ -294,7 +295,7 @@ async def test_fetch_ends_when_its_pool_fills_meanwhile(
             return copy.exists() and copy.stat().st_blocks * 512 > MIB // 4
 
         await until(has_begun, "the first bytes")
-        monkeypatch.setattr(file_fetch, "RESERVE_BYTES", 2**62)
+        monkeypatch.setattr(PoolSpace, "reserve_bytes", lambda *_: 2**62)
         with pytest.raises(HypervisorError, match="must stay free for guests"):
             await fetching
         assert copy.stat().st_blocks * 512 < 24 * MIB

@@ -152,6 +152,7 @@ class ProcessPools:
     def __init__(self, calls: LibvirtdCalls, pools: NodePools) -> None:
         self._calls = calls
         self._pools = pools
+        self.space = pools.space
 
     @property
     def shared(self) -> frozenset[str]:

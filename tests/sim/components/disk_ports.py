@@ -18,6 +18,7 @@ from agent.hypervisor.disks import OnProgress
 from agent.hypervisor.restores import Export
 from shared.messages.file_orders import FileCopy
 from shared.parts.attachments import PoolFile
+from shared.parts.spec_parts import IoLimits
 from tests.sim.components.agent_ports import LibvirtdCalls
 
 
@@ -64,6 +65,14 @@ class ProcessDisks:
         await self._calls.act(
             lambda driver: driver.disks.resize(name, generation, target, size_gib)
         )
+
+    async def set_limits(self, name: str, generation: int, target: str, limits: IoLimits) -> None:
+        await self._calls.quick(
+            lambda driver: driver.disks.set_limits(name, generation, target, limits)
+        )
+
+    async def io_errors(self, name: str, generation: int) -> dict[str, bool]:
+        return await self._calls.quick(lambda driver: driver.disks.io_errors(name, generation))
 
     async def merge(self, name: str, generation: int, merge: Merge) -> None:
         await self._calls.act(lambda driver: driver.disks.merge(name, generation, merge))
@@ -161,6 +170,9 @@ class ProcessRestores:
 
     async def end_leftover(self, file: PoolFile) -> None:
         await self._calls.act(lambda driver: driver.restores.end_leftover(file))
+
+    def reserve_bytes(self, pool: str) -> int:
+        return self._calls._libvirtd._driver.restores.reserve_bytes(pool)
 
     async def free_bytes(self, pool: str) -> int:
         return await self._calls.quick(lambda driver: driver.restores.free_bytes(pool))

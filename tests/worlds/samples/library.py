@@ -37,6 +37,7 @@ from shared.parts.quota_limits import Quota
 from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
 from shared.parts.restores import Restored
 from shared.parts.schedules import Weekday
+from shared.parts.spec_parts import IoLimits
 from shared.parts.taints import Taint, TaintEffect
 from shared.records import (
     admission,
@@ -467,6 +468,7 @@ LIBRARY: tuple[Struct, ...] = (
         deleting=True,
         restore="op-1",
         salvage=SALVAGE,
+        limits=IoLimits(iops=500, mib_per_s=50),
     ),
     *STANDBYS,
     *IMPORTS,

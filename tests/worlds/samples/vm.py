@@ -297,6 +297,7 @@ DESIRED = protocol.Desired(
     uefi_variables=b"entries",
     ends_at_reboot=True,
     may_merge=True,
+    has_standby=True,
     tpm=DESIRED_TPM,
     firewalls=(
         NicFirewall(

@@ -74,6 +74,7 @@ export interface Answers {
   "POST /volumes/{}/actions/attach": OperationView;
   "POST /volumes/{}/actions/detach": OperationView;
   "POST /vms/{}/disks/{}/actions/grow": OperationView;
+  "POST /vms/{}/disks/{}/actions/limit": OperationView;
   "POST /vms/{}/disks/{}/actions/move": OperationView | PlanView;
   "DELETE /vms/{}/disks/{}": OperationView;
   "POST /vms/{}/cdroms/actions/insert": OperationView;
@@ -330,6 +331,7 @@ export interface Bodies {
   "PATCH /volumes/{}": VolumePatchInput;
   "POST /volumes/{}/actions/attach": AttachOrderInput;
   "POST /vms/{}/disks/{}/actions/grow": GrowOrderInput;
+  "POST /vms/{}/disks/{}/actions/limit": LimitOrderInput;
   "POST /vms/{}/disks/{}/actions/move": DiskMoveOrderInput;
   "POST /vms/{}/cdroms/actions/insert": InsertCdOrderInput;
   "POST /vms/{}/cdroms/actions/eject": EjectCdOrderInput;
@@ -1887,11 +1889,13 @@ export type ForecastResource = "memory" | "pool" | "vcpus";
  * When memory (in MiB), vCPUs or a pool (in GiB) will be full. `group` names the nodes, such as
  * `rack=a`; empty: all. `promised` (allocated), a pool's `used` and `limit` are current values;
  * the limit excludes the `spare` capacity for a failed node. `added` is what the planned VMs
- * need. It is full by `probably_full_on` with a probability of 50 %, and by `earliest_full_on`
- * with 10 %; null: not within `horizon_days`, which is 0 while there are too few `known_days`.
- * `outlook` says this in words. `alerts`: the alert fires a week before `order_by`. `past` has a
- * value for each day from `past_from` on, null without data, and `ahead` one range a week. They,
- * the dates and `accuracy` refer to used space if a pool `fills_by_use`.
+ * need. A pool's `limit` includes its overcommit ratio, and `used_limit` is its size less the
+ * space that it keeps free. It is full by `probably_full_on` with a probability of 50 %, and by
+ * `earliest_full_on` with 10 %; null: not within `horizon_days`, which is 0 while there are too
+ * few `known_days`. `outlook` says this in words. `alerts`: the alert fires a week before
+ * `order_by`. `past` has a value for each day from `past_from` on, null without data, and
+ * `ahead` one range a week. They, the dates and `accuracy` refer to used space if a pool
+ * `fills_by_use`.
  */
 export interface ForecastView {
   group: string;
@@ -1901,6 +1905,7 @@ export interface ForecastView {
   promised: number;
   used: number | null;
   limit: number;
+  used_limit: number | null;
   spare: number;
   added: number;
   is_full: boolean;
@@ -2646,6 +2651,12 @@ export interface LimitGroupInput {
   cpu_overcommit?: number | null;
   memory_overcommit?: number | null;
   memory_reserve_mib?: number | null;
+}
+
+/** Limits for reads and writes together. 0 removes a limit; an omitted limit is unchanged. */
+export interface LimitOrderInput {
+  iops?: number | null;
+  mib_per_s?: number | null;
 }
 
 /**

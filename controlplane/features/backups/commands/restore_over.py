@@ -23,7 +23,7 @@ from controlplane.commands.tpm import (
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import without_dead_claim
-from controlplane.commands.vm.disks import changeable, resize_volumes
+from controlplane.commands.vm.disks import changeable, update_volumes
 from controlplane.commands.vm.snapshots import SNAPSHOTS_MAX, DeleteSnapshot
 from controlplane.features.backups.commands.backup_index import Source, backup_in
 from controlplane.features.backups.commands.restores import (
@@ -222,7 +222,7 @@ def replace_disks(transaction: Transaction, operation: Operation) -> Operation:
     if journal.follows:
         state = replace(state, lazy=tuple(restored))
     disks = tuple(_grown(disk, restored.get(disk.name)) for disk in vm.spec.disks)
-    resize_volumes(transaction, disks)
+    update_volumes(transaction, disks)
     before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
     before = replace(before, uefi_variables=old_variables, tpm_replaced=firmware.tpm is not None)
     vm = replace_firmware(transaction, vm, firmware)

@@ -35,6 +35,7 @@ from shared.parts.placement_policies import SpareNodes
 from shared.parts.spec_parts import DEFAULT_POOL
 from shared.records.flavors import Flavor
 from shared.records.ledger import ONE_DAY, Room, seconds_of
+from shared.records.pools import Pool
 
 # A day is closed six hours after its end. From then on, all replicas have the same capacity for it.
 MADE_AT = timedelta(hours=7)
@@ -151,9 +152,12 @@ async def forecasts_of(
 ) -> tuple[ForecastView, ...]:
     """Return the day's forecasts, for the limits of ``capacity``. Raises Unavailable."""
     keeps_spare = context.scheduler.spare_nodes is not SpareNodes.OFF
-    amounts = await context.offload(lambda: amounts_of(capacity, by, keeps_spare=keeps_spare))
+    pools = {pool.record.name: pool.record.limits for pool in context.state.all_of(Pool)}
+    amounts = await context.offload(
+        lambda: amounts_of(capacity, by, keeps_spare=keeps_spare, pool_limits=pools)
+    )
     made_on, lead_days = _made_on(context), _lead_days(context)
-    limits = {subject: amount.limit for subject, amount in amounts.items()}
+    limits = {subject: (amount.limit, amount.used_limit) for subject, amount in amounts.items()}
     outlooks = await _outlooks(context, by, limits, addition, made_on - ONE_DAY)
 
     def views() -> tuple[ForecastView, ...]:
@@ -170,7 +174,11 @@ def _position(subject: Subject) -> tuple[bool, str, str, Subject]:
 
 
 async def _outlooks(
-    context: Context, by: str, limits: Mapping[Subject, int], addition: Addition, last: date
+    context: Context,
+    by: str,
+    limits: Mapping[Subject, tuple[int, int | None]],
+    addition: Addition,
+    last: date,
 ) -> dict[Subject, Outlook]:
     cache, hour = context.ports[ForecastCache], seconds_of(context.clock.now()) // READ_AGAIN_S
 
@@ -185,9 +193,9 @@ async def _outlooks(
         # One at a time: VMs that wait for a node are placed in the same thread.
         return {
             each: await context.offload(
-                partial(outlook_of, pasts[each], limit, addition.step(each))
+                partial(outlook_of, pasts[each], limit, addition.step(each), used_limit)
             )
-            for each, limit in limits.items()
+            for each, (limit, used_limit) in limits.items()
         }
 
     return await cache.outlooks.get((hour, by, frozenset(limits.items()), addition), draw)
@@ -196,7 +204,8 @@ async def _outlooks(
 def _view(
     subject: Subject, amount: Amount, outlook: Outlook, step: Step, made_on: date, lead_days: int
 ) -> ForecastView:
-    series, is_full = outlook.series, max(amount.allocated, amount.used or 0) >= amount.limit
+    is_used_up = (amount.used or 0) >= (amount.used_limit or amount.limit)
+    series, is_full = outlook.series, is_used_up or amount.allocated >= amount.limit
     earliest, probable = outlook.earliest, outlook.probable
     # The futures begin with yesterday, and know nothing of the VMs that have come since.
     is_soon = step.on <= made_on + ONE_DAY
@@ -214,6 +223,7 @@ def _view(
         promised=amount.allocated,
         used=amount.used,
         limit=amount.limit,
+        used_limit=amount.used_limit,
         spare=amount.spare,
         added=step.amount,
         is_full=is_full,

@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from controlplane.commands.cluster.cluster import RecordBackup
 from controlplane.commands.node.nodes import SetNodeState
+from controlplane.commands.resources.pools import ChangePool
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.features.alerts.rules import RULES
 from controlplane.features.certificate.checks import certificate_figures
@@ -31,7 +32,7 @@ from shared.records.admission import Admission
 from shared.records.coordination import Replica
 from shared.text.units import GIB
 from tests.worlds.core.move_world import MoveWorld
-from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER
+from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER, USER
 from tests.worlds.samples.power import heard
 
 OF_FEATURES = ("novacron_order_due", "novacron_undelivered_seconds")
@@ -237,6 +238,8 @@ async def test_a_shared_pool_is_there_once() -> None:
     free = {("n1", "default"): 20 * GIB, ("n2", "default"): 30 * GIB, ("", "nfs"): 20 * GIB}
     assert await world.rows("pool_free_bytes") == free
     assert (await world.rows("pool_capacity_bytes"))[("", "nfs")] == 500 * GIB
+    world.apply(ChangePool(name="default", keep_free_percent=25, by=USER))
+    assert await world.rows("pool_below_keep_free") == {("n1", "default"): 1, ("n2", "default"): 0}
     world.silence(world.node_id)
     assert (await world.rows("pool_free_bytes"))[("", "nfs")] == 30 * GIB, "the other one is there"
 

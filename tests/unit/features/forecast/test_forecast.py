@@ -18,6 +18,7 @@ from controlplane.features.forecast.amounts import (
 from controlplane.features.forecast.cpu_use import QUARTERS, NodeUse, cpu_use_of
 from controlplane.features.forecast.outlook import Step, outlook_of, simulated_dates, steady_dates
 from controlplane.features.forecast.simulation import Series, accuracy_of, simulate_paths
+from shared.parts.pools import PoolLimits
 from shared.records.ledger import ONE_DAY, NodeCapacity, PoolRoom
 
 LAST = date(2026, 10, 31)
@@ -49,8 +50,8 @@ ROOM = (node("n1", 100, rack="a"), node("n2", 300, rack="a"), node("n3", 50))
 def test_shared_pool_counts_once_and_local_pools_add_up() -> None:
     assert amounts_of(ROOM, "") == {
         Subject("", MEMORY): Amount(30, 450),
-        Subject("", POOL, "san", shared=True): Amount(300, 1000, used=300),
-        Subject("", POOL, "ssd"): Amount(150, 600, used=90),
+        Subject("", POOL, "san", shared=True): Amount(300, 1000, used=300, used_limit=1000),
+        Subject("", POOL, "ssd"): Amount(150, 600, used=90, used_limit=600),
     }
 
 
@@ -58,9 +59,9 @@ def test_each_group_keeps_its_largest_node_spare_unless_it_is_the_only_one() -> 
     assert amounts_of(ROOM, "rack", keeps_spare=True) == {
         Subject("rack=a", MEMORY): Amount(20, 100, spare=300),
         Subject("without rack", MEMORY): Amount(10, 50),
-        Subject("", POOL, "san", shared=True): Amount(300, 1000, used=300),
-        Subject("rack=a", POOL, "ssd"): Amount(100, 400, used=60),
-        Subject("without rack", POOL, "ssd"): Amount(50, 200, used=30),
+        Subject("", POOL, "san", shared=True): Amount(300, 1000, used=300, used_limit=1000),
+        Subject("rack=a", POOL, "ssd"): Amount(100, 400, used=60, used_limit=400),
+        Subject("without rack", POOL, "ssd"): Amount(50, 200, used=30, used_limit=200),
     }
 
 
@@ -156,3 +157,15 @@ def test_busiest_quarter_hours_are_of_different_days_with_enough_figures() -> No
 
     assert [(each.at.day, each.percent) for each in use.busiest] == [(1, 80), (2, 60), (3, 50)]
     assert (use.hours, use.mean_percent) == (671.75, 10.1)
+
+
+def test_overcommitted_pool_has_separate_limits_for_allocation_and_use() -> None:
+    limits = {"ssd": PoolLimits(overcommit=3, keep_free_percent=10)}
+    amount = amounts_of(ROOM, "", pool_limits=limits)[Subject("", POOL, "ssd")]
+    history = DemandHistory(line(60, 900, 0), line(60, 500, 5))
+
+    outlook = outlook_of(history, amount.limit, Step(), amount.used_limit)
+
+    assert (amount.limit, amount.used_limit) == (1800, 540)
+    assert outlook.is_of_use
+    assert outlook.probable is not None

@@ -10,6 +10,7 @@ from controlplane.commands.resources.volumes import (
     NoteVolumeGone,
     ProtectVolume,
 )
+from controlplane.commands.vm.disk_limits import LimitDisk
 from controlplane.commands.vm.disks import AttachVolume, DetachVolume, GrowDisk
 from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.commands.vm.vms import DeleteVm
@@ -17,6 +18,7 @@ from shared.errors import NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.model import ObservedPower, OperationState
 from shared.parts.attachments import PoolFile
 from shared.parts.pools import CephSource
+from shared.parts.spec_parts import IoLimits
 from shared.records.pools import Pool
 from tests.worlds.commands.disks import (
     FULL,
@@ -312,3 +314,20 @@ def test_files_that_are_not_needed_are_told_by_pool(world: CoreWorld, vm_id: str
     made(world, vm_id, FULL)
     name = f"{vm_id}-root+1.qcow2"
     assert world.vm(vm_id).disks.discarded == (PoolFile(pool="default", name=name),)
+
+
+def test_volume_keeps_its_io_limits_unless_the_node_refuses_them(
+    world: CoreWorld, vm_id: str
+) -> None:
+    volume_id = make_volume(world)
+    attach(world, vm_id)
+    for iops, mib_per_s in ((100, 5), (None, 20), (0, 0)):
+        made(world, vm_id)
+        world.apply(LimitDisk(vm_id=vm_id, disk="data", iops=iops, mib_per_s=mib_per_s, by=USER))
+    made(world, vm_id, FULL)
+    made(world, vm_id)
+    world.apply(DetachVolume(volume_id=volume_id, by=USER))
+    made(world, vm_id)
+    attach(world, vm_id)
+    limits = [disk.limits for disk in world.vm(vm_id).spec.disks]
+    assert limits == [IoLimits(), IoLimits(iops=100, mib_per_s=20)]

@@ -15,6 +15,7 @@ const VERBS = {
   "vm.revert": "Revert",
   "vm.remove_disk": "Remove a disk of",
   "vm.grow_disk": "Resize a disk of",
+  "vm.limit_disk": "Limit a disk of",
   "vm.move_disk": "Move a disk of",
   "vm.attach_volume": "Attach a volume to",
   "vm.detach_volume": "Detach a volume from",

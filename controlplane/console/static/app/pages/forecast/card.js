@@ -33,7 +33,7 @@ export function ForecastCard({ forecast, today }) {
       h(Facts, {
         facts: [
           ["Allocated", [text, h(Meter, { value: promised, max: limit, label: title, text })]],
-          ["Used", used !== null && amount(used)],
+          ["Used", used !== null && `${amount(used)} of ${amount(forecast.used_limit ?? limit)}`],
           ["Reserved", spare > 0 && `${amount(spare)} for HA`],
           ["Planned", added > 0 && `${amount(added)} more`],
           ["Expected full", date(forecast.probably_full_on)],
@@ -77,7 +77,7 @@ function Curve({ forecast }) {
     { label: "low", values: future("low"), colour: 4, look: "bottom" },
     { label: "median", values: future("middle"), colour: 4 },
     { label: "high", values: future("high"), colour: 4, look: "top" },
-    { label: "limit", values: at.map(() => scaled(forecast.limit)), colour: 2, look: "dashed" },
+    { label: "limit", values: at.map(() => scaled((forecast.fills_by_use && forecast.used_limit) || forecast.limit)), colour: 2, look: "dashed" },
   ];
   return h(Chart, {
     title: ahead.length ? "History and forecast (80 % range)" : "History",

@@ -39,6 +39,42 @@ export function GrowDialog({ vm, disk, close }) {
   });
 }
 
+/** @param {{vm: VmView, disk: DiskSpec, close: () => void}} props */
+export function LimitDialog({ vm, disk, close }) {
+  const [iops, setIops] = useState(`${disk.limits.iops}`);
+  const [rate, setRate] = useState(`${disk.limits.mib_per_s}`);
+  const path = `/vms/${vm.id}/disks/${segment(disk.name)}/actions/limit`;
+  const hint = "Reads and writes together; 0 for no limit.";
+  return h(FormDialog, {
+    title: `I/O limits of ${disk.name}`,
+    verb: "Save",
+    fields: ["/iops", "/mib_per_s"],
+    close,
+    run: (key) => send("POST", path, { iops: Number(iops), mib_per_s: Number(rate) }, { key }),
+    draw: (problem) => [
+      h(TextField, {
+        label: "IOPS",
+        hint,
+        type: "number",
+        min: 0,
+        value: iops,
+        error: errorAt(problem, "/iops"),
+        autofocus: true,
+        onChange: setIops,
+      }),
+      h(TextField, {
+        label: "MiB per second",
+        hint,
+        type: "number",
+        min: 0,
+        value: rate,
+        error: errorAt(problem, "/mib_per_s"),
+        onChange: setRate,
+      }),
+    ],
+  });
+}
+
 /**
  * Makes a volume and attaches it, or attaches one that exists.
  * @param {{vm: VmView, close: () => void}} props

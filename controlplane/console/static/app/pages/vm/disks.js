@@ -11,7 +11,7 @@ import { attempt } from "../../parts/notices.js";
 import { ask, openDialog } from "../../parts/overlay.js";
 import { Card, Empty, Meter } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
-import { AddDiskDialog, GrowDialog, InsertDialog } from "./disk_dialogs.js";
+import { AddDiskDialog, GrowDialog, InsertDialog, LimitDialog } from "./disk_dialogs.js";
 import { MoveDiskDialog } from "./move_disk.js";
 
 /** @import { DiskSpec, VmView } from "../../api" */
@@ -92,6 +92,15 @@ function Disks({ vm, not }) {
               onClick: () => void openDialog((close) => h(MoveDiskDialog, { vm, disk, close })),
             },
             "Move",
+          ),
+          h(
+            Button,
+            {
+              not,
+              label: `Limit ${disk.name}`,
+              onClick: () => void openDialog((close) => h(LimitDialog, { vm, disk, close })),
+            },
+            "Limit",
           ),
           disk.volume && h(Detach, { vm, disk, not }),
           !disk.volume && disk !== disks[0] && h(Remove, { vm, disk, not }),
