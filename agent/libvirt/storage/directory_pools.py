@@ -58,6 +58,8 @@ def ensure(connection: libvirt.virConnect, settings: LibvirtSettings, pool: Desi
         remove(connection, pool.name)
         # Only for a new pool: this check waits for every other pool's storage.
         errors += _conflicts(connection, settings, pool)
+        if not errors and (earlier := _predecessor(connection, settings, pool)) is not None:
+            _undefine(earlier)
     if errors:
         reasons = "; ".join(error.message for error in errors)
         raise PoolSilent(f"storage pool {pool.name!r} cannot be used: {reasons}")
@@ -75,11 +77,27 @@ def remove(connection: libvirt.virConnect, name: str) -> None:
     defined = _own_pool(connection, name)
     if defined is None:
         return
+    if not defined.isActive() or set(volumes.list_volumes(connection, name)) <= {MARKER}:
+        _undefine(defined)
+
+
+def _undefine(defined: libvirt.virStoragePool) -> None:
     if defined.isActive():
-        if set(volumes.list_volumes(connection, name)) - {MARKER}:
-            return
         defined.destroy()
     defined.undefine()
+
+
+def _predecessor(
+    connection: libvirt.virConnect, settings: LibvirtSettings, pool: DesiredPool
+) -> libvirt.virStoragePool | None:
+    """Return the deleted pool that ``remove`` has left in a new pool's directory, if any.
+
+    The control plane never records two pools with the same directory.
+    """
+    for name, place in list_pools(connection).items():
+        if place.directory == pool.directory and name not in (pool.name, *settings.pool_targets()):
+            return _own_pool(connection, name)
+    return None
 
 
 def _uuid(name: str) -> str:
@@ -129,6 +147,8 @@ def _conflicts(
 ) -> Iterator[FieldError]:
     defined = {name: place.directory for name, place in list_pools(connection).items()}
     others = {name: str(path) for name, path in settings.pool_targets().items()} | defined
+    if (earlier := _predecessor(connection, settings, pool)) is not None:
+        others.pop(earlier.name(), None)
     namesake = others.pop(pool.name, pool.directory)
     if pool.name in settings.pool_targets():
         message = f"the node's configuration already has a pool {pool.name!r}: choose another name"

@@ -68,7 +68,11 @@ class OpenVolume(Struct, frozen=True):
     def writer(self) -> Iterator[Callable[[Piece], None]]:
         with _stream(self.connection) as stream:
             self.volume.upload(stream, 0, 0, libvirt.VIR_STORAGE_VOL_UPLOAD_SPARSE_STREAM)
-            yield lambda piece: stream.sendHole(piece) if isinstance(piece, int) else _send(stream, piece)
+            yield (
+                lambda piece: (
+                    stream.sendHole(piece) if isinstance(piece, int) else _send(stream, piece)
+                )
+            )
 
 
 def upload(
