@@ -190,9 +190,25 @@ async def _test(context: Context, pool: Pool) -> PoolPlan:
         node, trial = await ask_any(context, nodes, question, PoolTrial)
     except NodeUnreachable as error:
         return replace(plan, untested=str(error) if nodes else "it has no nodes")
-    errors = tuple(replace(e, message=f"on {node.name}: {e.message}") for e in trial.errors)
+    found = trial.errors or _marker_errors(context, pool, trial.marker)
+    errors = tuple(replace(error, message=f"on {node.name}: {error.message}") for error in found)
     plan = replace(plan, capacity_gib=trial.capacity_gib, free_gib=trial.free_gib)
     return replace(plan, node=node.name, errors=errors)
+
+
+def _marker_errors(context: Context, pool: Pool, marker: bytes) -> Iterator[FieldError]:
+    """Yield an error if the tested storage is another pool's, or not the one that the pool had."""
+    pools = (stored.record for stored in context.state.all_of(Pool))
+    owner = next((p for p in pools if p.marker_id and p.marker_id.encode() in marker), None)
+    if owner is not None and owner.id != pool.id:
+        message = f"this storage is already pool {owner.name!r}; if it is a copy, delete its marker"
+        yield FieldError("/directory" if pool.ceph is None else "/ceph/pool", "in_use", message)
+    elif owner is None and pool.ceph is not None and pool.marker_id:
+        message = (
+            "the pool's marker is not there: use monitors of the same Ceph cluster, or add "
+            "--reset-marker if the marker was deleted"
+        )
+        yield FieldError("/ceph/monitors", "other_storage", message)
 
 
 def _visible_ids(context: Context, principal: Principal) -> frozenset[str]:

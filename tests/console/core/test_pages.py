@@ -55,7 +55,7 @@ def test_no_page_is_left_out() -> None:
     patterns = [re.compile(each.replace("(?<", "(?P<").replace(r"\/", "/")) for each in listed]
     paths = [each.partition("?")[0] for each in PAGES]
 
-    assert len(patterns) >= len(PAGES)
+    assert len(patterns) >= len(set(paths))
     assert [each.pattern for each in patterns if not any(map(each.match, paths))] == []
 
 

@@ -184,7 +184,11 @@ def test_new_pool_takes_over_the_marker_of_a_deleted_pool_but_not_of_another_clu
 
         markers["twin", ""] = markers["fast", ""]
         twin = NewPool(name="twin", directory="/mnt/twin", shared=True)
+        with pytest.raises(ValidationFailed, match="already pool 'fast'"):
+            await call(bench, create_pool, twin)
+        mounted_late = markers.pop(("twin", ""))
         await call(bench, create_pool, twin)
+        markers["twin", ""] = mounted_late
         assert len(await faults(bench, 0, "twin")) == 2
         for name in ("fast", "twin"):
             await call(bench, delete_pool, name)

@@ -34,6 +34,7 @@ class PoolNodes:
 
     def __init__(self) -> None:
         self.key = KEY
+        self.marker = b""
         self.files: dict[str, list[ListedVolume]] = {"n1": [], "n2": []}
 
     def answer(self, node_name: str, payload: bytes) -> bytes:
@@ -44,7 +45,7 @@ class PoolNodes:
             return pack(PoolListing(volumes=tuple(self.files[node_name])))
         if question.pool.ceph is not None and question.pool.key != self.key:
             return pack(PoolTrial(errors=(FieldError("/key", "refused", "Ceph refused the key"),)))
-        return pack(PoolTrial(capacity_gib=500, free_gib=400))
+        return pack(PoolTrial(capacity_gib=500, free_gib=400, marker=self.marker))
 
 
 def report(world: Any, node_id: str, pool: str, shared: bool = False, **changes: Any) -> None:

@@ -171,12 +171,11 @@ class World:
         self.space = HandSpace()
         self.is_current = True
         self.images = ImageDisk()
-        self.web = Web()
+        self.web, self.pools = Web(), PoolNodes()
         self.vaults = SimulatedVaults(self.clock)
         self.provider = OwnProvider(self.clock)
         self.console = b"guest says hello\n"
         self.foreign_domains: tuple[ForeignDomain, ...] = ()
-        self.pools = PoolNodes()
         self.asked: list[tuple[str, Query]] = []
         self.token = str(Token(self.ids.new("key"), SECRET))
         self.apply(

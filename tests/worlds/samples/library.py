@@ -293,6 +293,8 @@ LIBRARY: tuple[Struct, ...] = (
         shared=True,
         node_labels={"disk": "ssd"},
         limits=PoolLimits(overcommit=2.0, keep_free_percent=5.0),
+        marker_id="c4e628d7faaa9355",
+        mounted=True,
         key_id="k1",
         secret=b"encrypted",
     ),

@@ -82,7 +82,7 @@ def test_every_route_is_there_with_what_it_takes_and_answers(route: Route) -> No
         schema = schema["items"] if route.several else schema
         answer, *others = schema.get("oneOf") or schema.get("anyOf", [schema])
         assert answer["$ref"] == f"#/components/schemas/{route.view.__name__}"
-        expected = [route.plan_view.__name__] * route.plans
+        expected = [route.plan_view.__name__] * (route.plans and route.status != 201)
         expected += [] if route.rows is None else [route.rows.__name__]
         assert [each["$ref"].rpartition("/")[2] for each in others] == expected
     in_path = {p["name"] for p in operation["parameters"] if p["in"] == "path"}

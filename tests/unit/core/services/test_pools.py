@@ -242,6 +242,18 @@ async def test_key_is_replaced_only_after_a_node_has_tested_it(world: Pools) -> 
     assert (world.stored_key(), view["ceph"]["monitors"]) == (OTHER_KEY, ["mon2"])
 
 
+async def test_marker_reveals_where_other_monitors_lead(world: Pools) -> None:
+    await world.create(CEPH)
+    world.put(replace(world.state.named(Pool, "ceph"), marker_id="5f3a9c"))
+    alias = {"monitors": ["alias"]}
+    problem = await world.call("PATCH pools/ceph", {"ceph": alias})
+    assert errors(problem) == ["/ceph/monitors other_storage"]
+    world.pools.marker = b'{"cluster":"c","pool":"ceph","id":"5f3a9c"}'
+    twin = CEPH | {"name": "twin", "ceph": SOURCE | alias}
+    assert errors(await world.call("POST pools", twin)) == ["/ceph/pool in_use"]
+    assert (await world.call("PATCH pools/ceph", {"ceph": alias}))["ceph"]["monitors"] == ["alias"]
+
+
 async def test_key_is_encrypted_never_shown_and_follows_a_rotation(world: Pools) -> None:
     once = {"Idempotency-Key": "8e03978e-40d5-43dd"}
     answers = [await world.call("POST pools", CEPH, **once) for _ in range(2)]

@@ -7,7 +7,7 @@ import { forbidden, may } from "../../core/session.js";
 import { Badge } from "../../parts/badge.js";
 import { Meter } from "../../parts/page.js";
 import { NAME } from "../library/kind.js";
-import { textColumn, WIDE_PX } from "../networks/details.js";
+import { textColumn } from "../networks/details.js";
 import { addPool, editPool } from "./pool_form.js";
 
 /** @import { PoolSpace, PoolView } from "../../api" */
@@ -40,8 +40,8 @@ const POOL = {
       order: (row) => row.status?.state ?? "",
       cell: (row) => h(PoolState, { state: row.status?.state }),
     },
-    textColumn("Type", typeOf, WIDE_PX),
-    textColumn("Nodes", ({ status }) => `${status?.ready_nodes} of ${status?.node_count}`, 900),
+    { ...textColumn("Type", typeOf, 720), width: "125px" },
+    textColumn("Nodes", ({ status }) => `${status?.ready_nodes} of ${status?.node_count}`, 1000),
     {
       id: "usage",
       title: "Usage",
@@ -49,8 +49,8 @@ const POOL = {
       cell: (row) => h(Usage, { name: row.name, space: row.status?.space }),
     },
     sizeColumn("Size", "capacity_gib", 0),
-    sizeColumn("Used", "used_gib", 800),
-    sizeColumn("Allocated", "allocated_gib", 700),
+    sizeColumn("Used", "used_gib", 900),
+    sizeColumn("Allocated", "allocated_gib", 820),
   ],
   make: addPool,
   not: notDeletable,
@@ -66,7 +66,7 @@ export function poolKind() {
 
 /** @param {PoolView} [pool] */
 export function notDeletable(pool) {
-  const configured = pool && !pool.managed ? "the nodes' configuration defines it" : "";
+  const configured = pool?.status?.node_count && !pool.managed ? "the nodes' configuration defines it" : "";
   return forbidden("pools:write") || configured;
 }
 
