@@ -474,6 +474,12 @@ class Node(Record, frozen=True, kw_only=True):
         pools = () if self.inventory is None else self.inventory.pools
         return frozenset(pool.name for pool in pools if pool.shared)
 
+    @property
+    def usable_shared_pools(self) -> frozenset[str]:
+        """Those that respond and have the right marker, so that it can take over their disks."""
+        pools = () if self.inventory is None else self.inventory.pools
+        return frozenset(pool.name for pool in pools if pool.shared and not pool.unavailable)
+
 
 class OperationStep(Struct, frozen=True, kw_only=True, gc=False):
     """``no_return``: once this step is done the operation only goes forward, and cannot be

@@ -86,14 +86,16 @@ class DiskSteps:
     async def change_running(self, desired: Desired) -> bool:
         """Change a running guest's disks; return False while a detach or a merge is awaited."""
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
-        for _ in range(_STEPS_MAX):
+        for number in range(_STEPS_MAX):
             found = await self._guard.foreign_files(desired, runs=True)
             attached = without_foreign_files(await self._read_disks(desired), wanted, found)
+            # Before any step: a failure then refuses a change that has not taken effect.
+            for target, disk in disks_by_target(wanted, () if number else attached).items():
+                await self._disks.set_limits(
+                    desired.domain_name, desired.generation, target, disk.limits
+                )
             step = next_step_running(wanted, attached)
             if step is None:
-                name, generation = desired.domain_name, desired.generation
-                for target, disk in disks_by_target(wanted, attached).items():
-                    await self._disks.set_limits(name, generation, target, disk.limits)
                 return True
             check(desired, found, runs=True)
             if isinstance(step, SwitchToOverlays | Resize) and any(disk.busy for disk in attached):

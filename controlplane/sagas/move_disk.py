@@ -185,7 +185,7 @@ async def _delete_from_elsewhere(context: StepContext) -> None:
     files = tuple(PoolFile(pool=journal.pool, name=name) for name in journal.copies)
     query = _query(context, QueryKind.DELETE_FILES, FilesToDelete(files=files))
     for node_id, stored in sorted(context.state.nodes.items()):
-        if journal.pool in stored.record.shared_pools and context.nodes.trusts(node_id):
+        if journal.pool in stored.record.usable_shared_pools and context.nodes.trusts(node_id):
             try:
                 await context.nodes.ask(node_id, query)
             except NovacronError as error:

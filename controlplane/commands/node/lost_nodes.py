@@ -273,6 +273,8 @@ def _new_node(transaction: Transaction, vm: Vm, node: Node) -> str | None:
         and not each.cordoned
         and all(pool in each.shared_pools for pool in pools)
     ]
+    # While the storage itself is down, any of them will do.
+    fit = [heir for heir in fit if pools <= transaction.node(heir).usable_shared_pools] or fit
     return min(fit, key=lambda each: (sum(1 for _ in transaction.vms_on(each)), each), default=None)
 
 

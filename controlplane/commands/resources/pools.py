@@ -74,6 +74,9 @@ class ChangePool(Struct, frozen=True, kw_only=True, tag="change_pool"):
         pool = self.applied_to(before)
         if pool.shared != before.shared:
             _check_empty(transaction, pool.name, "change whether it is shared")
+        if self.reset_marker and pool.ceph != before.ceph:
+            # Only the marker shows that other monitors lead to the same disks.
+            _check_empty(transaction, pool.name, "reset its marker and change its monitors at once")
         if pool.node_labels != before.node_labels:
             excluded = {node.id for node in transaction.nodes() if not selects(pool, node)}
             excluded &= {node.id for node in transaction.nodes() if selects(before, node)}

@@ -140,7 +140,8 @@ def reassign_volumes(transaction: Transaction, node: Node, by: Author) -> None:
     stranded = []
     for volume in volumes_on(transaction, node):
         heir = _other_node(transaction, node, volume.pool)
-        if heir is not None:
+        # Without the pool's marker, another node may have other storage under that name.
+        if heir is not None and volume.pool in transaction.node(heir).usable_shared_pools:
             transaction.put(replace(volume, node=heir))
         elif volume.deleting:
             forget_volume(transaction, volume, by)
@@ -154,15 +155,13 @@ def reassign_volumes(transaction: Transaction, node: Node, by: Author) -> None:
 
 
 def _other_node(transaction: Transaction, node: Node, pool: str) -> str | None:
-    """Return another node that shares the pool."""
-    sharing = (
-        each.id
-        for each in transaction.nodes()
-        if each.inventory is not None
-        and any(facts.name == pool and facts.shared for facts in each.inventory.pools)
-    )
-    found = set(sharing)
-    return min(found - {node.id}, default=None) if node.id in found else None
+    """Return another node that shares the pool, if possible one that can use it now."""
+    others = [
+        (pool not in other.usable_shared_pools, other.id)
+        for other in transaction.nodes()
+        if other.id != node.id and pool in other.shared_pools
+    ]
+    return min(others)[1] if others and pool in node.shared_pools else None
 
 
 def forget_volume(transaction: Transaction, volume: Volume, by: Author) -> None:

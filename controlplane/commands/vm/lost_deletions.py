@@ -98,7 +98,7 @@ def on_another_node(
             for node in transaction.nodes()
             if node.id != lost.id
             and node.state is NodeState.READY
-            and disk.pool in node.shared_pools
+            and disk.pool in node.usable_shared_pools
         }
         # As few nodes as possible: one that deletes other disks already.
         chosen = min(nodes & found.keys() or nodes, default=None)

@@ -28,8 +28,11 @@ from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.plan_views import PlannedDiskMove, PlanView, ReasonView
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
+from shared.derived.ceph_images import ceph_pools_of
 from shared.errors import FieldError, MoveRefused, NovacronError
 from shared.model import DiskSpec, Node, Vm
+from shared.records.images import Image
+from shared.records.pools import Pool
 from shared.text.names import Name
 from shared.text.units import GIB, MIB
 
@@ -157,10 +160,23 @@ async def _lack_of_free_space(
     size_bytes = 0
     with contextlib.suppress(NovacronError):
         size_bytes = await stored_bytes(context.ask, principal.request_id, vm, (disk,))
+    size_bytes += _image_bytes(context, vm, disk, name)
     if not (why := copy_shortage(name, pool, size_bytes)):
         return ()
     why = why if principal.sees_cell else f"pool {name} has too little free space"
     return (FieldError("/pool", "no_room", f"{why}: free up space there, or choose another pool"),)
+
+
+def _image_bytes(context: Context, vm: Vm, disk: DiskSpec, pool: str) -> int:
+    """Return the size of the image that a move copies too: into a shared pool, or out of Ceph."""
+    node = context.state.find(Node, vm.status.node or "")
+    shared = frozenset[str]() if node is None else node.shared_pools
+    pools = (stored.record for stored in context.state.all_of(Pool))
+    if not ceph_pools_of(pools, (disk,)) and (disk.pool in shared or pool not in shared):
+        return 0
+    origins = (origin for origin in vm.origins if origin.disk == disk.name and not origin.copied)
+    images = (context.state.find(Image, origin.image) for origin in origins)
+    return sum(image.size_bytes for image in images if image is not None)
 
 
 def _notes(move: PlannedDiskMove, mib_per_s: int) -> tuple[str, ...]:

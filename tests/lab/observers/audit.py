@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from agent.hypervisor.pools import MARKER
 from controlplane.cli.answers.vm import VmView
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab
@@ -46,7 +47,7 @@ def volumes(node: LightNode, pool: str) -> list[str]:
     """Return the names of a pool's volumes, as they are on disk now."""
     virsh(node, "pool-refresh", pool)
     lines = virsh(node, "vol-list", pool).splitlines()[2:]
-    return sorted(line.split()[0] for line in lines if line.strip())
+    return sorted({line.split()[0] for line in lines if line.strip()} - {MARKER})
 
 
 def _on_node(node: LightNode, bound: Sequence[VmView], vms: Sequence[VmView]) -> list[str]:
@@ -89,7 +90,7 @@ def _disks(vms: Sequence[VmView], pool: str) -> list[str]:
 
 
 def _files(directory: Path) -> list[str]:
-    return sorted(path.name for path in directory.iterdir())
+    return sorted(path.name for path in directory.iterdir() if path.name != MARKER)
 
 
 def _unequal(compared: dict[str, tuple[list[str], list[str]]]) -> list[str]:

@@ -45,7 +45,7 @@ class SalvageVolumes:
         vm, old = state.find(Vm, salvage.vm), state.find(Node, volume.node or "")
         if old is not None and old.is_off and volume.pool in old.shared_pools:
             nodes = (stored.record for stored in state.nodes.values())
-            sharing = (node for node in nodes if volume.pool in node.shared_pools)
+            sharing = (node for node in nodes if volume.pool in node.usable_shared_pools)
             return next(
                 (n.id for n in sharing if n.unreachable_since is None and trusts(n.id)), None
             )
