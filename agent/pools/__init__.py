@@ -1,4 +1,4 @@
-"""Applies the leader's storage pools to the node, and answers queries about them.
+"""Verifies the markers of shared pools, and answers the leader's queries about pools.
 
 Must not depend on the kind of storage.
 """

@@ -21,8 +21,8 @@ from msgspec.structs import replace
 
 from agent.hypervisor.pools import MARKER
 from agent.hypervisor.port import Hypervisor
-from shared.derived.vm_properties import written_files
-from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, PoolSilent
+from shared.derived.vm_properties import all_files
+from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
 from shared.messages.pools import DesiredPool
 from shared.messages.protocol import Desired
 from shared.model import VmSpec
@@ -129,11 +129,13 @@ class PoolMarkers:
         Disks that exist need no marker: a pool that is declared as shared may be local in fact.
         """
         for name in sorted({disk.pool for disk in desired.spec.disks} & self._pools.keys()):
-            verdict = await self.verify(name, for_disk=not desired.has_run)
-            if verdict.forbids_starts or (
-                verdict.fault
-                and not _files_in(name, [desired]) <= set(await self._hypervisor.volumes(name))
-            ):
+            try:
+                verdict = await self.verify(name, for_disk=not desired.has_run)
+            except PoolAtWork:
+                if desired.has_run:
+                    continue  # no marker is known, and in a full pool it may never be finished
+                raise
+            if verdict.forbids_starts or (verdict.fault and await self._lacks_disks(name, desired)):
                 raise PoolSilent(verdict.fault)
 
     async def verify(self, name: str, *, for_disk: bool = False) -> Verdict:
@@ -159,8 +161,10 @@ class PoolMarkers:
     async def _verify(self, pool: DesiredPool, *, for_disk: bool) -> Verdict:
         port, name = self._hypervisor.pools, pool.name
         if pool.mounted and not pool.marker_id:
-            facts = (await self._hypervisor.facts()).pools
-            if any(found.name == name and not found.mounted for found in facts):
+            facts = await self._hypervisor.facts()
+            if found := next((p for p in facts.pools if p.name == name and not p.mounted), None):
+                if found.unavailable:
+                    raise PoolSilent(facts.pool_faults.get(name, f"pool {name!r} does not respond"))
                 return Verdict(
                     f"storage pool {name!r} is mounted on other nodes, but not here: mount it"
                 )
@@ -175,6 +179,11 @@ class PoolMarkers:
         """Return whether a pool has a disk to which one of this node's guests has written."""
         files = _files_in(pool, (vm for vm in self._vms().values() if vm.has_run))
         return bool(files) and not files.isdisjoint(await self._hypervisor.volumes(pool))
+
+    async def _lacks_disks(self, pool: str, vm: Desired) -> bool:
+        files, found = _files_in(pool, [vm]), set(await self._hypervisor.volumes(pool))
+        # A VM that has run gets no new disk, but its start may still have to create an overlay.
+        return files.isdisjoint(found) if vm.has_run else not files <= found
 
     async def _poll(self, name: str) -> None:
         was_unreadable = name in self._unreadable
@@ -228,5 +237,5 @@ def judge(content: bytes | None, pool: DesiredPool, cluster_id: str) -> Verdict:
 
 
 def _files_in(pool: str, vms: Iterable[Desired]) -> set[str]:
-    files = (file for vm in vms for file in written_files(vm.vm_id, vm.spec, vm.disks))
+    files = (file for vm in vms for file in all_files(vm.vm_id, vm.spec, vm.disks))
     return {file.name for file in files if file.pool == pool}

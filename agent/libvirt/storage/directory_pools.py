@@ -17,6 +17,7 @@ from agent.hypervisor.pools import MARKER, MARKER_BYTES_MAX, settings_errors
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.layers import list_pools
+from agent.libvirt.storage.thin_volumes import real_space
 from shared.errors import FieldError, PoolSilent
 from shared.messages.pools import DesiredPool, PoolTrial
 from shared.text.units import GIB
@@ -30,13 +31,13 @@ def try_pool(
         return PoolTrial(errors=errors)
     directory = Path(pool.directory)
     try:
-        space = os.statvfs(next(path for path in (directory, *directory.parents) if path.exists()))
+        existing = next(path for path in (directory, *directory.parents) if path.exists())
+        size_bytes, free_bytes = real_space(existing)
     except OSError as error:
         return PoolTrial(errors=(_unusable(pool, error),))
-    block_gib = space.f_frsize / GIB
     return PoolTrial(
-        capacity_gib=space.f_blocks * block_gib,
-        free_gib=space.f_bavail * block_gib,
+        capacity_gib=size_bytes / GIB,
+        free_gib=free_bytes / GIB,
         marker=_read_marker(directory / MARKER),
     )
 

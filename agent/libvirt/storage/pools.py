@@ -103,11 +103,11 @@ class LibvirtPools:
         """
         before = self._recorded
         self._recorded = {pool.name: pool for pool in pools if pool.name not in self._targets}
+        for name in self._recorded.keys() - self._pools.keys():
+            self._pools[name] = self._new_pool(name)
         self.offered = self._configured | {
             name: pool.shared for name, pool in self._recorded.items()
         }
-        for name in self._recorded.keys() - self._pools.keys():
-            self._pools[name] = self._new_pool(name)
         for name in before.keys() | self._recorded.keys():
             old, new = before.get(name), self._recorded.get(name)
             if old and new and (old.directory, old.shared) == (new.directory, new.shared):
@@ -131,10 +131,10 @@ class LibvirtPools:
         """
         self._directories = {}  # a pool may have moved while libvirtd was away
         submitted = {}
-        for name, target in self._targets.items():
+        for name in self.offered.keys() | self._targets.keys():
             connections = self._pools[name].connections
             if connections.busy_s() < UNRESPONSIVE_AFTER_S:
-                ensure = functools.partial(self._ensure, name=name, target=target)
+                ensure = functools.partial(self._ensure, name=name)
                 submitted[connections.submit(ensure)] = name
         ended, late = wait(submitted, timeout=GREETING_WAIT_S)
         for each in ended:
@@ -146,9 +146,12 @@ class LibvirtPools:
                 "pool %s does not respond: VMs that do not use it are not affected", submitted[each]
             )
 
-    def _ensure(self, connection: libvirt.virConnect, name: str, target: Path) -> None:
-        volumes.ensure_pool(connection, name, target)
-        self._locate(connection, name)
+    def _ensure(self, connection: libvirt.virConnect, name: str) -> Path:
+        if (recorded := self._recorded.get(name)) is not None:
+            directory_pools.ensure(connection, self._settings, recorded)
+        elif name in self._targets:
+            volumes.ensure_pool(connection, name, self._targets[name])
+        return self._locate(connection, name)
 
     def _locate(self, connection: libvirt.virConnect, name: str) -> Path:
         directory = volumes.pool_target(connection, name)
@@ -164,9 +167,8 @@ class LibvirtPools:
 
         def mounted(connection: libvirt.virConnect) -> T:
             directory = self._directories.get(pool)
-            if directory is None and (recorded := self._recorded.get(pool)) is not None:
-                directory_pools.ensure(connection, self._settings, recorded)
-                directory = self._locate(connection, pool)
+            if directory is None and pool in self._recorded:
+                directory = self._ensure(connection, pool)
             if directory is not None:
                 self._mounts.check(connection, pool, directory)
             return function(connection)

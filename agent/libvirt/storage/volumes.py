@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import logging
-import os
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
@@ -20,6 +19,7 @@ from lxml import etree
 from msgspec import Struct
 
 from agent.libvirt.storage.streams import download, upload
+from agent.libvirt.storage.thin_volumes import real_space
 from agent.libvirt.storage.unlink import is_unlink_denied, unlink_as_root
 from shared.derived.vm_properties import files_of_disk, written_files
 from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
@@ -90,9 +90,7 @@ def _measure(pool: libvirt.virStoragePool) -> tuple[int, int, int]:
     """
     if pool.isActive():
         with contextlib.suppress(OSError, HypervisorError):
-            found = os.statvfs(target_of(pool))
-            running = libvirt.VIR_STORAGE_POOL_RUNNING
-            return running, found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize
+            return libvirt.VIR_STORAGE_POOL_RUNNING, *real_space(target_of(pool))
         with contextlib.suppress(HypervisorError, libvirt.libvirtError):
             refresh(pool)
     state, capacity, _, available = pool.info()
@@ -160,7 +158,7 @@ def free_bytes(connection: libvirt.virConnect, pool: str) -> int:
     """Return the free space of a pool; reads its files."""
     found = find_pool(connection, pool)
     refresh(found)
-    return int(found.info()[3])
+    return _measure(found)[2]
 
 
 def stamp(connection: libvirt.virConnect, file: PoolFile) -> str:

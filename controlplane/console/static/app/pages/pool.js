@@ -83,6 +83,7 @@ function Settings(pool) {
     ["Ceph user", ceph?.user],
     ["Defined by", status && !pool.managed && "the nodes' configuration"],
     ["Node labels", selectorOf(pool)],
+    ["Marker", status && pool.shared && (pool.marker_id || "none yet")],
     ["Overcommit", pool.overcommit],
     ["Keep free", status && `${pool.keep_free_percent} %`],
   ];

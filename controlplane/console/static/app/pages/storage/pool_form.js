@@ -82,6 +82,14 @@ const FIELDS = [
     type: "number",
     hint: "New disks and copies must leave this much free space.",
   },
+  {
+    name: "reset_marker",
+    label: "Reset marker",
+    type: "check",
+    hint: "Only if the marker was lost. Check the mounts on all nodes first.",
+    pointer: [],
+    when: (v) => Boolean(v.marker_id),
+  },
 ];
 
 export function addPool() {
@@ -130,6 +138,7 @@ export function editPool(pool) {
         node_labels: changed("node_labels") ? labelsOf(values.node_labels) : undefined,
         ceph: changed("monitors") || changed("user") ? cephOf(values) : undefined,
         key: values.key || undefined,
+        reset_marker: values.reset_marker || undefined,
       };
       return send("PATCH", `/pools/${segment(pool.name)}`, patch, { key });
     },
