@@ -93,4 +93,7 @@ def place_standby(
     )
     if able:
         return StandbyPlace(None, f"no other node has space for its copies ({space})")
-    return StandbyPlace(None, f"no other node could run the VM and store its copies ({space})")
+    read = "".join(f", read Ceph pool {pool}" for pool in request.source_pools)
+    return StandbyPlace(
+        None, f"no other node could run the VM{read} and store its copies ({space})"
+    )

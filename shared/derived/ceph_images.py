@@ -10,7 +10,7 @@ from shared.records.pools import Pool
 from shared.runtime.ids import looks_like_id
 
 # A node uploads a base image under a temporary name, and renames it when it is complete.
-_NAME = re.compile(r"(image-\w+)\.img(\.upload-[\w-]+)?")
+_NAME = re.compile(r"(image-\w+)\.img(\.upload-[\w.-]+)?")
 
 
 def base_volume(image_id: str) -> str:

@@ -39,6 +39,7 @@ from tests.sim.observers.sizes import sizes
 from tests.sim.trace import Tell, Trace
 from tests.sim.virtual_loop import run_virtual
 from tests.sim.workloads.backups import Backups
+from tests.sim.workloads.ceph_images import BaseImages
 from tests.sim.workloads.clones import Clones
 from tests.sim.workloads.disk_moves import DiskMoves, MovedDisks
 from tests.sim.workloads.imports import Imports
@@ -93,6 +94,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     Seeds with overlay networks also have groups and routers in one of ``routers_every`` seeds.
     One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
     In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
+    One of ``ceph_every`` has a Ceph pool, with VMs from images that get deleted.
     ``webhooks`` get the events, also days after all else has come to rest.
     ``tpms``: guests keep secrets in TPMs; no seed has an upgrade then, and ``backups`` must be off.
     """
@@ -113,6 +115,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     stopped_moves: bool = True
     restarts: int = 3
     next_sizes_every: int = 0
+    ceph_every: int = 0
     webhooks: bool = False
     tpms: bool = False
     moves: bool = False
@@ -122,7 +125,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
 
 # What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
 EVERYTHING = SimulationSettings(
-    routers_every=40, rebalances_every=26, midnights_every=3, next_sizes_every=2
+    routers_every=40, rebalances_every=26, midnights_every=3, next_sizes_every=2, ceph_every=7
 )
 
 
@@ -185,6 +188,7 @@ class _Run:
         self._sign_ons: SignOns | None = None
         self._rebalances: Rebalances | None = None
         self._webhooks: Webhooks | None = None
+        self._base_images: BaseImages | None = None
         self._tpms: Tpms | None = None
 
     async def main(self) -> Outcome:
@@ -287,6 +291,7 @@ class _Run:
         if upgrade is None:  # images come only after an upgrade's end
             await cluster.until_ready()
             await add_image(cluster)
+            await self._add_ceph_pool(cluster, workload)
             workload.is_new = True
         if self._rebalances is not None:
             await self._rebalances.begin()
@@ -345,6 +350,13 @@ class _Run:
         measuring.cancel()
         await self._come_to_rest(cluster, workload, losses)
 
+    async def _add_ceph_pool(self, cluster: SimCluster, workload: Workload) -> None:
+        every = self._settings.ceph_every
+        if every > 0 and (self._seed - 5) % every == 0:
+            self._base_images = BaseImages(cluster, self._judge.replay, self._seed)
+            self._base_images.client.outcomes = workload.client.outcomes
+            await self._base_images.begin()
+
     async def _further_workloads(
         self, cluster: SimCluster, workload: Workload, *, upgrades: bool
     ) -> None:
@@ -355,6 +367,8 @@ class _Run:
                 tasks.create_task(self._tpms.run(self._settings.duration_s))
             if self._routers is not None and self._faults is not None:
                 tasks.create_task(self._routers.run(self._settings.duration_s, self._faults.note))
+            if self._base_images is not None:
+                tasks.create_task(self._base_images.run(self._settings.duration_s))
             if self._has_midnight:
                 tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
             every = self._settings.next_sizes_every

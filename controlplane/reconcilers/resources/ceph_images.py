@@ -18,6 +18,7 @@ from controlplane.commands.restored import is_recovering, must_tell
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from shared.derived.ceph_images import base_volume, image_of_volume
+from shared.derived.pools import selects
 from shared.errors import NovacronError
 from shared.messages.pools import ListPool, PoolListing
 from shared.messages.queries import FilesToDelete, Query, QueryKind, RetainedFiles
@@ -82,7 +83,7 @@ class DeleteBaseImages:
         nodes = [
             node
             for node in (stored.record for stored in state.nodes.values())
-            if pool.name in node.shared_pools or pool.node_labels.items() <= node.labels.items()
+            if pool.name in node.shared_pools or selects(pool, node)
         ]
         if not all(self._term.sessions.trusts(node.id) for node in nodes):
             return []

@@ -23,7 +23,7 @@ CONTENT = bytes(range(256)) * 20
 BY = Author("admin")
 
 
-async def add_image(cluster: SimCluster, replaces: str = "") -> str:
+async def add_image(cluster: SimCluster, replaces: str = "", name: str = IMAGE) -> str:
     """Put the image on every replica's disk, as if it had come there long ago; return its id."""
     context = cluster.context()
     image_id, digest = context.new_id("image"), sha256(CONTENT)
@@ -33,7 +33,7 @@ async def add_image(cluster: SimCluster, replaces: str = "") -> str:
         replica.images.write_draft(image_id, 0, CONTENT)
         replica.images.place(image_id, digest.digest())
     register = RegisterImage(
-        id=image_id, name=IMAGE, tenant=DEFAULT_TENANT, source="", importer="", sha256="", by=BY
+        id=image_id, name=name, tenant=DEFAULT_TENANT, source="", importer="", sha256="", by=BY
     )
     update = UpdateImage(id=image_id, image_id=replaces, catalog=BUILT_IN[0], importer="", by=BY)
     await context.execute(update if replaces else register)
@@ -49,8 +49,8 @@ async def add_image(cluster: SimCluster, replaces: str = "") -> str:
             by=BY,
         )
     )
-    for name in names[1:]:
-        copy = NoteCopy(image_id=image_id, replica=name, segments_sha256=list_digest, is_here=True)
+    for other in names[1:]:
+        copy = NoteCopy(image_id=image_id, replica=other, segments_sha256=list_digest, is_here=True)
         await context.execute(copy)
     while context.state.images[image_id].record.state is not ImageState.READY:
         await context.state.changes.next()

@@ -18,11 +18,13 @@ from msgspec import Struct
 from agent.hypervisor.port import DomainListener, Hypervisor
 from agent.simulated.driver import SimulatedDriver
 from agent.simulated.node import SimulatedNodeState
+from shared.derived.ceph_images import base_volume, image_of_volume
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.model import ObservedPower
 from tests.sim.components.process import Process, later, never_mind, outside
 from tests.sim.observers.events import (
     Arrived,
+    BaseImageDeleted,
     Ended,
     Erased,
     Left,
@@ -254,6 +256,12 @@ class Libvirtd:
         self._observe(Erased(self.node, vm_id))
 
     def erased_volume(self, pool: str, volume: str) -> None:
+        if image := image_of_volume(volume):
+            over = self._state.storage.over
+            overlays = tuple(key[1] for key in over if (key[0], over[key]) == (pool, volume))
+            if volume == base_volume(image):
+                self._observe(BaseImageDeleted(image, overlays))
+            return
         merged = (pool, volume) in self._state.fabric.merged
         shared = any(each.name == pool and each.shared for each in self._state.facts.pools)
         self._observe(Erased(self.node, volume.rpartition("-")[0], volume, shared, merged))

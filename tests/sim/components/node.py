@@ -139,6 +139,7 @@ class SimNode:
 
     def found(self) -> Found:
         """Return the node's actual state."""
+        shared = sorted({SHARED_POOL, *self.state.storage.ceph_pools})
         ours = {d.vm_id: d for d in self.state.domains.values() if d.vm_id is not None}
         return Found(
             node=self.name,
@@ -150,10 +151,10 @@ class SimNode:
             volumes=tuple(
                 name
                 for pool in self.state.pools
-                if pool != SHARED_POOL
+                if pool not in shared
                 for name in self.state.pools[pool]
             ),
-            shared_volumes=tuple(self.state.pools[SHARED_POOL]),
+            shared_volumes=tuple(name for pool in shared for name in self.state.pools[pool]),
             over={name: below for (_, name), below in self.state.storage.over.items()},
             is_gone=self.is_gone,
         )

@@ -52,6 +52,7 @@ I35 TPMs                  guest_finds_its_secret, recorded_tpm_never_goes_back,
 I36 groups and routers    no_packet_passes_without_a_rule, gateways_are_admitted_nodes,
                           active_gateway_has_an_uplink, gateways_do_not_fail_back,
                           outside_addresses_are_unique; at rest: RouterWitness.complaints
+I37 base images in Ceph   base_image_outlives_its_disks
 """
 
 from __future__ import annotations
@@ -60,6 +61,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from tests.sim.invariants import (
     backups,
+    ceph_images,
     clones,
     disk_moves,
     guests,
@@ -139,6 +141,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     losses.brake_is_respected,
     backups.backup_is_the_disk,
     backups.backup_has_the_disks_alone,
+    ceph_images.base_image_outlives_its_disks,
     clones.clone_is_its_original,
     disk_moves.moved_disk_keeps_its_data,
     standbys.copy_is_the_disk,

@@ -11,6 +11,7 @@ from msgspec import Struct
 from controlplane.commands.node.fencing import FENCE
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.state import ClusterState
+from shared.derived.ceph_images import image_of_volume
 from shared.derived.vm_properties import (
     LOCATED,
     PLACED,
@@ -132,7 +133,7 @@ def nothing_is_left_over(replay: Replay, found: Found) -> Iterator[str]:
     needed = _salvaged_files(replay, None)
     needed |= {f.name for vm in replay.vms.values() for f in own_files(vm.id, vm.spec, vm.disks)}
     for volume in found.shared_volumes:
-        if names_volume(volume) or volume in needed:
+        if names_volume(volume) or volume in needed or image_of_volume(volume):
             continue
         if volume.rpartition("-")[0] not in replay.vms:
             yield f"the shared pool has a stray volume {volume}"

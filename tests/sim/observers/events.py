@@ -214,6 +214,13 @@ class WrongBackup(Struct, frozen=True):
     complaint: str
 
 
+class BaseImageDeleted(Struct, frozen=True):
+    """An image's copy was deleted from a Ceph pool, which still has these ``overlays`` on it."""
+
+    image: str
+    overlays: tuple[str, ...]
+
+
 class WrongClone(Struct, frozen=True):
     """A clone may start, whose disks are not what its original had."""
 
@@ -294,6 +301,7 @@ SimEvent = (
     | SaidOff
     | WrongBackup
     | WrongClone
+    | BaseImageDeleted
     | LostWrites
     | WrongCopy
     | ShownCurrent

@@ -33,6 +33,7 @@ from tests.sim.invariants import (
     teams,
     tpms,
 )
+from tests.sim.invariants.ceph_images import base_image_outlives_its_disks
 from tests.sim.invariants.ledger import ledger_is_what_was_committed
 from tests.sim.planted import (
     agents,
@@ -52,6 +53,7 @@ from tests.sim.planted import (
     tenants,
     tpm_states,
 )
+from tests.sim.planted.ceph_images import base_image_is_deleted_under_a_disk
 from tests.sim.planted.stopped_moves import copies_are_not_flushed, old_files_go_before_the_commit
 from tests.sim.simulation import SimulationSettings, simulate
 from tests.sim.workloads.losses import LossSettings
@@ -121,6 +123,7 @@ BACKUPS = SimulationSettings(
 )
 STOPPED_MOVES = replace(BACKUPS, stopped_moves=True, operations=12, duration_s=150.0)
 CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
+CEPH = replace(BACKUPS, ceph_every=1, operations=4, duration_s=100.0)
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
 IMPORTS = replace(BACKUPS, imports_every=1, operations=4, duration_s=150.0)
 OVERLAYS = replace(BACKUPS, overlays_every=1, operations=4, duration_s=150.0)
@@ -350,6 +353,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         rebalancing.freed_room_is_for_anybody, rebalances.reserved_room_is_kept, among=REBALANCES
     ),
+    PlantedBug(base_image_is_deleted_under_a_disk, base_image_outlives_its_disks, among=CEPH),
     PlantedBug(tpm_states.start_has_a_blank_tpm, tpms.guest_finds_its_secret, among=TPMS),
     PlantedBug(
         tpm_states.older_record_overwrites_the_file, tpms.guest_finds_its_secret, among=TPMS
