@@ -12,6 +12,7 @@ import contextlib
 import functools
 import itertools
 import json
+import re
 import signal
 import subprocess
 import tempfile
@@ -24,7 +25,7 @@ from typing import Any, Literal
 from shared.parts.pools import CephSource
 from tests.lab.commands import attempt, run
 from tests.lab.layout import BRIDGE, PREFIX_LENGTH, SUBNET, VETH_PREFIX, LabError, require_root
-from tests.lab.network import mac_of
+from tests.lab.network import mac_of, throttled
 
 Daemon = Literal["mon", "mgr", "osd"]
 
@@ -36,6 +37,7 @@ USER = "novacron"
 OSD_BYTES = 64 << 30  # the file is sparse
 
 _IDS: dict[Daemon, str] = {"mon": "a", "mgr": "a", "osd": "0"}
+_LAB_PORT = f"{VETH_PREFIX}ceph"
 _TIMEOUT_S = 120.0
 _POLL_S = 0.2
 
@@ -88,6 +90,7 @@ keyring = {root}/mon/keyring
 [mgr]
 public addr = {address}
 [osd]
+admin socket = {root}/osd.asok
 public addr = {address}
 cluster addr = {address}
 [client]
@@ -122,9 +125,12 @@ class Ceph:
 
     def connect_lab(self) -> None:
         """Connect the running lab's node network, until that lab ends."""
-        port = f"{VETH_PREFIX}ceph"
-        self._add_port(("ip",), port, f"port{next(self._clients)}")
-        run("ip", "link", "set", port, "master", BRIDGE, "up")
+        self._add_port(("ip",), _LAB_PORT, f"port{next(self._clients)}")
+        run("ip", "link", "set", _LAB_PORT, "master", BRIDGE, "up")
+
+    def throttled(self, *, mbit_per_s: int) -> contextlib.AbstractContextManager[None]:
+        """Limit the rate at which the lab's nodes write, for the length of the block."""
+        return throttled("ceph", mbit_per_s=mbit_per_s)
 
     def _add_port(self, ip: tuple[str | int, ...], outer: str, inner: str) -> None:
         run(*ip, "link", "add", outer, "type", "veth", "peer", "name", inner, "netns", self.pid)
@@ -164,6 +170,19 @@ class Ceph:
     def empty(self, pool: str = POOL) -> None:
         """Delete all objects of a pool, even of images that a dead client still holds."""
         self.admin("rados", "purge", pool, "--yes-i-really-really-mean-it")
+
+    @contextlib.contextmanager
+    def directory_reads(self) -> Iterator[list[int]]:
+        """Yield a list that, after the block, has the bytes of each read of a list of images."""
+        log, sizes = self.root / "osd.0.log", list[int]()
+        offset = log.stat().st_size
+        self.admin("ceph", "tell", "osd.0", "config", "set", "debug_ms", 1)
+        try:
+            yield sizes
+        finally:
+            self.admin("ceph", "tell", "osd.0", "config", "set", "debug_ms", 0)
+        reply = rb"osd_op_reply\(\d+ rbd_directory .*? out=(\d+)b"
+        sizes += map(int, re.findall(reply, log.read_bytes()[offset:]))
 
     @contextlib.contextmanager
     def full(self) -> Iterator[None]:

@@ -22,7 +22,8 @@ from tests.lab.commands import run
 from tests.lab.guests.tpm_guest import read_secret
 from tests.lab.observers.audit import virsh
 from tests.lab.observers.leaks import reveals
-from tests.lab.scenarios.tpm_cluster import TpmCluster, tpm_cluster, wait_for
+from tests.lab.scenarios.cli_cluster import wait_for
+from tests.lab.scenarios.tpm_cluster import TpmCluster, tpm_cluster
 from tests.lab.state import agent_program, libvirtd_program
 
 pytestmark = pytest.mark.lab
