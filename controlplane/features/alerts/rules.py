@@ -277,6 +277,16 @@ RULES: tuple[AlertRule, ...] = (
         hidden_by="pool_full",
     ),
     AlertRule(
+        name="pool_low",
+        figure="novacron_pool_below_keep_free",
+        by=("node", "pool"),
+        above=0,
+        for_s=MINUTE_S,
+        severity=Severity.WARNING,
+        summary="Pool {pool}[ of {node}] is low on space and accepts no new disks or copies",
+        hidden_by="pool_full",
+    ),
+    AlertRule(
         name="memory_pressure",
         figure="novacron_node_usage_memory_pressure_percent",
         by=("node",),

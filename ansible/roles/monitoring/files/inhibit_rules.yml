@@ -12,3 +12,6 @@
 - source_matchers: ['alertname = NovaCronPoolFull']
   target_matchers: ['alertname = NovaCronPoolFills']
   equal: [node, pool]
+- source_matchers: ['alertname = NovaCronPoolFull']
+  target_matchers: ['alertname = NovaCronPoolLow']
+  equal: [node, pool]

@@ -34,6 +34,8 @@ groups:
         expr: max(last_over_time(novacron_store_used_percent[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:store_slow_answers_percent
         expr: max(last_over_time(novacron_store_slow_answers_percent[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:pool_below_keep_free
+        expr: max by (node, pool) (last_over_time(novacron_pool_below_keep_free[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:node_usage_memory_pressure_percent
         expr: max by (node) (last_over_time(novacron_node_usage_memory_pressure_percent[3m]))
       - record: novacron:node_clock_difference_seconds
@@ -195,6 +197,14 @@ groups:
         annotations:
           summary: "Pool {{ $labels.pool }}{{ with $labels.node }} of {{ . }}{{ end }} will be full within a day at the current rate"
           runbook_url: docs/runbooks/pool-fills.md
+      - alert: NovaCronPoolLow
+        expr: novacron:pool_below_keep_free > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Pool {{ $labels.pool }}{{ with $labels.node }} of {{ . }}{{ end }} is low on space and accepts no new disks or copies"
+          runbook_url: docs/runbooks/pool-low.md
       - alert: NovaCronMemoryPressure
         expr: |-
           avg_over_time(novacron:node_usage_memory_pressure_percent[5m]) > 20
