@@ -84,6 +84,7 @@ _NO_BITMAP = (
     "it has no dirty bitmap: the disk is new, or was changed while the VM was off, or QEMU was "
     "killed"
 )
+_GROWN = "it has grown, and QEMU cannot merge dirty bitmaps of different sizes"
 _BROKEN = "its dirty bitmap is inconsistent: QEMU or the node stopped without closing the disk"
 _BITMAPS_UNSUPPORTED = (
     "its file format does not support dirty bitmaps (if it is a qcow2 file of an earlier release, "
@@ -473,6 +474,8 @@ def _why_full(disk: LiveDisk, base: str) -> str:
     is_intact = disk.checkpoints.get(base)
     if is_intact is None:
         return _NO_BITMAP
+    if base in disk.outgrown:
+        return _GROWN
     return "" if is_intact else _BROKEN
 
 

@@ -33,6 +33,7 @@ _PREFIX = checkpoint_name("")
 BACKUPS = _PREFIX
 KINDS = (CHECKPOINT_PREFIX, BACKUPS)
 _QUERY = '{"execute": "query-block"}'
+_QUERY_NODES = '{"execute": "query-named-block-nodes", "arguments": {"flat": true}}'
 _DEVICES = "/machine/peripheral/"
 _REMOVABLE = ("cdrom", "floppy")
 # Version 2 of qcow2.
@@ -51,7 +52,8 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
     as when it reads from a vault, so that no place of it is without data or zeros.
 
     ``allocated_bytes`` is the space that all its files take, and ``changed_bytes`` has, by
-    checkpoint, how much is dirty in the topmost file.
+    checkpoint, how much is dirty in the topmost file. ``outgrown`` checkpoints begin in a backing
+    file of another size, whose bitmap QEMU cannot merge with the topmost one.
     """
 
     target: str
@@ -63,6 +65,7 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
     size_bytes: int = 0
     allocated_bytes: int = 0
     changed_bytes: Mapping[str, int] = {}
+    outgrown: frozenset[str] = frozenset()
 
 
 def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
@@ -94,6 +97,7 @@ def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
                 size_bytes=image.get("virtual-size", 0),
                 allocated_bytes=_allocated_bytes(image),
                 changed_bytes={name: each["count"] for name, each in bitmaps.items()},
+                outgrown=_outgrown(domain, image) if bitmaps else frozenset(),
             )
         )
     return tuple(found)
@@ -208,6 +212,22 @@ def _read_files(domain: libvirt.virDomain) -> dict[str, dict[str, Any]]:
         for device in answer["return"]
         if "inserted" in device
     }
+
+
+def _outgrown(domain: libvirt.virDomain, top: Mapping[str, Any]) -> frozenset[str]:
+    files, image = set(), top
+    while image := image.get("backing-image", {}):
+        if image["virtual-size"] != top["virtual-size"]:
+            files.add(image["filename"])
+    if not files:
+        return frozenset()
+    nodes = json.loads(libvirt_qemu.qemuMonitorCommand(domain, _QUERY_NODES, 0))["return"]
+    return frozenset(
+        bitmap.get("name", "")
+        for node in nodes
+        if node["image"]["filename"] in files
+        for bitmap in node.get("dirty-bitmaps", ())
+    )
 
 
 def _kind_of(name: str) -> str | None:

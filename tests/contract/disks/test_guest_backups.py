@@ -137,6 +137,22 @@ async def test_a_disk_whose_changes_are_unknown_is_read_as_a_whole(node: Node) -
     await node.end(4)
 
 
+async def test_disk_that_has_grown_in_an_overlay_is_backed_up(node: Node) -> None:
+    await node.begin(1)
+    await node.end(1)
+    node.write(1, 1)
+    files = {"vda": PoolFile(pool="default", name=ROOT_1)}
+    await node.driver.disks.switch_to_overlays(NAME, 1, files, quiesced=False)
+    await node.driver.disks.resize(NAME, 1, "vda", 2)
+
+    opened = await node.begin(2, 1)
+    assert node.disks.marked(opened, "root") == (None if opened.full else {1})
+    await node.end(2)
+    node.write(2, 2)
+    assert node.disks.marked(await node.begin(3, 2), "root") == {2}
+    await node.end(3)
+
+
 async def test_a_disk_grows_after_its_qemu_was_killed(node: Node) -> None:
     """A power failure does the same: what marks changes since a backup is broken then."""
     driver = node.driver

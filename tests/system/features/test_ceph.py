@@ -140,7 +140,7 @@ def test_incremental_backups_are_restored(cluster: CephLab) -> None:
         cluster.novacron(f"vm {command}")
         backup = cluster.take_backup("db")
         newest = cluster.backups("db")[0]
-        assert (newest.mode, newest.why_full) == (BackupMode.INCREMENTAL, ""), command
+        assert (newest.mode is BackupMode.INCREMENTAL) == ("grow" not in command), newest
 
     for options in ("", "--at-once"):
         cluster.novacron(f"backup restore {backup} --name copy {options}")
