@@ -8,7 +8,7 @@ from collections.abc import Set
 from msgspec.structs import replace
 
 from shared.errors import SwitchUnavailable
-from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts
+from shared.parts.ovn import INTEGRATION_BRIDGE, PORT_REFUSED_FAULT, OvnFacts
 
 
 class OvnFault(enum.Enum):
@@ -16,7 +16,7 @@ class OvnFault(enum.Enum):
     NO_SWITCH = "ovs-vswitchd is not running"
     DATABASE_HANGS = "ovsdb-server hangs"
     SWITCH_HANGS = "ovs-vswitchd hangs"
-    PORT_REFUSED = "Open vSwitch did not accept a guest's port from libvirt"
+    PORT_REFUSED = PORT_REFUSED_FAULT
     NO_CONTROLLER = "ovn-controller is not running"
     NO_BRIDGE = f"Open vSwitch has no bridge {INTEGRATION_BRIDGE}"
     NO_ADDRESS = "no network device has the tunnel address"

@@ -18,6 +18,8 @@ from shared.text.open_enum import OpenEnum
 INTEGRATION_BRIDGE = "br-int"
 # OVN 23.03 recomputes everything for each change, which takes it 2 s with so many NICs.
 OVN_NICS_MAX = 5000
+# Agents report this fault only while Open vSwitch shows no other, so it still forwards packets.
+PORT_REFUSED_FAULT = "Open vSwitch did not accept a guest's port from libvirt"
 # That of Debian 12.
 _FIRST_SERIES = (23, 3)
 

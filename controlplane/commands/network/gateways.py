@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from controlplane.state import ClusterState
 from shared.derived.problems import named
 from shared.model import Node, NodeState
-from shared.parts.ovn import UplinkFacts
+from shared.parts.ovn import PORT_REFUSED_FAULT, UplinkFacts
 from shared.records.networks import Network
 from shared.records.routers import Router
 
@@ -40,7 +40,7 @@ def forwarding_fault(node: Node, name: str) -> str:
         return "it is off"
     if facts is None or uplink is None:
         return f"it has no uplink {name!r}"
-    if facts.switch_down:
+    if facts.switch_down and PORT_REFUSED_FAULT not in facts.fault:
         return facts.fault
     return uplink.fault
 

@@ -61,7 +61,7 @@ class NodeOvn:
     def _update(self) -> None:
         runs, faults = (
             self._is_powered and self._state.facts.ovn is not None,
-            self._state.ovn_faults,
+            self._state.ovn_faults - {OvnFault.PORT_REFUSED},
         )
         self.chassis.follows = runs and not (self._is_deaf or faults)
         self.chassis.forwards = runs and not is_switch_down(faults)

@@ -93,6 +93,16 @@ def test_gateway_stays_while_its_agent_is_down_and_its_controller_restarts() -> 
     run(story)
 
 
+def test_gateway_stays_while_its_switch_refuses_a_guest_s_port() -> None:
+    async def story(bench: RouterBench) -> None:
+        await bench.begin_routed()
+        bench.third.ovn.fail(OvnFault.PORT_REFUSED)
+        await bench.stays_reachable(GIVEN_UP_S)
+        assert bench.moves == []
+
+    run(story)
+
+
 @pytest.mark.parametrize(
     "fault", [kill, *(pytest.param(fault, marks=pytest.mark.long) for fault in LEADER_FAULTS[1:])]
 )

@@ -230,7 +230,9 @@ class RouterWitness:
     def _has_uplink(self, node_id: str) -> bool:
         node = self._replay.nodes.get(node_id)
         facts = node.inventory.ovn if node and node.inventory else None
-        if node is None or facts is None or node.is_off or facts.switch_down:
+        if node is None or facts is None or node.is_off:
+            return False
+        if facts.switch_down and "did not accept a guest's port" not in facts.fault:
             return False
         return any(not uplink.fault for uplink in facts.uplinks)
 
