@@ -6,9 +6,11 @@ from agent import plain_asyncio  # noqa: F401
 
 # isort: split
 import asyncio
+import importlib
 import logging
 import os
 import random
+import sys
 import uuid
 from collections.abc import Callable
 from functools import partial
@@ -20,6 +22,7 @@ from agent.agent_metrics import AgentMetrics
 from agent.app import Agent, AgentPorts, GuestPorts
 from agent.append_log import FileLog
 from agent.config import AgentConfig, check_devices, check_identity, check_pools
+from agent.docstrings import free_docstrings
 from agent.drivers import Driver, open_driver
 from agent.enrolment.identity_files import IdentityFiles
 from agent.enrolment.renewal import CertificateRenewal
@@ -119,6 +122,10 @@ def _load(path: Path) -> AgentConfig:
 
 def _run(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
     set_up_logging(config.log_level, os.environ)
+    # Each import reuses the memory that was freed before it.
+    for name in ("libvirt", "agent.libvirt.driver"):
+        importlib.import_module(name)
+        free_docstrings(tuple(sys.modules.values()))
     asyncio.run(serve(config, load))
 
 

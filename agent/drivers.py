@@ -16,7 +16,6 @@ from agent.hypervisor.port import Hypervisor
 from agent.hypervisor.restores import DiskRestores
 from agent.hypervisor.standbys import StandbyDisks
 from agent.kvm.state import known_finding, probe_file
-from agent.libvirt.driver import LibvirtDriver
 from agent.libvirt.settings import LibvirtSettings
 from shared.parts.virtualization import KvmFinding
 from shared.runtime.clock import Clock
@@ -64,6 +63,8 @@ class Driver(Hypervisor, Protocol):
 
 
 def open_driver(config: AgentConfig, boot_id: str, clock: Clock, rng: random.Random) -> Driver:
+    from agent.libvirt.driver import LibvirtDriver
+
     hypervisor = config.hypervisor
     leases = hypervisor.disk_leases  # only root may read qemu.conf
     settings = LibvirtSettings(

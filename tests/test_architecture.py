@@ -162,14 +162,16 @@ def test_no_code_imports_tests() -> None:
 
 def test_the_agent_runs_without_what_signs_requests() -> None:
     """A library of ten megabytes that it needs twice a week: a process of its own loads it."""
-    program = "import sys, agent.__main__; sys.exit('cryptography' in sys.modules)"
+    program = (
+        "import sys, agent.__main__, agent.libvirt.driver; sys.exit('cryptography' in sys.modules)"
+    )
     assert subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=False).returncode == 0
 
 
 def test_the_agent_starts_without_libraries_that_it_never_uses() -> None:
     program = (
-        "import sys, agent.__main__ as agent; sys.argv[1:] = ['--version']\n"
-        "try: agent.main()\n"
+        "import sys, agent.__main__, agent.libvirt.driver; sys.argv[1:] = ['--version']\n"
+        "try: agent.__main__.main()\n"
         "finally: print(*{'ssl', 'shutil', 'zoneinfo'} & set(sys.modules), file=sys.stderr)"
     )
     ran = subprocess.run([sys.executable, "-c", program], cwd=ROOT, check=True, capture_output=True)

@@ -126,6 +126,8 @@ class LibvirtLink:
         self._facts_changed = facts_changed
         self._guest_ended = guest_ended
         self._watched: Watched | None = None
+        # Ends when that connection is lost; all calls share it.
+        self._loss: asyncio.Future[Any]
         self._connected = asyncio.Event()
         self._closed = False
         self._opening: Future[Watched] | None = None
@@ -159,6 +161,7 @@ class LibvirtLink:
                     continue
                 delays = RECONNECT.delays(self._rng)
                 self._watched = watched
+                self._loss = asyncio.create_task(watched.lost.wait())
                 self._connected.set()
                 self._events_lost()
                 await self._wait_lost(watched)
@@ -228,16 +231,14 @@ class LibvirtLink:
         if watched is None or watched.lost.is_set():
             raise HypervisorUnavailable("libvirtd is unreachable")
         answer = asyncio.wrap_future(run_detached(self._uri, function))
-        lost = asyncio.ensure_future(watched.lost.wait())
         try:
-            await asyncio.wait((answer, lost), return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait((answer, self._loss), return_when=asyncio.FIRST_COMPLETED)
             if not answer.done():
                 raise HypervisorUnavailable("libvirtd died while a long call was in progress")
             return answer.result()
         except (libvirt.libvirtError, *UNREADABLE) as error:
             raise hypervisor_error(error) from error
         finally:
-            lost.cancel()
             answer.add_done_callback(_ignore_result)
             answer.cancel()
 
@@ -247,10 +248,9 @@ class LibvirtLink:
         if watched is None or watched.lost.is_set():
             raise HypervisorUnavailable("libvirtd is unreachable")
         answer = asyncio.wrap_future(pool.submit(function))
-        lost = asyncio.ensure_future(watched.lost.wait())
         try:
             await asyncio.wait(
-                (answer, lost), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED
+                (answer, self._loss), timeout=timeout_s, return_when=asyncio.FIRST_COMPLETED
             )
             if answer.done():
                 return answer.result()
@@ -262,7 +262,6 @@ class LibvirtLink:
         except (libvirt.libvirtError, *UNREADABLE) as error:
             raise hypervisor_error(error) from error
         finally:
-            lost.cancel()
             answer.cancel()
         if watched.lost.is_set():
             raise HypervisorUnavailable("libvirtd became unreachable during the call")

@@ -25,9 +25,7 @@ from agent.hypervisor.port import (
     Transfer,
     UefiVariables,
 )
-from agent.libvirt.adoption import foreign
 from agent.libvirt.adoption.adopted import AdoptedDomains
-from agent.libvirt.adoption.discovery import discover_domains
 from agent.libvirt.adoption.releases import LibvirtReleases
 from agent.libvirt.connection import REBOOTED, LibvirtLink
 from agent.libvirt.definitions.layouts import DomainLayouts, LayOut
@@ -343,17 +341,23 @@ class LibvirtDriver:
         )
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
+        from agent.libvirt.adoption.discovery import discover_domains
+
         return await discover_domains(
             self._link, self._settings, self._pools.offered, self.disks, self._file_users
         )
 
     async def mark(self, definition: DomainDefinition) -> None:
+        from agent.libvirt.adoption import foreign
+
         await self._link.act(functools.partial(foreign.mark, definition=definition))
 
     async def preserve(self, name: str, generation: int) -> bool:
         return await self._adopted.preserve(name, generation)
 
     async def unmark(self, name: str, vm_id: str, *, autostart: bool) -> None:
+        from agent.libvirt.adoption import foreign
+
         await self._link.act(
             functools.partial(foreign.unmark, name=name, vm_id=vm_id, autostart=autostart)
         )

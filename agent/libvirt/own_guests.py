@@ -6,7 +6,6 @@ import asyncio
 import functools
 
 from agent.libvirt.connection import LibvirtLink
-from agent.libvirt.probe import probe_kvm, refusal_of_guest
 from agent.libvirt.settings import LibvirtSettings
 from shared.parts.virtualization import KvmFinding
 
@@ -39,12 +38,16 @@ class OwnGuests:
 
     async def refusal(self) -> str:
         """Return why libvirt starts no guest; empty if it does."""
+        from agent.libvirt.probe import refusal_of_guest
+
         pool, domain_type = self._settings.console_pool, (await self.kvm()).virtualization
         start = functools.partial(refusal_of_guest, pool=pool, domain_type=domain_type)
         async with self._guest:
             return await self._link.act(start)
 
     async def _probe_kvm(self) -> KvmFinding:
+        from agent.libvirt.probe import probe_kvm
+
         async with self._guest:
             return await self._link.act(functools.partial(probe_kvm, settings=self._settings))
 

@@ -22,7 +22,6 @@ from shared.text.units import KIB
 
 T = TypeVar("T")
 
-_PROC = Path("/proc")
 _OF_OPEN_VSWITCH = (INTEGRATION_BRIDGE, "ovs-system", "genev_sys_")
 _NETWORK_DIR = Path("/sys/class/net")
 _BLOCK_DIR = Path("/sys/block")
@@ -71,11 +70,11 @@ class NodeSampler:
         return await self._offload(lambda: self._read(node_id, at))
 
     def _read(self, node_id: str, at: float) -> Sample:
-        total, available = memory_bytes((_PROC / "meminfo").read_text())
-        disks = lines_of_disks((_PROC / "diskstats").read_text())
+        total, available = memory_bytes(_read_text("/proc/meminfo"))
+        disks = lines_of_disks(_read_text("/proc/diskstats"))
         if self._disks.among != disks.keys():
             self._disks = _Counted(disks.keys(), tuple(physical_disks(disks, self._block_dir)))
-        nics = lines_of_nics((_PROC / "net/dev").read_text())
+        nics = lines_of_nics(_read_text("/proc/net/dev"))
         if self._nics.among != nics.keys():
             self._nics = _Counted(nics.keys(), tuple(uplinks(nics, self._network_dir)))
         reads, sectors_read, writes, sectors_written = _sums(disks, self._disks.names, _DISK)
@@ -83,7 +82,7 @@ class NodeSampler:
         return Sample(
             object=node_id,
             at=at,
-            cpu_s_total=busy_s((_PROC / "stat").read_text()),
+            cpu_s_total=busy_s(_read_text("/proc/stat")),
             memory_bytes=float(total - available),
             memory_available_bytes=float(available),
             disk_read_bytes_total=float(sectors_read * _SECTOR_BYTES),
@@ -100,11 +99,20 @@ class NodeSampler:
     def _pressure(self, resource: str) -> float:
         """Return the percentage of the last ten seconds in which some task waited."""
         try:
-            text = (self._pressure_dir / resource).read_text(encoding="ascii")
+            text = _read_text(f"{self._pressure_dir}/{resource}")
         except OSError:
             # A kernel without PSI, or with PSI disabled.
             return 0.0
         return pressure_percent(text)
+
+
+def _read_text(path: str) -> str:
+    """Read with half the system calls of ``Path.read_text``."""
+    descriptor = os.open(path, os.O_RDONLY)
+    try:
+        return os.fsdecode(b"".join(iter(lambda: os.read(descriptor, 16 * KIB), b"")))
+    finally:
+        os.close(descriptor)
 
 
 def pressure_percent(text: str) -> float:
@@ -150,8 +158,9 @@ def _is_internal(directory: Path) -> bool:
 
 def memory_bytes(text: str) -> tuple[int, int]:
     """Return the total and the available memory from /proc/meminfo."""
-    lines = dict(line.partition(":")[::2] for line in text.splitlines())
-    total, available = (int(lines[name].split()[0]) for name in ("MemTotal", "MemAvailable"))
+    total, available = (
+        int(text.partition(name)[2].split(None, 1)[0]) for name in ("MemTotal:", "MemAvailable:")
+    )
     return total * KIB, available * KIB
 
 

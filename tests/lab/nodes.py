@@ -199,7 +199,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
             Program(
                 name=agent_program(self.name),
                 arguments=self._agent_command(link),
-                environment=runtime.environment(NODE_STATE_DIR, release),
+                environment=runtime.environment(NODE_STATE_DIR, release) | runtime.AGENT_TUNING,
             )
         )
 

@@ -26,6 +26,13 @@ PACKAGES_DIR = RUNTIME_DIR / "packages"
 PYTHON_DIR = RUNTIME_DIR / "python"
 
 PACKAGES = ("agent", "controlplane", "shared", "vault")
+# As in the agent's unit.
+AGENT_TUNING = {
+    "GLIBC_TUNABLES": (
+        "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0:glibc.pthread.stack_cache_size=0"
+    ),
+    "PYTHONNODEBUGRANGES": "1",
+}
 
 
 class Release(enum.Enum):

@@ -14,7 +14,6 @@ import libvirt
 from lxml import etree
 
 from agent.hypervisor.port import DomainDefinition
-from agent.libvirt.adoption import foreign
 from agent.libvirt.connection import UNREADABLE, LibvirtLink
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import (
@@ -75,6 +74,8 @@ class AdoptedDomains:
 
     async def renumber(self, definition: DomainDefinition) -> None:
         """Give a stopped domain its next generation. Raises DomainNotFound if it is gone."""
+        from agent.libvirt.adoption import foreign
+
         try:
             await self._link.act(lambda connection: foreign.renumber(connection, definition))
         except DomainNotFound as gone:

@@ -56,7 +56,8 @@ class DefinitionReader:
             return Definitions()
         live = persistent = None
         try:
-            if domain.isActive():
+            # The lookup has returned the id, so this needs no call to libvirtd.
+            if domain.ID() >= 0:
                 live = self._parsed(name, xml_of(domain), live=True)
             if domain.isPersistent():
                 xml = xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE)

@@ -1,0 +1,26 @@
+"""Frees the docstrings and function annotations of loaded modules, which the agent never reads.
+
+``python -OO`` would drop the docstrings too, but also the agent's assertions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from types import FunctionType, ModuleType
+
+
+def free_docstrings(modules: Iterable[ModuleType]) -> None:
+    """The memory serves later allocations. Annotations of classes stay: msgspec reads them."""
+    for module in filter(None, modules):
+        for value in tuple(vars(module).values()):
+            for member in vars(value).values() if isinstance(value, type) else (value,):
+                if isinstance(member, FunctionType):
+                    _strip_function(member)
+
+
+def _strip_function(function: FunctionType) -> None:
+    del function.__annotations__
+    code = function.__code__
+    if function.__doc__ and code.co_consts[:1] == (function.__doc__,):
+        function.__code__ = code.replace(co_consts=("", *code.co_consts[1:]))
+        function.__doc__ = None
