@@ -12,6 +12,7 @@ import hashlib
 import os
 import shutil
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
 
 MACHINE_CACHE = (Path("/var/cache") if os.geteuid() == 0 else Path.home() / ".cache") / (
@@ -32,6 +33,10 @@ def cached(kind: str, recipe: Iterable[str | Path], build: Callable[[Path], None
         digest.update((part.read_bytes() if isinstance(part, Path) else part.encode()) + b"\0")
     directory = MACHINE_CACHE / kind
     entry, draft = directory / digest.hexdigest()[:16], directory / "draft"
+    # An entry is complete once it has its name, so it need not wait for the build of another one.
+    with suppress(FileNotFoundError):
+        os.utime(entry)
+        return entry
     directory.mkdir(parents=True, exist_ok=True)
     with (directory / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)

@@ -36,6 +36,16 @@ def test_simultaneous_callers_build_one_entry():
     assert [(entry / "whole").exists() for entry in entries] == [True]
 
 
+def test_a_complete_entry_does_not_wait_for_the_build_of_another():
+    complete = cached("root", ["one"], build_nothing)
+    with ThreadPoolExecutor(1) as pool:
+
+        def build(directory):
+            assert pool.submit(cached, "root", ["one"], build_nothing).result(30) == complete
+
+        cached("root", ["two"], build)
+
+
 def test_an_interrupted_build_leaves_nothing_in_the_next_one():
     def interrupted(directory):
         (directory / "half").mkdir()
