@@ -10,7 +10,7 @@ TcpPort = Annotated[int, Meta(ge=1, le=65535)]
 
 
 class OvnSettings(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The leader opens these TCP ports while overlay networks exist, at the address of
+    """The leader opens these TCP ports while a network uses OVN, at the address of
     ``agents.listen``.
 
     ``nodes_port``: nodes read OVN's southbound database there. ``copy_port``: the other replicas

@@ -14,6 +14,8 @@ from controlplane.features.routers.reconcilers.gateways import DOUBT_LIMIT_S, TA
 from controlplane.services.node.admission import revoke
 from controlplane.services.node.drains import drain_node, plan_drain
 from controlplane.services.node.nodes import remove_node, set_cordon
+from controlplane.services.resources.named_resources import delete_item
+from controlplane.services.resources.networks import NETWORKS, create_network
 from controlplane.services.schemas.requests import CordonOrder, DrainOrder, RevokeOrder
 from shared.parts.ovn import OvnState
 from tests.sim.bench import ADMIN
@@ -21,6 +23,7 @@ from tests.sim.components.process import current
 from tests.sim.disaster import Disaster
 from tests.sim.overlay_bench import LEADER_FAULTS, LeaderFault, kill
 from tests.sim.router_bench import RouterBench, run
+from tests.sim.workloads.overlays import APP
 from tests.worlds.sim.fencing import cut_off
 
 # The agent's silence limit, and the time that a doubtful gateway then has.
@@ -46,6 +49,19 @@ def test_takeover_from_a_dead_gateway_is_recorded_and_does_not_fail_back(how: st
         await asyncio.sleep(4)
         await bench.stays_reachable(10)
         assert (bench.moves, bench.gateways[-1]) == ([successor], dead.name)
+
+    run(story)
+
+
+def test_gateway_releases_a_router_when_the_last_overlay_network_is_deleted() -> None:
+    async def story(bench: RouterBench) -> None:
+        await bench.begin_empty()
+        await create_network(bench.cluster.context(), ADMIN, APP)
+        await bench.add_router()
+        await bench.until(lambda: bool(bench.carriers), 30)
+
+        await delete_item(bench.cluster.context(), ADMIN, NETWORKS, APP.name)
+        await bench.until(lambda: not bench.carriers, 5)
 
     run(story)
 

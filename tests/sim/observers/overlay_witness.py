@@ -52,6 +52,7 @@ class OverlayWitness:
         self._cluster = cluster
         self._replay = replay
         self.networks: dict[str, Network] = {}
+        self._outside: set[str] = set()
         self.service: OvnService | None = None
         # Every NIC that there ever was: a guest may outlive its record.
         self._known: dict[str, Nic] = {}
@@ -60,11 +61,15 @@ class OverlayWitness:
     def take(self, event: SimEvent) -> None:
         if isinstance(event, RecordsLost):
             self.networks.clear()
+            self._outside.clear()
             self.service = None
         for kind, record_id, record in event.records if isinstance(event, Committed) else ():
             if isinstance(record, Network) and record.ovn is not None:
                 self.networks[record_id] = record
+            elif isinstance(record, Network) and record.outside is not None:
+                self._outside.add(record_id)
             elif kind is Network:
+                self._outside.discard(record_id)
                 self.networks.pop(record_id, None)
             elif isinstance(record, Cluster):
                 self.service = record.ovn
@@ -90,7 +95,7 @@ class OverlayWitness:
     def complaints(self) -> Iterator[str]:
         """I30, at rest: OVN equals the records, and every running guest reaches its peers."""
         replicas = [each.ovn for each in self._cluster.replicas.values()]
-        if not self.networks:
+        if not self.networks and not self._outside:
             yield from (f"OVN runs on {each.machine}" for each in replicas if each.is_running)
             if self.service is not None:
                 yield f"OVN is recorded as {self.service.state.value} without a network"

@@ -17,7 +17,7 @@
 
     - name: Report why the OVN databases remain
       ansible.builtin.debug:
-        msg: ovn-central stays on {{ inventory_hostname }} until the last overlay network is deleted (novacron network rm)
+        msg: ovn-central stays on {{ inventory_hostname }} until the last overlay and outside network is deleted (novacron network rm)
       when: controlplane_cluster.ovn | default(none) is not none
 
     - name: Remove the OVN databases

@@ -42,7 +42,7 @@ Reserve = Callable[[], AbstractAsyncContextManager[None]]
 
 
 class ServeOvn:
-    """``condition`` is None while there is no overlay network, and ``writer`` unless it serves.
+    """``condition`` is None while no network needs OVN, and ``writer`` unless it serves.
 
     ``why`` is the error of FAILED. ``changes`` tells of all that may change what is connected.
     """
@@ -65,7 +65,7 @@ class ServeOvn:
         self._next_writer: WiringWriter | None = None
         self._observers: list[Callable[[], None]] = []
         self.changes = Changes()
-        self.condition = OvnState.STARTING if state.ovn_network_ids() else None
+        self.condition = OvnState.STARTING if self._is_needed() else None
         self.why = ""
         self.release = ""
         self.writer: WiringWriter | None = None
@@ -80,13 +80,19 @@ class ServeOvn:
         try:
             while True:
                 self._woken.clear()
-                if self._state.ovn_network_ids():
+                if self._is_needed():
                     await self._try_to_serve()
                 else:
                     self._note(None)
                     await self._woken.wait()
         finally:
             self._state.unobserve(self._record_changed)
+
+    def _is_needed(self) -> bool:
+        """Outside networks count, or a gateway would keep answering for a router's addresses after
+        the last overlay network was deleted.
+        """
+        return bool(self._state.ovn_network_ids() or self._state.outside_networks())
 
     async def _try_to_serve(self) -> None:
         loop = asyncio.get_running_loop()
@@ -113,7 +119,7 @@ class ServeOvn:
         """Wait until the records hold no obstacle, or the installed release may be another."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(AGAIN_S):
-                while self._obstacle() is self.condition and self._state.ovn_network_ids():
+                while self._obstacle() is self.condition and self._is_needed():
                     self._woken.clear()
                     await self._woken.wait()
 
@@ -143,7 +149,7 @@ class ServeOvn:
 
     async def _write(self, writer: WiringWriter, central: Central) -> None:
         try:
-            while self._state.ovn_network_ids() and self._obstacle() is None:
+            while self._is_needed() and self._obstacle() is None:
                 self._woken.clear()
                 await writer.write(central)
                 self.writer = writer
