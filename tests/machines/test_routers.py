@@ -33,6 +33,10 @@ PAGE_BYTES = 200_000
 CONNECT_LIMIT_S = 10.0
 TABLE_SIZE = "/proc/sys/net/netfilter/nf_conntrack_max"
 SMALL_TABLE = 1_000
+# In a slow boot, networkd times out while it creates the bond, and never adds the card.
+COMPLETE_BOND = (
+    "grep -qs en /sys/class/net/bond1/bonding/slaves || systemctl restart systemd-networkd"
+)
 
 
 class Outside:
@@ -51,6 +55,11 @@ class Outside:
         threading.Thread(target=server.serve_forever).start()
         stack.callback(server.shutdown)
 
+    def connects(self, address: str, port: int) -> bool:
+        with network_of(self.pid), socket.socket() as client:
+            client.settimeout(CONNECT_LIMIT_S)
+            return client.connect_ex((address, port)) == 0
+
     def fetch(self, address: str, port: int = 80) -> str:
         """Return the name of the guest that answers; empty if the connection times out."""
         connection = http.client.HTTPConnection(address, port, timeout=CONNECT_LIMIT_S)
@@ -68,6 +77,8 @@ class Outside:
 
 @pytest.fixture
 def outside(cluster: Cluster) -> Iterator[Outside]:
+    for machine in NODES:
+        machine.run(COMPLETE_BOND)
     for machine in NODES:
         wait_for_uplink(cluster, machine)
     with ExitStack() as stack:
@@ -142,6 +153,8 @@ def test_router_answers_in_a_vlan_of_the_bridge(cluster: Cluster, outside: Outsi
     addresses = "--subnet 10.87.20.0/24 --first 10.87.20.100 --last 10.87.20.120"
     cluster.novacron(f"network create tagged --uplink {UPLINK} --vlan {UPLINK_VLAN} {addresses}")
     address = shown(cluster, "router create edge --outside tagged")["address"]
+    # OVN gets a router with its first network.
+    cluster.novacron("network create app --overlay --subnet 10.0.0.0/24 --router edge")
     cluster.defer("router rm edge --yes")
     cluster.defer("network rm tagged --yes")
     # The kernel under the machines may lack VLANs, so the other node hosts the client.
@@ -152,8 +165,16 @@ def test_router_answers_in_a_vlan_of_the_bridge(cluster: Cluster, outside: Outsi
         f"ip link add link {GUEST_BRIDGE} name tagged netns client type vlan id {UPLINK_VLAN}; "
         "ip -n client address add 10.87.20.2/24 dev tagged; ip -n client link set tagged up"
     )
-    ask = f"echo >/dev/udp/{address}/9; sleep 1; ip neighbour show {address}"
-    wait_for(lambda: "lladdr" in other.run(f"ip netns exec client bash -c '{ask}'"), "its MAC")
+    ask = (
+        f"ip neighbour flush all; echo >/dev/udp/{address}/9; sleep 5; ip neighbour show {address}"
+    )
+
+    def answers() -> bool:
+        return "lladdr" in other.run(f"ip netns exec client bash -c '{ask}'")
+
+    wait_for(answers, "its MAC")
+    cluster.novacron("network rm app --yes")
+    wait_for(lambda: not answers(), "the gateway to release the address")
     other.run("ip netns delete client")
 
 
@@ -171,7 +192,8 @@ def test_guest_on_the_uplink_s_bridge_is_filtered_and_needs_no_open_vswitch(
     wait_for(lambda: outside.fetch(address, 81), "the unfiltered guest")
 
     cluster.novacron("vm nic set web lan --group lan-web")
-    wait_for(lambda: not outside.fetch(address, 81), "the group")
+    # Without a download, which the group would cut off halfway.
+    wait_for(lambda: not outside.connects(address, 81), "the group")
     assert outside.fetch(address) == "web"
 
     identity = f"cat /sys/class/net/{GUEST_BRIDGE}/{{address,mtu}}"
