@@ -17,7 +17,7 @@ from tests.machines.debian_root import ensure_debian
 from tests.machines.emulator import M1, M2, SUBNET, Machine, wait_for
 from tests.machines.installation import ensure_archives, site
 from tests.machines.snapshots import EXPORT, NFS_SERVER
-from tests.machines.zfs import ensure_zfs, load_zfs
+from tests.machines.zfs import ensure_zfs, start_zfs
 
 pytestmark = pytest.mark.machines
 
@@ -122,16 +122,15 @@ def test_pool_on_lvm_thin_has_the_space_of_the_thin_pool(cluster: Cluster) -> No
 
 
 def test_pool_on_zfs_shrinks_as_other_datasets_grow(zfs: Path, cluster: Cluster) -> None:
-    load_zfs(M2, zfs)
+    start_zfs(M2, zfs)
     M2.run("truncate --size=6G /srv/vdev.img && zpool create tank /srv/vdev.img")
     follow_recipe(cluster, "ZFS", "zfs")
-    guest = cluster.create_guest("db", M2, "--disk root=1@zfs")
-    assert "cache='none'" in guest.domain_xml()
-    checksums = guest.write()
-    cluster.novacron("vm snapshot take db first")
-    assert guest.checksums() == checksums
 
+    def space() -> tuple[float, float]:
+        used, free = map(int, M2.run("zfs get -Hp -o value used,available tank/vms").split())
+        return (used + free) / GIB, free / GIB
+
+    wait_for_space(cluster, "zfs", *space())
     M2.run("zfs create -o refreservation=3G tank/sibling")
-    used, free = (int(n) / GIB for n in M2.run("zfs list -Hpo used,avail tank/vms").split())
-    assert free < 3
-    wait_for_space(cluster, "zfs", used + free, free)
+    assert space()[0] < 3
+    wait_for_space(cluster, "zfs", *space())

@@ -1,4 +1,4 @@
-"""Builds OpenZFS for the machines' kernel from Debian's zfs-dkms, and loads it on a machine."""
+"""Starts ZFS on a machine, with Debian's zfs-fuse: the kernel module would have to be compiled."""
 
 from __future__ import annotations
 
@@ -7,37 +7,31 @@ from pathlib import Path
 
 from tests.machine_cache import cached
 from tests.machines.debian_root import ENTER_ROOT, run_confined
-from tests.machines.emulator import Machine
+from tests.machines.emulator import Machine, wait_for
 
-_BUILD = """\
-mkdir root upper work
+_DOWNLOAD = """\
+mkdir root upper work files
 mount -t overlay overlay -o lowerdir={debian}/root,upperdir=upper,workdir=work root
 {enter}
-sed -i 's/ main$/ main contrib/' root/etc/apt/sources.list
-printf '#!/bin/sh\\nexit 101\\n' >root/usr/sbin/policy-rc.d
-chmod 755 root/usr/sbin/policy-rc.d
-inside apt-get update
-inside apt-get install --yes --no-install-recommends zfsutils-linux
-(cd upper; tar -cf ../zfs.tar usr/*bin/zfs usr/*bin/zpool usr/lib/x86_64-linux-gnu)
-kernel=$(ls root/usr/lib/modules)
-inside apt-get install --yes --no-install-recommends linux-headers-$kernel zfs-dkms
-tar -rf zfs.tar -C upper usr/lib/modules/$kernel/updates
+inside apt-get install --yes --download-only --no-install-recommends zfs-fuse
+for package in upper/var/cache/apt/archives/*.deb; do dpkg-deb --extract $package files; done
+tar -czf zfs.tar.gz -C files .
 umount root/proc root
-rm -r root upper work
+rm -r root upper work files
 """
-_LOAD = """\
+_START = """\
 set -e
-base64 -d | tar -x --keep-directory-symlink -C /
-cd /usr/lib/modules/*/updates/dkms
-test -e /sys/module/zfs || { insmod spl.ko* && insmod zfs.ko*; }
+base64 -d | tar -xz --keep-directory-symlink --skip-old-files -C /
+systemd-run zfs-fuse --no-daemon --no-kstat-mount
 """
 
 
 def ensure_zfs(debian: Path) -> Path:
-    """Return an archive with the kernel modules and the commands. Raises LabError."""
-    script = _BUILD.format(debian=debian, enter=ENTER_ROOT)
-    return cached("machine-zfs", [script], lambda entry: run_confined(script, entry)) / "zfs.tar"
+    """Return an archive with the programs. Raises LabError."""
+    script = _DOWNLOAD.format(debian=debian, enter=ENTER_ROOT)
+    return cached("machine-zfs", [script], lambda entry: run_confined(script, entry)) / "zfs.tar.gz"
 
 
-def load_zfs(machine: Machine, archive: Path) -> None:
-    machine.run(_LOAD, stdin=base64.b64encode(archive.read_bytes()).decode())
+def start_zfs(machine: Machine, archive: Path) -> None:
+    machine.run(_START, stdin=base64.b64encode(archive.read_bytes()).decode())
+    wait_for(lambda: machine.attempt("zpool list").returncode == 0, "zfs-fuse")
