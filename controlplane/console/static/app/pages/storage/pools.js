@@ -66,7 +66,8 @@ export function poolKind() {
 
 /** @param {PoolView} [pool] */
 export function notDeletable(pool) {
-  const configured = pool?.status?.node_count && !pool.managed ? "the nodes' configuration defines it" : "";
+  const configured =
+    pool?.status?.node_count && !pool.managed ? "the nodes' configuration defines it" : "";
   return forbidden("pools:write") || configured;
 }
 
