@@ -116,7 +116,10 @@ class VmManagement(Struct, frozen=True):
     fetcher: FileFetcher
     offers: FileOffers
     file_orders: FileOrders
-    markers: PoolMarkers
+
+    @property
+    def markers(self) -> PoolMarkers:
+        return self.disks.changes.markers
 
 
 def build_vm_management(
@@ -180,17 +183,7 @@ def build_vm_management(
         ports.hypervisor, fence, node, report, migrations, disks, queue, ports.rng, health
     )
     return VmManagement(
-        fence,
-        queue,
-        migrations,
-        disks,
-        health,
-        reconciler,
-        copies,
-        fetcher,
-        offers,
-        file_orders,
-        markers,
+        fence, queue, migrations, disks, health, reconciler, copies, fetcher, offers, file_orders
     )
 
 
@@ -228,13 +221,7 @@ class Agent:
         self._consoles: ConsoleStreams | None = None
         self._guest_monitor: GuestMonitor | None = None
         others: dict[QueryKind, Answering] = {
-            QueryKind.RELAY_PORT: partial(answer_probe, ports.reach),
-            QueryKind.POOL: partial(
-                answer_pool_query,
-                ports.hypervisor.pools,
-                self._vms.markers,
-                PoolListings(ports.disks),
-            ),
+            QueryKind.RELAY_PORT: partial(answer_probe, ports.reach)
         }
         if ports.guests is not None:
             guests = ports.guests
@@ -272,8 +259,7 @@ class Agent:
             handlers[SendDisks] = self._sendings.send
             handlers[EndSending] = self._sendings.end
         others[QueryKind.BACKUP] = BackupOrders(handlers).answer
-        others[QueryKind.DISK_MOVE] = self._vms.disks.moves.answer
-        self._build_file_jobs(node, ports, others)
+        self._build_storage_jobs(node, ports, others)
         self.session = Session(
             replicas,
             ports.dial,
@@ -293,11 +279,14 @@ class Agent:
         desired = self.reconciler.desired().get(vm_id)
         return await firmware_for_copy(ports.hypervisor, self.fence, desired)
 
-    def _build_file_jobs(
+    def _build_storage_jobs(
         self, node: NodeFacts, ports: AgentPorts, others: dict[QueryKind, Answering]
     ) -> None:
-        """Build the parts that send files to other nodes and fetch theirs; add their answers."""
+        """Build the parts that list pools, and copy files; add their answers."""
         self._offers, self._files = self._vms.offers, self._vms.file_orders
+        pools, listings = ports.hypervisor.pools, PoolListings(ports.disks)
+        others[QueryKind.POOL] = partial(answer_pool_query, pools, self._vms.markers, listings)
+        others[QueryKind.DISK_MOVE] = self._vms.disks.moves.answer
         others[QueryKind.FILES] = self._files.answer
         self._standbys = build_standbys(node, ports, self._vms, self._offers)
         if self._standbys is not None:

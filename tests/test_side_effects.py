@@ -19,6 +19,8 @@ SPAWNS = {"agent/relay/spawn.py"}
 # Where randomness comes from; everybody else is handed a ``random.Random``.
 DRAWS: dict[str, str] = {
     "agent/__main__.py": "the agent's wiring",
+    "agent/libvirt/storage/ceph_pool.py": "temporary names in a real Ceph pool",
+    "agent/libvirt/storage/ceph_worker.py": "the same",
     "controlplane/__main__.py": "a replica's wiring",
     "controlplane/cli/main.py": "the command line's wiring",
     "controlplane/store/etcd_pool.py": "``connect`` wires the store; only for jitter",
@@ -32,6 +34,7 @@ DECLARATIONS = {"needs", "needs_either", "open_to_everyone"}
 CALLED_BY_USE_CASES: dict[str, str] = {
     "await_end": "waits for an operation that its caller has started",
     "carry_out": "runs a use case, which has its own",
+    "check_capacity": "is a step of the use cases that add or grow disks",
     "delete_item": "the permission depends on the resource's kind",
     "exchange_token": "is a way of ``open_session``",
     "find_backup": "finds what its caller may see or change",

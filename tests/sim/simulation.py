@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
+from contextlib import ExitStack
 from typing import Any
+from unittest.mock import patch
 
 from msgspec import Struct
 
@@ -95,6 +97,8 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
     In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
     One of ``ceph_every`` has a Ceph pool, with VMs from images that get deleted.
+    Without ``markers``, shared pools are not verified, and nodes report each change of free space;
+    the seeds of most planted bugs depend on that.
     ``webhooks`` get the events, also days after all else has come to rest.
     ``tpms``: guests keep secrets in TPMs; no seed has an upgrade then, and ``backups`` must be off.
     """
@@ -116,6 +120,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     restarts: int = 3
     next_sizes_every: int = 0
     ceph_every: int = 0
+    markers: bool = False
     webhooks: bool = False
     tpms: bool = False
     moves: bool = False
@@ -125,7 +130,12 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
 
 # What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
 EVERYTHING = SimulationSettings(
-    routers_every=40, rebalances_every=26, midnights_every=3, next_sizes_every=2, ceph_every=7
+    routers_every=40,
+    rebalances_every=26,
+    midnights_every=3,
+    next_sizes_every=2,
+    ceph_every=7,
+    markers=True,
 )
 
 
@@ -154,8 +164,13 @@ def simulate(
     ``tell`` is given what happens, line by line; ``only`` judges by one invariant, or by what must
     hold at rest.
     """
-    run = _Run(seed, settings or EVERYTHING, tell, only)
-    return run_virtual(run.main(), adopt_by_context)
+    settings = settings or EVERYTHING
+    with ExitStack() as stack:
+        if not settings.markers:
+            stack.enter_context(patch("agent.hypervisor.pool_space._DEADBAND", 0.0))
+            for module in ("node.nodes", "upgrade"):
+                stack.enter_context(patch(f"controlplane.commands.{module}.record_markers"))
+        return run_virtual(_Run(seed, settings, tell, only).main(), adopt_by_context)
 
 
 class _Run:

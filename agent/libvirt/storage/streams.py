@@ -5,10 +5,10 @@ Blocks; runs in the driver's threads.
 
 from __future__ import annotations
 
-from typing import Protocol
 import contextlib
 import hashlib
 from collections.abc import Callable, Iterator, Sequence
+from typing import Protocol
 
 import libvirt
 from msgspec import Struct

@@ -67,6 +67,9 @@ class ProcessDisks:
         )
 
     async def set_limits(self, name: str, generation: int, target: str, limits: IoLimits) -> None:
+        domain = self._calls._libvirtd._state.domains.get(name)
+        if domain is not None and domain.limits.get(target, IoLimits()) == limits:
+            return
         await self._calls.quick(
             lambda driver: driver.disks.set_limits(name, generation, target, limits)
         )

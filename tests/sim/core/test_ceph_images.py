@@ -1,4 +1,4 @@
-"""When the leader deletes base images from a Ceph pool, and which nodes may copy from the pool."""
+"""Tests when the leader deletes base images, and which nodes may copy from a Ceph pool."""
 
 from __future__ import annotations
 

@@ -123,7 +123,7 @@ BACKUPS = SimulationSettings(
 )
 STOPPED_MOVES = replace(BACKUPS, stopped_moves=True, operations=12, duration_s=150.0)
 CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
-CEPH = replace(BACKUPS, ceph_every=1, operations=4, duration_s=100.0)
+CEPH = replace(BACKUPS, ceph_every=1, markers=True, operations=4, duration_s=100.0)
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
 IMPORTS = replace(BACKUPS, imports_every=1, operations=4, duration_s=150.0)
 OVERLAYS = replace(BACKUPS, overlays_every=1, operations=4, duration_s=150.0)
