@@ -142,6 +142,8 @@ def test_io_error_of_a_shared_pool_pauses_a_guest(cell: BackupCell) -> None:
             run("chattr", "+i", str(file))  # ext4 then refuses writes, also to an open file
             try:
                 with paused_in_write(disk, device, 10, f"I/O error in pool shared (disk {name})"):
+                    time.sleep(11)  # resumes fail, and leave the leases of earlier disks
+                    assert "I/O error" in novacron(cell, "vm ls")
                     run("chattr", "-i", str(file))
             finally:
                 run("chattr", "-i", str(file))
@@ -155,7 +157,7 @@ def test_copies_into_an_overcommitted_pool_need_only_their_data(cell: BackupCell
     novacron(cell, f"pool set {FAST} --overcommit 20 --keep-free 5%")
     for node in cell.lab.nodes:
         await_size(node, "4.0")
-    with guest_in(cell, FAST, size_gib=20) as disk:
+    with guest_in(cell, FAST, size_gib=10) as disk:
         vm, first = disk.name, disk.node
         disk.guest.write(0, 20)
         expected = disk.guest.checksum()

@@ -10,23 +10,34 @@ That must not bypass another node's lease. So the domain gets a note with the fi
 become disks, and only a refusal that names one of them counts: this domain holds that lease. The
 note outlives the agent and libvirtd, and counts for one generation only, because it migrates with
 the guest.
+
+A resume after an I/O error can leave leases too: libvirt acquires them in the order of the disks,
+and keeps the first ones if it cannot open a later file. Those get the same note.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterable
 
 import libvirt
 from lxml import etree
 
 from agent.libvirt.disks.disk_copies import ask_qemu
 from agent.libvirt.domains.hung import xml_of
-from agent.libvirt.domains.lifecycle import DomainAct, read_note, write_note
+from agent.libvirt.domains.lifecycle import (
+    IO_ERROR_NOTE,
+    DomainAct,
+    is_paused_by_io,
+    read_note,
+    write_note,
+)
 from agent.libvirt.xml.domain import parse_xml, read_metadata
 from shared.errors import HypervisorError
 
 _NAMESPACE = "https://novacron.dev/xmlns/leases/1"
 _PREFIX = "novacron-leases"
+_IO_PREFIX = "novacron-io"
 # In QEMU's other states, such as postmigrate, the guest may belong to another node.
 _RESUMABLE = ("paused", "io-error")
 
@@ -40,8 +51,12 @@ def note_new_leases(domain: libvirt.virDomain, *paths: str) -> None:
         return
     root, generation = _live_xml(domain)
     targets = _files(root, "./devices/disk/mirror/source")
+    _write_leases(domain, generation, {*paths, *targets, *_held_leases(domain)})
+
+
+def _write_leases(domain: libvirt.virDomain, generation: str, paths: Iterable[str]) -> None:
     note = etree.Element("leases", generation=generation)
-    for path in sorted({*paths, *targets, *_held_leases(domain)}):
+    for path in sorted(paths):
         etree.SubElement(note, "source", file=path)
     write_note(domain, _PREFIX, _NAMESPACE, etree.tostring(note, encoding="unicode"))
 
@@ -50,6 +65,20 @@ def past_own_leases(resume: DomainAct) -> DomainAct:
     """Return an action that resumes a guest also if it holds leases already."""
 
     def act(domain: libvirt.virDomain) -> None:
+        if not is_paused_by_io(domain, *domain.state()):
+            release_and_resume(domain)
+            return
+        if _held_leases(domain):
+            write_note(domain, _IO_PREFIX, IO_ERROR_NOTE, "<paused/>")
+        try:
+            release_and_resume(domain)
+        except libvirt.libvirtError as error:
+            _note_acquired(domain, error)
+            raise
+        if read_note(domain, IO_ERROR_NOTE) is not None:
+            write_note(domain, _IO_PREFIX, IO_ERROR_NOTE, None)
+
+    def release_and_resume(domain: libvirt.virDomain) -> None:
         # A pause releases leases up to the first disk that has none, so each may take a round.
         held = _held_leases(domain)
         for _ in held:
@@ -68,6 +97,19 @@ def past_own_leases(resume: DomainAct) -> DomainAct:
             write_note(domain, _PREFIX, _NAMESPACE, None)
 
     return act
+
+
+def _note_acquired(domain: libvirt.virDomain, error: libvirt.libvirtError) -> None:
+    """Note the leases before the file that a resume has failed at; none if others lock that."""
+    root, generation = _live_xml(domain)
+    paths = [str(source.get("file")) for source in root.iterfind("./devices/disk/source[@file]")]
+    failed = next((path for path in paths if path in str(error)), None)
+    if failed is None:
+        return
+    if not _refuses(error, failed):
+        note_new_leases(domain, *paths[: paths.index(failed)])
+    elif failed not in _held_leases(domain):
+        _write_leases(domain, generation, ())
 
 
 def _refuses(error: libvirt.libvirtError, path: str) -> bool:

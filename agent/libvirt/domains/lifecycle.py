@@ -72,6 +72,9 @@ _MIGRATED = frozenset(
 )
 _STARTING = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP)
 _IO_ERROR = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERROR)
+_SUSPENDED = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_USER)
+# Marks a guest that an I/O error has paused, in case ``leases.py`` replaces libvirt's reason.
+IO_ERROR_NOTE = "https://novacron.dev/xmlns/io-error/1"
 _NO_METADATA = (libvirt.VIR_ERR_NO_DOMAIN_METADATA, libvirt.VIR_ERR_NO_DOMAIN)
 # The ways in which a running guest stops.
 _ENDS = frozenset({ObservedPower.SHUT_OFF, ObservedPower.CRASHED})
@@ -132,6 +135,7 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
         state, reason = domain.state()
         power = observed_power(state, reason)
         runs = power in RUNNING_POWERS
+        io_error = is_paused_by_io(domain, state, reason)
         load = _load_of(domain) if metadata is None and runs else None
         virtualization = ""
         if metadata is not None and runs:
@@ -150,11 +154,22 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
         power=power,
         migrated=(state, reason) in _MIGRATED and (metadata is None or metadata.started or runs),
         starting=(state, reason) == _STARTING,
-        io_error=(state, reason) == _IO_ERROR,
+        io_error=io_error,
         load=load,
         virtualization=virtualization,
         size=None if metadata is None else metadata.size,
     )
+
+
+def is_paused_by_io(domain: libvirt.virDomain, state: int, reason: int) -> bool:
+    if (state, reason) != _SUSPENDED:
+        return (state, reason) == _IO_ERROR
+    try:
+        return read_note(domain, IO_ERROR_NOTE) is not None
+    except libvirt.libvirtError as error:
+        if error.get_error_code() != libvirt.VIR_ERR_OPERATION_INVALID:  # it has just stopped
+            raise
+        return False
 
 
 def _type_of(

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from agent.hypervisor.restores import short_name
 from agent.libvirt.disks import disk_copies
 from agent.storage import disk_following
-from agent.vm import actions
+from agent.vm import io_pauses
 from shared.errors import HypervisorUnavailable
 from shared.messages.protocol import Intent
 from shared.messages.vault import VaultPlace
@@ -129,7 +129,7 @@ async def test_a_guest_starts_from_its_backup_and_becomes_independent_of_it(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(disk_copies, "loses_writes", lambda version: qemu_loses_writes)
-    monkeypatch.setattr(actions, "RESUME_PERIOD_S", 1.0)
+    monkeypatch.setattr(io_pauses, "RETRY_PERIOD_S", 1.0)
     monkeypatch.setattr(disk_following, "COPY_PERIOD_S", 1.0)
     it.want(**STARTS)
     await it.until(lambda report: report.power is ObservedPower.RUNNING)
