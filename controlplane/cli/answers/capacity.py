@@ -22,6 +22,8 @@ class PoolRoom(Struct, frozen=True):
     capacity_gib: float | None = None
     free_gib: float | None = None
     shared: bool = False
+    overcommit: float | None = None
+    keep_free_percent: float | None = None
 
 
 class RoomView(Struct, frozen=True):

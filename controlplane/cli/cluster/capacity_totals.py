@@ -19,7 +19,9 @@ def capacity_fields(capacity: RoomView, largest: LargestVmView | None) -> list[t
 
 def _pool(pool: PoolRoom) -> str:
     shared = " (shared)" if pool.shared else ""
-    return f"{pool.name}{shared}: {pool.free_gib:.0f} of {pool.capacity_gib:.0f} GiB free"
+    limits = f", overcommit {pool.overcommit:g}" if (pool.overcommit or 1) > 1 else ""
+    limits += f", keeps {pool.keep_free_percent:g}% free" if pool.keep_free_percent else ""
+    return f"{pool.name}{shared}: {pool.free_gib:.0f} of {pool.capacity_gib:.0f} GiB free{limits}"
 
 
 def _largest(largest: LargestVmView | None) -> str:

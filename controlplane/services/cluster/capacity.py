@@ -43,7 +43,7 @@ async def get_capacity(context: Context, principal: Principal) -> CapacityView:
     moves = await capacity_moves_of_first(context, principal, (vm for vm, _ in waiting))
     return CapacityView(
         at=headroom.at,
-        room=capacity_of(rows),
+        room=capacity_of(context, rows),
         largest_vm=(
             None if headroom.largest is None else LargestVmView(**asdict(headroom.largest))
         ),

@@ -12,6 +12,8 @@ from controlplane.services.node.node_rows import node_row
 from controlplane.services.node.nodes import NODES_STEP
 from controlplane.services.schemas.rows import NodeRow
 from controlplane.services.schemas.summary_views import AmountView, PoolRoom, RoomView
+from shared.parts.pools import DEFAULT_LIMITS
+from shared.records.pools import Pool
 
 
 async def node_rows(context: Context) -> list[NodeRow]:
@@ -25,7 +27,7 @@ async def node_rows(context: Context) -> list[NodeRow]:
     return rows
 
 
-def capacity_of(rows: Iterable[NodeRow]) -> RoomView:
+def capacity_of(context: Context, rows: Iterable[NodeRow]) -> RoomView:
     """Return the resources of all nodes that are not proven off."""
     on = [row for row in rows if row.off_at is None]
     pools: dict[tuple[str, bool], PoolRoom] = {}
@@ -33,11 +35,15 @@ def capacity_of(rows: Iterable[NodeRow]) -> RoomView:
         key = (pool.name, pool.shared)
         known = pools.get(key)
         if known is None:
+            record = context.state.named(Pool, pool.name)
+            limits = DEFAULT_LIMITS if record is None else record.limits
             pools[key] = PoolRoom(
                 name=pool.name,
                 capacity_gib=pool.capacity_gib,
                 free_gib=pool.free_gib,
                 shared=pool.shared,
+                overcommit=limits.overcommit,
+                keep_free_percent=limits.keep_free_percent,
             )
         elif not pool.shared:
             pools[key] = replace(

@@ -83,7 +83,7 @@ async def _summary(context: Context, principal: Principal, *, sees_nodes: bool) 
         vms=counts,
         nodes=_node_states(rows) if sees_nodes else None,
         operations=operations,
-        room=capacity_of(rows) if sees_nodes else None,
+        room=capacity_of(context, rows) if sees_nodes else None,
         largest_vm=(
             None
             if headroom is None or headroom.largest is None

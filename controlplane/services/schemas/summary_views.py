@@ -44,6 +44,8 @@ class PoolRoom(Struct, frozen=True, kw_only=True):
     capacity_gib: float
     free_gib: float
     shared: bool
+    overcommit: float = 1.0
+    keep_free_percent: float = 0.0
 
 
 class RoomView(Struct, frozen=True, kw_only=True):

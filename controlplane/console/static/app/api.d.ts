@@ -4291,6 +4291,8 @@ export interface PoolRoom {
   capacity_gib: number;
   free_gib: number;
   shared: boolean;
+  overcommit: number;
+  keep_free_percent: number;
 }
 
 /** `allocated_gib` is the full size of the disks that placement counts. */

@@ -76,3 +76,10 @@ def test_contradicting_arguments_send_nothing(
 ) -> None:
     assert cli.run("vm", "move-disk", "--pool", "fast", *words) == Exit.USAGE
     assert not api.sent("POST")
+
+
+def test_limit_disk_sends_only_the_given_limits(cli: Cli, api: FakeApi) -> None:
+    api.on("POST", "vms/web-1/disks/root/actions/limit", DONE)
+    assert cli.run("vm", "limit-disk", "web-1", "root") == 2
+    assert cli.run("vm", "limit-disk", "web-1", "root", "--iops", "0") == 0
+    assert [request.json() for request in api.sent("POST")] == [{"iops": 0}]

@@ -19,6 +19,8 @@ from tests.worlds.api.world import BORN, World, new_vm
 
 __all__ = ["world"]
 
+NO_LIMITS = {"overcommit": 1, "keep_free_percent": 0}
+
 
 async def read(world: World, tenant: str = "default") -> dict[str, Any]:
     """Return the summary of now, not one that was kept."""
@@ -64,8 +66,8 @@ async def test_nodes_and_room_are_those_of_the_whole_cluster(world: World) -> No
     assert room["memory_mib"]["capacity"] == 2 * (8192 - 512)
     assert room["memory_mib"]["allocated"] > vm.spec.memory_mib
     assert room["pools"] == [
-        {"name": "default", "capacity_gib": 200, "free_gib": 180, "shared": False},
-        {"name": "san", "capacity_gib": 500, "free_gib": 400, "shared": True},
+        {"name": "default", "capacity_gib": 200, "free_gib": 180, "shared": False, **NO_LIMITS},
+        {"name": "san", "capacity_gib": 500, "free_gib": 400, "shared": True, **NO_LIMITS},
     ]
 
 
