@@ -281,7 +281,7 @@ async def test_refuse_a_pool_whose_file_system_is_not_mounted(
             await driver.ensure_volume("shared", "vm-1-data.qcow2", 1)
         assert await asyncio.to_thread(os.listdir, mounted) == []
         facts = await driver.facts()
-        assert [pool.name for pool in facts.pools] == ["default"]
+        assert [pool.name for pool in facts.pools if not pool.unavailable] == ["default"]
         assert "put a file into it" in facts.pool_faults["shared"]
         await driver.ensure_volume("default", "vm-1-data.qcow2", 1)
         await driver.delete_volume("default", "vm-1-data.qcow2")
@@ -311,7 +311,8 @@ async def test_a_pool_whose_files_are_away_holds_up_only_who_needs_it(
             await run_guest(driver, definition())
             async with libvirt_driver(settings) as another:
                 assert await power_of(another) is ObservedPower.RUNNING
-                assert [pool.name for pool in (await another.facts()).pools] == ["default"]
+                pools = (await another.facts()).pools
+                assert [pool.name for pool in pools if not pool.unavailable] == ["default"]
                 await another.stop(NAME, 1)
 
             async def is_without_room() -> bool:

@@ -93,6 +93,9 @@ def test_a_guest_that_reboots_as_the_leader_fails_runs_on_with_its_size(fault: s
         assert guest.domain.is_active()
         assert (guest.domain.generation, guest.domain.spec.memory_mib) == (generation, OLD_MIB)
         heal(cluster)
+        if fault == "full etcd":  # the leader learns of free space by its next commit
+            await guest.change(2 * NEW_MIB)
+            await guest.change(NEW_MIB)
         await guest.until_armed(True, 8 * NOTICED_S)
         assert guest.vm.status.generation == generation
         guest.reboots()
