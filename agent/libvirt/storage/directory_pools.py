@@ -18,7 +18,7 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.layers import list_pools
 from agent.libvirt.storage.thin_volumes import real_space
-from shared.errors import FieldError, PoolSilent
+from shared.errors import FieldError, HypervisorError, PoolSilent
 from shared.messages.pools import DesiredPool, PoolTrial
 from shared.text.units import GIB
 
@@ -53,6 +53,14 @@ def _read_marker(file: Path) -> bytes:
 
 def ensure(connection: libvirt.virConnect, settings: LibvirtSettings, pool: DesiredPool) -> None:
     """Define and start a pool. Raises PoolSilent if the node does not accept it."""
+    try:
+        _ensure(connection, settings, pool)
+    except (libvirt.libvirtError, HypervisorError) as error:
+        # Any other error would cost the node its whole inventory.
+        raise PoolSilent(f"storage pool {pool.name!r} cannot be used: {error}") from error
+
+
+def _ensure(connection: libvirt.virConnect, settings: LibvirtSettings, pool: DesiredPool) -> None:
     errors = list(_own_errors(settings, pool))
     defined = _own_pool(connection, pool.name)
     if not errors and (defined is None or volumes.target_of(defined) != Path(pool.directory)):
@@ -62,12 +70,8 @@ def ensure(connection: libvirt.virConnect, settings: LibvirtSettings, pool: Desi
         if not errors and (earlier := _predecessor(connection, settings, pool)) is not None:
             _undefine(earlier)
     if errors:
-        reasons = "; ".join(error.message for error in errors)
-        raise PoolSilent(f"storage pool {pool.name!r} cannot be used: {reasons}")
-    try:
-        volumes.ensure_pool(connection, pool.name, Path(pool.directory), _uuid(pool.name))
-    except libvirt.libvirtError as error:
-        raise PoolSilent(f"storage pool {pool.name!r} cannot be used: {error}") from error
+        raise HypervisorError("; ".join(error.message for error in errors))
+    volumes.ensure_pool(connection, pool.name, Path(pool.directory), _uuid(pool.name))
 
 
 def remove(connection: libvirt.virConnect, name: str) -> None:
