@@ -91,7 +91,7 @@ async def _list_pool(disks: GuestDisks, pool: str) -> PoolListing:
             backing=content.below.get(name, ""),
         )
         for name, size_bytes in sorted(content.sizes_bytes.items())
-        if name != MARKER
+        if name not in (MARKER, "lost+found")
     ]
     largest = heapq.nlargest(LISTED_MAX, volumes, key=lambda volume: volume.used_bytes)
     return PoolListing(volumes=tuple(largest), omitted=len(volumes) - len(largest))

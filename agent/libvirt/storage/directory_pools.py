@@ -82,7 +82,10 @@ def remove(connection: libvirt.virConnect, name: str) -> None:
     defined = _own_pool(connection, name)
     if defined is None:
         return
-    if not defined.isActive() or set(volumes.list_volumes(connection, name)) <= {MARKER}:
+    if not defined.isActive() or set(volumes.list_volumes(connection, name)) <= {
+        MARKER,
+        "lost+found",
+    }:
         _undefine(defined)
 
 

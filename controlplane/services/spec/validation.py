@@ -22,10 +22,12 @@ from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.image_cpu import cpu_level_faults
 from controlplane.services.spec.user_data import cloud_init_faults
 from controlplane.state import ClusterState
+from shared.derived.pools import is_managed
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Power, VmSpec
 from shared.parts.spec_parts import DEVICE, MEMORY_MIB_MIN, BootDevice, Firmware
 from shared.records.networks import Network
+from shared.records.pools import Pool
 from shared.runtime.ids import looks_like_id
 from shared.text.mac_addresses import mac_fault
 
@@ -210,9 +212,11 @@ def _offered(state: ClusterState) -> _Offered | None:
     ]
     if not inventories:
         return None
+    # A VM may be created right after its pool: it waits until a node has reported that.
+    managed = {stored.record.name for stored in state.all_of(Pool) if is_managed(stored.record)}
     return _Offered(
         artefacts=frozenset(name for i in inventories for name in i.artefacts),
-        pools=frozenset(pool.name for i in inventories for pool in i.pools),
+        pools=frozenset(pool.name for i in inventories for pool in i.pools) | managed,
         networks=frozenset(name for i in inventories for name in i.networks),
         bridges=frozenset(bridge.name for i in inventories for bridge in i.bridges),
         devices=frozenset(device.name for i in inventories for device in i.devices),

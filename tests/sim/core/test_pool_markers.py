@@ -204,8 +204,7 @@ def test_restore_to_a_time_without_pool_and_marker_harms_no_guest():
         nodes, disaster = await start(bench), Disaster(bench)
         backup = await disaster.back_up()
         await call(bench, create_pool, FAST)
-        await asyncio.sleep(2)
-        for pool in (POOL, "fast"):
+        for pool in ("fast", POOL):
             assert await succeeds(bench, create_vm, new_vm(f"in-{pool}", pool))
 
         async def observe():
