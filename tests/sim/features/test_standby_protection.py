@@ -210,6 +210,7 @@ def test_change_of_disks_makes_a_copy_due_at_once(change: str) -> None:
 def test_stopped_vm_starts_from_its_copy_when_its_node_is_back_without_the_disk() -> None:
     async def story(bench: StandbyBench) -> None:
         await bench.protect(every_s=HOUR_S, on_node_loss="restart")
+        await asyncio.sleep(1)  # until the captured files are deleted
         old, keeper, copied = bench.node, bench.keeper, bench.data()
         bench.witness.write()
         newest = bench.data()

@@ -57,6 +57,7 @@ def test_restore_follows_a_vm_that_has_started_from_its_standby_since(
 def test_no_vm_starts_from_a_copy_while_a_restore_cannot_locate_it() -> None:
     async def story(bench: StandbyBench) -> None:
         await bench.protect(on_node_loss="restart")
+        await asyncio.sleep(1)  # until the captured files are deleted
         disaster, old, files = Disaster(bench), bench.node, bench.files_of_standbys()
         backup = await disaster.back_up()
         old.lose_power()
@@ -89,6 +90,7 @@ def test_copies_stay_when_the_node_dies_while_the_disk_changes_to_a_shared_pool(
 def test_salvaged_volume_waits_for_a_pool_that_is_not_mounted_yet() -> None:
     async def story(bench: StandbyBench) -> None:
         await bench.protect(on_node_loss="restart")
+        await asyncio.sleep(1)  # until the captured files are deleted
         bench.witness.write()
         newest = bench.data()
         old = await bench.lose_node()

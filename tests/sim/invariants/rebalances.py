@@ -147,6 +147,8 @@ def queue_keeps_its_order(before: Replay, event: SimEvent) -> Iterator[str]:
         for waiting in _waiting(before):
             journal = waiting.saga
             assert isinstance(journal, MigrationJournal), "it is a migration"
+            if vm.id in journal.companions:
+                continue  # each asks the nodes about the other first, and its slot stays reserved
             is_rival = (journal.source, journal.requested) == (claim.source, claim.destination)
             if is_rival and journal.awaited != () and _is_ahead(before, waiting, admitted):
                 yield f"{admitted.id} of {vm.name} overtakes {waiting.id}"

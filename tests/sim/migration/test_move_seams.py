@@ -68,8 +68,10 @@ def test_copy_from_before_a_start_with_virsh_is_not_used(monkeypatch: pytest.Mon
             unjudged.setattr(type(bench.judge), "take", lambda *_: None)
             state.domains[it.vm_id].start()
         write(it.node, it.vm, {3: 30})
-        await it.succeeds(asked)
-        await it.is_in(SHARED_POOL, WRITTEN | {3: 30})
+        # The node copies again, unless the switch comes first: then it refuses that.
+        error = (await bench.ended(asked, 600)).error
+        assert error is None or error.code == "move_interrupted"
+        await it.is_in("default" if error else SHARED_POOL, WRITTEN | {3: 30})
 
     run(story)
 
