@@ -38,7 +38,7 @@ def monitor_errors(source: CephSource) -> Iterator[FieldError]:
 def parse_key(text: str, user: str) -> str:
     """Return a bare key, or a user's key from a keyring. Raises ValueError."""
     lines = [re.split("[#;]", line)[0].strip() for line in text.lstrip("\ufeff").splitlines()]
-    keys, section = set(), None
+    keys, section = set[str](), None
     for line in filter(None, lines):
         name, _, value = line.partition("=")
         if line.startswith("["):
