@@ -66,6 +66,7 @@ class Columns:
         self._shared_gib = shared_gib
         self._pools: dict[str, Floats] = {}
         self._sharing: dict[str, bool] = {}
+        self.overcommitted: dict[str, bool] = {}
         self._devices: dict[str | int, Floats] = {}
         self._groups: dict[GroupKey, dict[int, GroupCount]] = {}
         # Those of ``_groups`` that no copy has as well: the others are copied before they change.
@@ -88,7 +89,7 @@ class Columns:
         other.views, other.row_of, other.facts = list(self.views), self.row_of, self.facts
         other._figures, other._shared_gib = self._figures.copy(), shared_gib
         other._pools = {name: pool.copy() for name, pool in self._pools.items()}
-        other._sharing = dict(self._sharing)
+        other._sharing, other.overcommitted = dict(self._sharing), dict(self.overcommitted)
         other._devices = {name: devices.copy() for name, devices in self._devices.items()}
         other._groups = dict(self._groups)
         self._own_groups, other._own_groups = set(), set()
@@ -110,7 +111,7 @@ class Columns:
         for group in before.groups.keys() | view.groups.keys():
             if before.groups.get(group) != view.groups.get(group):
                 self._put_group(row, group, view.groups.get(group))
-        if before.shared_pools != view.shared_pools:
+        if before.shared_pools != view.shared_pools or before.pools.keys() != view.pools.keys():
             self._pools, self._sharing = {}, {}
         if before.taints != view.taints:
             self._avoided = {}
@@ -146,6 +147,8 @@ class Columns:
         if name not in self._pools:
             self._pools[name] = _table([_pool_figures(view, name) for view in self.views], 5)
             self._sharing[name] = any(name in view.shared_pools for view in self.views)
+            pools = (view.pools[name] for view in self.views if name in view.pools)
+            self.overcommitted[name] = any(pool.limits.is_overcommitted for pool in pools)
         return self._pools[name]
 
     def figures(self, rows: Rows | None) -> Floats:
@@ -286,10 +289,9 @@ class Nodes:
     def free_fraction(self, pool: str, size_gib: int) -> Floats:
         """Return the fraction of a pool that is neither allocated nor used, with one more disk."""
         figures = self._columns.pool(pool)
-        if self._rows is not None:
-            figures = figures.take(self._rows, 1)
-        unallocated = (self.free_gib(pool) - size_gib) / figures[_CAPACITY]
-        fraction: Floats = np.minimum(unallocated, figures[_UNUSED])
+        fraction: Floats = (self.free_gib(pool) - size_gib) / self._of_these(figures[_CAPACITY])
+        if self._columns.overcommitted[pool]:
+            fraction = np.minimum(fraction, self._of_these(figures[_UNUSED]))
         return fraction
 
     def all_devices(self, name: str | int) -> Floats:

@@ -26,7 +26,7 @@ from shared.text.names import Labels
 Countable = TypeVar("Countable", str, int)
 
 
-class PoolView(Struct, frozen=True):
+class PoolView(Struct, frozen=True, gc=False):
     """A node's storage pool in GiB: ``promised_gib`` is allocated, the full size of VMs' disks.
 
     For a shared pool that is the node's part; the whole is ``Snapshot.promised_gib``. ``fault``

@@ -77,7 +77,14 @@ function Curve({ forecast }) {
     { label: "low", values: future("low"), colour: 4, look: "bottom" },
     { label: "median", values: future("middle"), colour: 4 },
     { label: "high", values: future("high"), colour: 4, look: "top" },
-    { label: "limit", values: at.map(() => scaled((forecast.fills_by_use && forecast.used_limit) || forecast.limit)), colour: 2, look: "dashed" },
+    {
+      label: "limit",
+      values: at.map(() =>
+        scaled((forecast.fills_by_use && forecast.used_limit) || forecast.limit),
+      ),
+      colour: 2,
+      look: "dashed",
+    },
   ];
   return h(Chart, {
     title: ahead.length ? "History and forecast (80 % range)" : "History",
