@@ -23,7 +23,7 @@ from tests.lab.guests.obeying_guest import obeying_vm
 from tests.lab.scenarios.backup_cell import succeeded
 from tests.lab.scenarios.ceph_lab import RBD, CephLab, ceph_lab
 
-ROUNDS = 7
+ROUNDS = 5
 IMAGE, IMAGE_MIB = "large", 256
 # Each write goes to a qcow2 cluster of its own.
 WRITES = ("-w", "-c", "2000", "-d", "16", "-s", "4k", "-S", "64k", "-t", "none")
