@@ -65,8 +65,9 @@ def test_base_image_is_uploaded_once_and_deleted_with_its_image(cluster: CephLab
     assert cluster.checksum("two") == expected
     assert len(cluster.base_images()) == len(before) + 1
 
+    cluster.novacron("vm rm two --yes")
     cluster.novacron("vm clone one copy")
-    cluster.novacron("vm rm one two --yes")
+    cluster.novacron("vm rm one --yes")
     assert "copy" in cluster.novacron("image rm other --yes", check=False)
     assert cluster.checksum("copy") == expected
 
@@ -93,7 +94,7 @@ def test_snapshots_are_reverted_to_and_merged(cluster: CephLab) -> None:
     cluster.novacron("vm snapshot rm db s0 --yes")
     cluster.novacron("vm stop db")
     cluster.novacron("vm snapshot rm db s1 --yes")
-    wait_for(lambda: len(cluster.disk_images()) == 1, "the merge")
+    wait_for(lambda: len(cluster.disk_images()) == 2, "the files below the top one to be merged")
     cluster.novacron("vm start db")
     assert cluster.checksum("db") == latest
 
