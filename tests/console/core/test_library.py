@@ -85,3 +85,27 @@ def test_former_tab_leads_to_the_volume_forms(sights: ServedWorld, open_page: Op
     page.get_by_role("button", name="Actions for orders").click()
     page.get_by_role("menuitem", name="Attach to a VM").click()
     expect(page.get_by_text("Pool default is local")).to_contain_text("cannot restart")
+
+
+def test_menu_takes_the_keys_at_once_and_keeps_them_after_a_dialog(
+    cell: ServedWorld, open_page: Open
+) -> None:
+    page = open_page(cell, "/networks")
+    page.get_by_role("button", name="Add network").click()
+    expect(page.get_by_role("dialog")).to_be_visible()
+
+    # Within one frame, as on a busy machine: deferred effects run only after the next.
+    roles = page.get_by_role("button", name="Cancel").evaluate(
+        """async (cancel) => {
+          const rendered = async () => { for (let n = 0; n < 10; n++) await null; };
+          cancel.click();
+          await rendered();
+          document.querySelector("[aria-label='Actions for office']").click();
+          await rendered();
+          const first = document.activeElement.role;
+          await new Promise((resolve) => setTimeout(resolve, 300));
+          return [first, document.activeElement.role];
+        }"""
+    )
+
+    assert roles == ["menuitem", "menuitem"]

@@ -5,7 +5,7 @@
  * list changes below them.
  */
 
-import { h, signal, useEffect, useRef } from "../../vendor/ui.js";
+import { h, signal, useEffect, useLayoutEffect, useRef } from "../../vendor/ui.js";
 import { Button } from "./button.js";
 import { Field } from "./fields.js";
 import { Icon } from "./icon.js";
@@ -98,7 +98,8 @@ export function Dialog({ title, onClose, actions, wide, isQuestion, children }) 
       element.current?.querySelector("[autofocus]")
     )?.focus();
     return () => {
-      if (before instanceof HTMLElement && before.isConnected) before.focus();
+      // This runs a frame after the dialog is gone, when a menu may have the focus.
+      if (!menu.peek() && before instanceof HTMLElement && before.isConnected) before.focus();
     };
   }, []);
   /** @param {Event} event */
@@ -208,7 +209,8 @@ function Question({ title, text, names, wanted, label, verb, run, close }) {
 /** @param {{at: DOMRect, items: Item[], label: string}} props */
 function MenuList({ at, items, label }) {
   const element = useRef(/** @type {HTMLElement | null} */ (null));
-  useEffect(() => {
+  // Before the next frame: until then, keys such as Escape would not reach the menu.
+  useLayoutEffect(() => {
     const before = document.activeElement;
     const list = element.current;
     if (!list) return undefined;
