@@ -87,12 +87,12 @@ def test_every_module_of_it_can_be_loaded(installed: tuple[Part, Path]) -> None:
 
 
 def _modules(site_packages: Path, package: str) -> Sequence[str]:
-    """Return a package's modules, without those that run beside Debian's borg."""
+    """Return a package's modules, without those that run in Debian's Python."""
     found = (path.relative_to(site_packages) for path in (site_packages / package).rglob("*.py"))
     return [
         ".".join(path.with_suffix("").parts)
         for path in found
-        if path.stem not in ("__init__", "__main__") and "engine" not in path.parts
+        if path.stem not in ("__init__", "__main__", "ceph_worker") and "engine" not in path.parts
     ]
 
 
@@ -104,6 +104,13 @@ def test_vault_engine_can_be_loaded_by_debians_python(installed: tuple[Part, Pat
     loaded = ", ".join(f"vault.engine.{name}" for name in modules if name != "__init__")
     program = f"import sys; sys.path.append(sys.argv[1]); import {loaded}"
     _run("/usr/bin/python3", "-I", "-c", program, found)
+
+
+@pytest.mark.parametrize("installed", [AGENT], indirect=True, ids=["agent"])
+def test_ceph_worker_runs_in_debians_python(installed: tuple[Part, Path]) -> None:
+    _, environment = installed
+    worker = _site_packages(environment) / "agent" / "libvirt" / "storage" / "ceph_worker.py"
+    subprocess.run(["/usr/bin/python3", "-I", worker], check=True, input=b"", cwd="/")
 
 
 def test_installed_part_holds_no_package_of_another_part(installed: tuple[Part, Path]) -> None:
