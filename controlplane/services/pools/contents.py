@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
 from controlplane.services.context import Context, Permission, Principal
@@ -17,6 +17,7 @@ from controlplane.state import ClusterState
 from shared.derived.ceph_images import image_of_volume
 from shared.derived.pools import Consumer, consumers_of, recorded_files
 from shared.derived.problems import named
+from shared.derived.vm_properties import AS_RECORDED, condition
 from shared.errors import NodeUnreachable
 from shared.messages.pools import ListPool, PoolListing
 from shared.model import Node, Vm
@@ -50,14 +51,18 @@ async def get_contents(context: Context, principal: Principal, reference: str) -
     used, orphans = await context.offload(lambda: _attribute(pool, consumers, listings))
     consumers.sort(key=lambda consumer: (-used[consumer.record.id], -consumer.size_gib))
     foreign = [node.name for node in nodes if orphans and strangers(state, node)]
-    warning = f"unmanaged domains on {named('nodes', foreign)} may use these files"
+    node_ids = {node.id for node in nodes}
+    near = (vm for vm in vms if vm.status.node in node_ids)
+    warnings = await context.offload(
+        lambda: tuple(_warnings(pool, orphans, foreign, consumers, near))
+    )
     return PoolContents(
         consumers=tuple(_view(state, consumer, used) for consumer in consumers[:CONSUMERS_MAX]),
         consumer_count=len(consumers),
         orphans=tuple(sorted(orphans, key=lambda file: -file.used_bytes)[:ORPHANS_MAX]),
         orphan_count=len(orphans),
         unchecked=tuple(sorted(unchecked)),
-        warnings=(warning,) if foreign else (),
+        warnings=warnings,
     )
 
 
@@ -118,6 +123,30 @@ def _attribute(
                 place = "" if node is None else node.name
                 orphans.append(OrphanedFile(name=file.name, node=place, used_bytes=file.used_bytes))
     return used, orphans
+
+
+def _warnings(
+    pool: Pool,
+    orphans: Sequence[OrphanedFile],
+    foreign: Sequence[str],
+    consumers: Sequence[Consumer],
+    vms: Iterable[Vm],
+) -> Iterator[str]:
+    """Yield who may use orphaned files; ``foreign`` are the nodes with unmanaged domains."""
+    if not orphans:
+        return
+    if foreign:
+        yield f"unmanaged domains on {named('nodes', foreign)} may use these files"
+    # Their records lack CDs, backing files in other pools, and disks that other tools have added.
+    outside = [vm.name for vm in vms if vm.adoption or condition(vm, AS_RECORDED)]
+    if outside:
+        yield f"{named('adopted or externally changed VMs', outside)} may use these files"
+    known = {name for c in consumers for name in recorded_files(c.record, pool.name)}
+    if used := known.intersection(file.name for file in orphans):
+        yield (
+            f"{named('files', used)} belong to disks on other nodes: if the nodes have the same "
+            "directory, as on NFS, deleting these files destroys the disks"
+        )
 
 
 def _view(state: ClusterState, consumer: Consumer, used: Counter[str]) -> PoolConsumer:

@@ -11,9 +11,11 @@ from controlplane.encryption import KEY_BYTES, KeyRing, pool_key
 from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.services.pools.ceph_settings import parse_key
+from shared.derived.vm_properties import AS_RECORDED
 from shared.journals.migration import Leftover
 from shared.messages.pools import ListedVolume
-from shared.model import Vm
+from shared.model import Condition, Vm
+from shared.parts.adoption import Adoption
 from shared.parts.attachments import DiskState, PoolFile
 from shared.parts.disk_moves import DiskMove
 from shared.records.identity import Role
@@ -193,6 +195,36 @@ async def test_orphans_are_files_without_a_record_on_their_node(world: Pools) ->
     contents = await world.call("GET pools/default/contents")
     assert contents["consumers"][0]["used_bytes"] is None
     assert contents["unchecked"] == ["n1: n1 did not respond in 10 s"]
+
+
+async def test_warning_for_an_orphan_that_may_be_the_disk_of_a_vm_on_another_node(
+    world: Pools,
+) -> None:
+    vm = await world.vm("default", world.n1)
+    root = file(f"{vm.id}-root.qcow2")
+    world.pools.files = {"n1": [root], "n2": [file("old.img")]}
+    assert not (await world.call("GET pools/default/contents"))["warnings"]
+
+    world.pools.files["n2"].append(root)  # an NFS share that is not declared as shared
+    (warning,) = (await world.call("GET pools/default/contents"))["warnings"]
+    assert f"({root.name}) belong to disks on other nodes" in warning
+
+
+@pytest.mark.parametrize("is_adopted", [True, False])
+async def test_warning_for_orphans_near_a_vm_with_unrecorded_files(
+    world: Pools, is_adopted: bool
+) -> None:
+    await world.create(FAST)
+    vm = await world.vm("default", world.n1)
+    added = Condition(type=AS_RECORDED, status=False, reason="disk_added", since=BORN)
+    changed = replace(vm, status=replace(vm.status, conditions=(added,)))
+    world.put(replace(vm, adoption=Adoption()) if is_adopted else changed)
+    world.pools.files = {"n1": [], "n2": []}
+    assert not (await world.call("GET pools/fast/contents"))["warnings"]
+
+    world.pools.files["n1"].append(file("base.qcow2"))
+    (warning,) = (await world.call("GET pools/fast/contents"))["warnings"]
+    assert "(web) may use these files" in warning
 
 
 async def test_any_node_lists_ceph_and_base_images_are_no_orphans(world: Pools) -> None:
