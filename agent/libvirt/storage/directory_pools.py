@@ -82,11 +82,17 @@ def remove(connection: libvirt.virConnect, name: str) -> None:
     defined = _own_pool(connection, name)
     if defined is None:
         return
-    if not defined.isActive() or set(volumes.list_volumes(connection, name)) <= {
-        MARKER,
-        "lost+found",
-    }:
+    if not defined.isActive() or not _has_files(defined):
         _undefine(defined)
+
+
+def _has_files(defined: libvirt.virStoragePool) -> bool:
+    """libvirt also lists subdirectories as volumes, such as lost+found or ZFS datasets."""
+    volumes.refresh(defined)
+    return any(
+        name != MARKER and volume.info()[0] != libvirt.VIR_STORAGE_VOL_DIR
+        for name, volume in volumes.volumes_of(defined)
+    )
 
 
 def _undefine(defined: libvirt.virStoragePool) -> None:

@@ -112,6 +112,18 @@ async def test_removed_pool_keeps_its_volumes_and_frees_its_name_once_empty(
     assert (await driver.pools.try_pool(pool("renamed", root / "second"))).marker == b"mine"
 
 
+async def test_removed_pool_with_only_subdirectories_makes_way_for_a_pool_in_one(
+    driver: LibvirtDriver, root: Path
+) -> None:
+    (root / "tank/vms").mkdir(parents=True)
+    await driver.pools.configure([pool("tank", root / "tank")])
+    await driver.pools.create_marker("tank", b"mine")
+    await driver.pools.configure([])
+    with pytest.raises(HypervisorError, match="no storage pool"):
+        await driver.volumes("tank")
+    assert not (await driver.pools.try_pool(pool("tank", root / "tank/vms"))).errors
+
+
 async def test_marker_is_never_replaced_unless_its_writer_died(
     driver: LibvirtDriver, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
