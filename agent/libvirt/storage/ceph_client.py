@@ -205,6 +205,9 @@ class CephClient:
             pointer, why = "/key", f"Ceph rejects the key of client.{source.user} (ceph auth get)"
         elif step == "open_pool":
             pointer, why = "/ceph/pool", f"Ceph has no pool {source.pool!r} (ceph osd pool ls)"
+        elif code == errno.EINVAL:
+            pointer = "/ceph/monitors"
+            why = "the node cannot resolve a monitor's name, and Ceph needs all: check each name"
         else:
             pointer = "/ceph/monitors"
             why = f"no Ceph monitor is reachable ({os.strerror(code)}): check their addresses"

@@ -254,6 +254,9 @@ def _extents(image: rbd.Image, *, whole_objects: bool) -> list[tuple[int, int]]:
 
 def main() -> None:
     pool, threads, output_lock = Pool(), ThreadPoolExecutor(_THREADS), threading.Lock()
+    # librados prints to standard output, for example a name that it cannot resolve.
+    output = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
+    os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
 
     def answer(request: dict[str, Any], data: bytes) -> None:
         reply, content = {"id": request["id"]}, b""
@@ -266,8 +269,8 @@ def main() -> None:
         except Exception as error:
             reply |= {"errno": abs(getattr(error, "errno", None) or errno.EIO), "error": str(error)}
         with output_lock:
-            sys.stdout.buffer.writelines((json.dumps(reply).encode(), b"\n", content))
-            sys.stdout.buffer.flush()
+            output.writelines((json.dumps(reply).encode(), b"\n", content))
+            output.flush()
 
     try:
         for line in sys.stdin.buffer:

@@ -273,6 +273,14 @@ async def test_trial_names_the_wrong_setting(node, ceph):
     assert (await node.driver.pools.try_pool(good)).free_gib > 0
 
 
+async def test_trial_reports_a_monitor_name_that_does_not_resolve(node, ceph):
+    source = replace(ceph.source, monitors=(*ceph.source.monitors, "typo.invalid"))
+    pool = DesiredPool(id="pool-2", name="new", ceph=source, key=ceph.key)
+    (error,) = (await node.driver.pools.try_pool(pool)).errors
+    assert error.pointer == "/ceph/monitors"
+    assert "resolve" in error.message
+
+
 @pytest.mark.parametrize("port", [3300, 6789])
 async def test_guest_starts_by_either_protocol_with_one_monitor_down(node, ceph, port):
     (address,) = ceph.source.monitors
