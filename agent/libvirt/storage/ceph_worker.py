@@ -30,6 +30,7 @@ _DRAFT = ".new"
 _RENAME_LIMIT_S = 3.0
 # An image's option that makes librbd take its lock for reads too, as a key of its header object.
 _LOCK_ON_READ = "metadata_conf_rbd_clone_copy_on_read"
+_OBJECT_MAP_HEADER_BYTES = 18
 _LOCK_FEATURES = (
     rbd.RBD_FEATURE_EXCLUSIVE_LOCK | rbd.RBD_FEATURE_OBJECT_MAP | rbd.RBD_FEATURE_FAST_DIFF
 )
@@ -129,13 +130,21 @@ class Pool:
     def sizes(self, name: str) -> tuple[int, int]:
         """Return an image's size, and the size of its allocated objects."""
         with self._read_only(name) as image:
-            if not image.features() & rbd.RBD_FEATURE_FAST_DIFF:
-                return image.size(), image.size()  # counting could take minutes
-            return image.size(), sum(length for _, length in _extents(image, whole_objects=True))
+            size_bytes, object_bytes = image.size(), image.stat()["obj_size"]
+            if not image.features() & rbd.RBD_FEATURE_OBJECT_MAP:
+                return size_bytes, size_bytes  # counting could take minutes
+            object_map = f"rbd_object_map.{image.id()}"
+        # librbd's own count takes 0.15 s for each TiB, even of an empty image.
+        map_bytes = -(-size_bytes // (4 * object_bytes))
+        try:
+            states = self._io.read(object_map, map_bytes, _OBJECT_MAP_HEADER_BYTES)
+        except rados.ObjectNotFound:
+            return size_bytes, size_bytes
+        return size_bytes, min(size_bytes, _existing_objects(states) * object_bytes)
 
     def extents(self, name: str) -> list[tuple[int, int]]:
         with self._read_only(name) as image:
-            return _extents(image, whole_objects=False)
+            return _extents(image)
 
     def read(self, name: str, offset: int, size_bytes: int) -> bytes:
         with self._read_only(name) as image:
@@ -236,7 +245,13 @@ def _clients(image: rbd.Image) -> list[str]:
     return [watcher["addr"] for watcher in image.watchers_list()]
 
 
-def _extents(image: rbd.Image, *, whole_objects: bool) -> list[tuple[int, int]]:
+def _existing_objects(states: bytes) -> int:
+    """Count them in an object map, which has two bits for each object: 0 if it does not exist."""
+    bits = int.from_bytes(states, "big")
+    return ((bits | bits >> 1) & int.from_bytes(b"\x55" * len(states), "big")).bit_count()
+
+
+def _extents(image: rbd.Image) -> list[tuple[int, int]]:
     """Return offset and length of each allocated part of an image, in ascending order."""
     found: list[tuple[int, int]] = []
 
@@ -244,7 +259,7 @@ def _extents(image: rbd.Image, *, whole_objects: bool) -> list[tuple[int, int]]:
         if exists:
             found.append((offset, length))
 
-    image.diff_iterate(0, image.size(), None, add, whole_object=whole_objects)
+    image.diff_iterate(0, image.size(), None, add)
     joined: list[tuple[int, int]] = []
     for offset, length in sorted(found):
         begin = joined.pop()[0] if joined and sum(joined[-1]) == offset else offset

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from agent.hypervisor.disk_plan import CopyMode, Merge
 from agent.hypervisor.image_pool import ImageDisk
 from agent.hypervisor.port import Caution
+from agent.libvirt.storage import ceph_client
 from agent.libvirt.storage.rbd_store import image_bytes
 from shared.errors import DiskLocked, HypervisorError, PoolAtWork, PoolSilent
 from shared.messages.file_orders import FileCopy
@@ -189,6 +190,16 @@ async def test_images_have_their_full_size_before_anything_writes_to_them(node, 
     await until_merged(driver)
     await driver.stop(NAME, 1)
     assert await standby_disks.shows(node, ROOT) == {40_000: 7}
+
+
+async def test_used_space_of_the_largest_disk_is_read_quickly(node, monkeypatch):
+    await start(node)
+    node.disks.write(NAME, "vda", 0, 1, blocks=300)
+    await node.driver.stop(NAME, 1)
+    await node.driver.ensure_volume("default", "large.qcow2", 65536)
+    monkeypatch.setattr(ceph_client, "REPLY_LIMIT_S", ceph_client.REPLY_LIMIT_S / 5)
+    found = await node.driver.disks.content("default")
+    assert found.allocated_bytes == {ROOT: 20 * MIB, "large.qcow2": 4 * MIB}
 
 
 async def test_second_writer_is_refused_and_a_frozen_idle_one_is_fenced(node, libvirtd, ceph):
