@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from controlplane.cli.answers.router import BackendView, LoadBalancerView
+from controlplane.cli.core import changes
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import (
@@ -22,7 +23,6 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
-from controlplane.cli.network import changes
 from controlplane.cli.network.firewall import opening_command
 
 _OPTIONS = {"floating_ip": "--on", "selector": "--to", "check_s": "--check"}

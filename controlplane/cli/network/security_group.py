@@ -10,13 +10,13 @@ import click
 
 from controlplane.cli.answers.security_group import SecurityGroupView
 from controlplane.cli.core import output as out
+from controlplane.cli.core.changes import given, naming_fields, show_changed, warn
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.dry_run import dry_run_option
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
-from controlplane.cli.network.changes import given, naming_fields, show_changed, warn
 from controlplane.cli.network.firewall import change_firewall, rules_text, tell_cut_off
 
 Rules = list[str] | None

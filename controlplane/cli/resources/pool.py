@@ -12,6 +12,7 @@ import msgspec
 
 from controlplane.cli.answers.pool import PoolContents, PoolPlan, PoolSpace, PoolView
 from controlplane.cli.core import output as out
+from controlplane.cli.core.changes import given, show_changed, warn
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN
 from controlplane.cli.core.errors import ApiProblem, CliError
@@ -26,7 +27,6 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Output, Table
-from controlplane.cli.network.changes import given, show_changed, warn
 from shared.errors import TextUnreadable
 from shared.text.text_files import read_given
 from shared.text.units import GIB

@@ -8,13 +8,13 @@ import click
 
 from controlplane.cli.answers.vm import NicList, NicView, VmView
 from controlplane.cli.core import output as out
+from controlplane.cli.core.changes import given, naming_fields
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import dry_run_option
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.network import firewall
-from controlplane.cli.network.changes import given, naming_fields
 from controlplane.cli.vm.options import Document, NicOption
 from shared.errors import NotFound
 

@@ -1,4 +1,4 @@
-"""Sends the changes of the network commands, names the options at fault, and prints the answers."""
+"""Sends the changes of named resources, names the options at fault, and prints the answers."""
 
 from __future__ import annotations
 
