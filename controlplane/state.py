@@ -202,6 +202,10 @@ class ClusterState:
         """Return the VMs that have a NIC with a security group, in no order."""
         return self._vm_index.by_group.get((tenant, name), ())
 
+    def members_of(self, group_id: str) -> Iterator[Vm]:
+        """Yield the members of a VM group, in no order."""
+        return (self.vms[vm_id].record for vm_id in self._vm_index.by_vm_group.get(group_id, ()))
+
     def ovn_nic_count(self) -> int:
         """Return the number of NICs in all overlay networks."""
         return self._vm_index.ovn_nics

@@ -28,6 +28,7 @@ class VmIndex:
         self.by_image: dict[str, set[str]] = {}
         self.by_network: dict[str, set[str]] = {}
         self.by_group: dict[tuple[str, str], set[str]] = {}
+        self.by_vm_group: dict[str, set[str]] = {}
         self.ovn_nics = 0
         self.by_address: dict[tuple[str, str], str] = {}
         self.by_mac: dict[str, str] = {}
@@ -99,6 +100,8 @@ class VmIndex:
             self.by_mac[port.mac] = vm.id
         for name in group_names(vm):
             self.by_group.setdefault((vm.tenant, name), set()).add(vm.id)
+        if vm.member is not None:
+            self.by_vm_group.setdefault(vm.member.group, set()).add(vm.id)
         self.ovn_nics += ovn_nics(vm)
         for held in held_addresses(vm):
             self.by_address.setdefault(held, vm.id)
@@ -114,6 +117,8 @@ class VmIndex:
                 del self.by_mac[port.mac]
         for name in group_names(vm):
             discard_member(self.by_group, (vm.tenant, name), vm.id)
+        if vm.member is not None:
+            discard_member(self.by_vm_group, vm.member.group, vm.id)
         self.ovn_nics -= ovn_nics(vm)
         for held in held_addresses(vm):
             if self.by_address.get(held) == vm.id:

@@ -45,6 +45,7 @@ from shared.parts.guest_requests import GuestRequest
 from shared.parts.hardware import HardwareSpec, NicSlot
 from shared.parts.image_catalog import CatalogSettings
 from shared.parts.inventory import Inventory
+from shared.parts.membership import Membership
 from shared.parts.next_size import EarlierSize, NextSize
 from shared.parts.nic_places import NicPlaces
 from shared.parts.node_faults import NodeFault, NodeFaultKind
@@ -385,6 +386,7 @@ class Vm(Record, frozen=True, kw_only=True):
     was made with. ``uefi_variables`` are the guest's, compressed by its agent. ``uefi_restored``:
     they came with restored disks, and replace those on its node at its next start.
     ``generation_id`` is the VM generation ID that the guest sees; empty without that device.
+    ``member`` is set while it belongs to a VM group.
     """
 
     name: Name
@@ -410,6 +412,7 @@ class Vm(Record, frozen=True, kw_only=True):
     uefi_restored: bool = False
     generation_id: str = ""
     old_self: OldSelf | None = None
+    member: Membership | None = None
     request: GuestRequest | None = None
     request_number: int = 0
     deleting: bool = False

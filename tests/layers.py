@@ -62,6 +62,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # The port to the machine's addresses and to DNS.
     "controlplane/features/routers": ("controlplane.features.alerts.lookups", "shared"),
+    # Pure: the count follows from the load, and a suggested schedule from past counts.
+    "controlplane/features/vm_groups": ("shared.records.vm_groups",),
     "controlplane/features/ovn": (
         "controlplane.commands.network",
         "controlplane.commands.resources.ovn_networks",

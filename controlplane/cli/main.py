@@ -41,6 +41,11 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     "volume": ("resources.volume", "volume", "Create volumes and attach them to VMs."),
     "network": ("network.commands", "network", "Create and delete networks for VMs."),
     "security-group": ("network.security_group", "security_group", "Manage firewall rules of VMs."),
+    "vm-group": (
+        "resources.vm_group",
+        "vm_group",
+        "Run identical VMs that heal, update and scale.",
+    ),
     "router": ("network.router", "router", "Connect overlay networks to the outside (SNAT)."),
     "floating-ip": ("network.floating_ip", "floating_ip", "Give VMs public addresses."),
     "load-balancer": (

@@ -388,6 +388,7 @@ def _new_operation(
         deadline_at=transaction.now + (CREATE_DEADLINE if kind in _LONG else ACTION_DEADLINE),
         request_number=request_number,
         generation_floor=vm.status.generation,
+        notes=(by.cause,) if by.cause else (),
         trace=by.trace,
     )
 
@@ -465,7 +466,7 @@ class ExpireOperation(Struct, frozen=True, kw_only=True):
     """Fails an operation whose deadline has passed; a saga is undone instead (``GiveUpSaga``).
 
     A VM that fitted nowhere in all that time is set to stopped: a start days later would surprise
-    its user. Does nothing when the operation has ended meanwhile.
+    its user. The member of a VM group waits on. Does nothing when the operation has ended.
     """
 
     operation_id: str
@@ -484,5 +485,5 @@ class ExpireOperation(Struct, frozen=True, kw_only=True):
         )
         end_operation(transaction, operation, OperationEvent.FAILED, fault)
         vm = transaction.find(Vm, operation.target)
-        if operation.kind == CREATE and vm is not None and vm.status.node is None:
+        if operation.kind == CREATE and vm is not None and not (vm.status.node or vm.member):
             put_vm(transaction, replace(vm, spec=replace(vm.spec, power=Power.STOPPED)))

@@ -56,7 +56,8 @@ class Author(Struct, frozen=True):
     """The principal, or the loop of the control plane, for whom a command changes something.
 
     ``account`` is the id of the user or service account, ``address`` the client's. ``trace`` is the
-    request's trace id, which goes into the operations that it starts.
+    request's trace id, which goes into the operations that it starts. ``cause`` says why a loop
+    acts, for its operations and audit records.
     """
 
     principal: str
@@ -64,11 +65,13 @@ class Author(Struct, frozen=True):
     account: str = ""
     address: str = ""
     trace: str = ""
+    cause: str = ""
 
 
 def word_of(kind: type[Record]) -> str:
     """Return the word for a kind of resource in messages."""
-    return RESOURCES[kind].replace("ssh-key", "SSH key").replace("-ip", " IP").replace("-", " ")
+    word = RESOURCES[kind].replace("ssh-", "SSH ").replace("vm-", "VM ").replace("-ip", " IP")
+    return word.replace("-", " ")
 
 
 class Command(Protocol[Result_co]):
@@ -217,6 +220,13 @@ class Transaction:
         for vm_id in self._state.vm_ids_in_group(tenant, name):
             if (Vm, vm_id) not in self._changes:
                 yield self._state.vms[vm_id].record
+
+    def members_of(self, group_id: str) -> Iterator[Vm]:
+        """Yield the members of a VM group, with this transaction's changes."""
+        yield from (vm for vm in self._changed(Vm) if vm.member and vm.member.group == group_id)
+        for vm in self._state.members_of(group_id):
+            if (Vm, vm.id) not in self._changes:
+                yield vm
 
     def outside_networks(self) -> list[Network]:
         """Return the networks with an uplink, with this transaction's changes."""
@@ -432,6 +442,7 @@ class Transaction:
                 address=by.address if detailed else "",
                 refused=refused,
                 count=count,
+                cause=by.cause,
             )
         )
 

@@ -18,6 +18,7 @@ from controlplane.features.security_groups.feature import FEATURE as SECURITY_GR
 from controlplane.features.selftest.feature import FEATURE as SELFTEST
 from controlplane.features.sign_on.feature import FEATURE as SIGN_ON
 from controlplane.features.standbys.feature import FEATURE as STANDBYS
+from controlplane.features.vm_groups.feature import FEATURE as VM_GROUPS
 from controlplane.features.webhooks.feature import FEATURE as WEBHOOKS
 
 FEATURES: tuple[Feature, ...] = (
@@ -37,4 +38,5 @@ FEATURES: tuple[Feature, ...] = (
     CERTIFICATE,
     SECURITY_GROUPS,
     ROUTERS,
+    VM_GROUPS,
 )

@@ -35,6 +35,7 @@ _NOUNS = {
     "import": "import",
     "router": "router",
     "load-balancer": "load balancer",
+    "vm-group": "VM group",
     "tenant": "tenant",
     "api-key": "API key",
     "identity-provider": "identity provider",

@@ -30,6 +30,7 @@ from shared.records.routers import FloatingIp, LoadBalancer, Router
 from shared.records.security_groups import SecurityGroup
 from shared.records.sign_on import IdentityProvider
 from shared.records.standbys import Standby
+from shared.records.vm_groups import VmGroup
 
 R = TypeVar("R", bound=Record)
 # Records by id as they were at a revision; None for those that did not exist.
@@ -67,6 +68,7 @@ class ObjectChanges:
             ObjectKind("router"): lambda: self._of_tenant_networks(Router),
             ObjectKind("floating-ip"): lambda: self._of_tenant_networks(FloatingIp),
             ObjectKind("load-balancer"): lambda: self._of_tenant_networks(LoadBalancer),
+            ObjectKind("vm-group"): self._vm_groups,
             ObjectKind("backup-plan"): self._plans,
             ObjectKind("standby"): self._standbys,
             ObjectKind("tenant"): self._tenants,
@@ -203,6 +205,14 @@ class ObjectChanges:
         for stored in self._state.all_of(kind):
             if is_for_all or stored.record.tenant in tenants:
                 yield stored.record.id
+
+    def _vm_groups(self) -> Iterator[str]:
+        """Yield the groups whose members have changed, or the nodes or balancers of these."""
+        if self._state.count(VmGroup) and (self.records(Node) or self.records(LoadBalancer)):
+            yield from (stored.record.id for stored in self._state.all_of(VmGroup))
+        elif self._state.count(VmGroup):
+            vms = (vm for change in self._changes(Vm) for vm in change if vm is not None)
+            yield from (vm.member.group for vm in vms if vm.member is not None)
 
     def _plans(self) -> Iterator[str]:
         """Yield the backup plans that cover more VMs since, or fewer."""

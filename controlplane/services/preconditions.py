@@ -43,7 +43,6 @@ from shared.errors import (
 )
 
 # Prefixes of ids that are the results of requests; a VM's creation results in an operation.
-VM_ID_PREFIX = "vm-"
 NODE_ID_PREFIX = "node-"
 # Of requests that delete a session, an API key or a backup.
 GONE_ID_PREFIXES = ("session-", "key-", "backup-")
@@ -109,7 +108,7 @@ async def _answer_again(context: Context, principal: Principal, key: RequestKey)
 
 async def _shown(context: Context, principal: Principal, result: str) -> Struct:
     state, extensions = context.state, context.ports[Extensions]
-    if result.startswith(VM_ID_PREFIX):
+    if result.rpartition("-")[0] == "vm":
         return vms.changed(context, result)
     for repeated in extensions.results:
         if result.startswith(repeated.prefixes):

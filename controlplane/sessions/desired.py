@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from controlplane.state import Versioned
 from shared.derived.disk_merges import has_mergeable_files
+from shared.derived.members import probe_of
 from shared.derived.vm_properties import (
     attempt_generation,
     cleanups_of,
@@ -137,6 +138,7 @@ def _owned(versioned: Versioned[Vm], node: Node, term: Term) -> Desired:
         request=vm.request if pending else None,
         uefi_variables=vm.uefi_variables if permitted else b"",
         may_merge=_may_merge(vm),
+        probe=probe_of(vm),
     )
 
 

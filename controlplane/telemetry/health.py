@@ -136,6 +136,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("import",),
         "1 if the source VM of an import is running although the imported VM has taken over.",
     ),
+    "novacron_vm_group_degraded": (
+        ("tenant", "vm_group"),
+        "1 if a VM group cannot add, replace or update its members without a person.",
+    ),
     "novacron_overlay_changes_wait": (
         (),
         "1 if there are overlay networks, and the leader does not serve their databases.",

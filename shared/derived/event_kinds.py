@@ -47,6 +47,8 @@ TENANT_EVENTS = _kinds(
         revert_requested running shut_off shutdown_requested snapshot_requested
         standby_placed start_failed start_requested started_from_standby starting
         stop_requested stopped tpm_rejected tpm_reset unproven""",
+    "vm: not_ready ready removal_cancelled removal_started",
+    "vm_group: changed created degraded delete_requested deleted recovered scaled",
     "volume: created deleted files_kept released restore_requested restored salvaged",
     "webhook: created deleted replayed secret_rotated tested",
 )
@@ -137,6 +139,7 @@ AUDIT_ACTIONS = _kinds(
         manage merge migrate move_disk pause reboot release remove_disk remove_nic reset
         restore resume revert set_nic shutdown snapshot standby_start start stop
         undismiss_recommendation""",
+    "vm_group: change create delete rollback scale",
     """volume:
         create delete dismiss_recommendation protect restore undismiss_recommendation
         unprotect""",

@@ -20,6 +20,7 @@ from shared.parts.disk_moves import DiskMove
 from shared.parts.firewall import NicFirewall
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.inventory import Inventory
+from shared.parts.membership import Probe, ProbeResult
 from shared.parts.nic_places import NicPlaces
 from shared.parts.node_faults import ReportedFault
 from shared.parts.tpm import DesiredTpm, FirmwareState, TpmReport
@@ -223,6 +224,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     snapshot_firmware: FirmwareState | None = None
     # Why the guest's security groups are not enforced; empty if they are, None if unknown.
     firewall_fault: str | None = None
+    # Of ``Desired.probe`` for this guest; None until it was made, and if it could not be.
+    probe: ProbeResult | None = None
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
@@ -415,6 +418,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     may_merge: bool = False
     tpm: DesiredTpm | None = None
     firewalls: tuple[NicFirewall, ...] = ()
+    probe: Probe | None = None
 
 
 class InSync(Struct, frozen=True, kw_only=True, tag="in_sync"):

@@ -50,8 +50,9 @@ class FloatingIp(Record, frozen=True, kw_only=True):
 class LoadBalancer(Record, frozen=True, kw_only=True):
     """Spreads connections to a ``port`` of a floating IP over VMs behind a ``router`` (both ids).
 
-    The backends are the tenant's VMs with all labels of ``selector``. ``check_s`` is the interval
-    of the health check, 0 for none. ``health`` has its last results by VM id.
+    The backends are the tenant's VMs with all labels of ``selector``, or the ready members of
+    ``vm_group`` (its id). ``check_s`` is the interval of the health check, 0 for none. ``health``
+    has its last results by VM id.
     """
 
     name: str
@@ -64,6 +65,7 @@ class LoadBalancer(Record, frozen=True, kw_only=True):
     port: int
     target_port: int
     selector: dict[str, str]
+    vm_group: str = ""
     check_s: int = 0
     health: dict[str, bool] = field(default_factory=dict)
 

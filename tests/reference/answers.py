@@ -17,6 +17,7 @@ from controlplane.api.stream import Place
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
 from controlplane.features.security_groups.schemas import FirewallPlan
 from controlplane.features.selftest.schemas import SelftestPlanView
+from controlplane.features.vm_groups.schemas import VmGroupPlan
 from controlplane.registry import ROUTES
 from controlplane.services.schemas.plan_views import PlanView
 from controlplane.services.schemas.pools import PoolPlan
@@ -71,6 +72,7 @@ MODULES: dict[str, tuple[str, ...]] = {
         *("PlacementRuleAnswers", "PlacementRuleView", "PriceListView", "ImageCatalogView"),
     ),
     "security_group": ("SecurityGroupView", "FirewallPlan"),
+    "vm_group": ("VmGroupView", "VmGroupPlan", "GroupLoadView"),
     "pool": ("PoolView", "PoolPlan", "PoolContents"),
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
 }
@@ -127,6 +129,7 @@ def _answers() -> list[type[Struct]]:
         RebalanceView,
         SelftestPlanView,
         FirewallPlan,
+        VmGroupPlan,
         PoolPlan,
         Place,
         Problem,

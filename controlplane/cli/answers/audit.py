@@ -49,3 +49,4 @@ class AuditView(Struct, frozen=True):
     refused: str = ""
     count: int = 0
     link: str = ""
+    cause: str = ""

@@ -222,6 +222,7 @@ class VmView(Struct, frozen=True):
     domain_name: str = ""
     flavor: str | None = None
     next_size: NextSize | None = None
+    vm_group: str | None = None
     spec: VmSpec = VmSpec()
     status: VmStatusView = VmStatusView()
 
@@ -253,6 +254,7 @@ class VmRow(Struct, frozen=True):
     adoption: str | None = None
     on_node_loss: str = ""
     started_at: datetime | None = None
+    vm_group: str | None = None
 
 
 class ConsoleTicketView(Struct, frozen=True):

@@ -21,7 +21,7 @@ View = TypeVar("View")
 def naming_fields(body: Mapping[str, Any], **options: str) -> Iterator[None]:
     """Let a refusal name options instead of JSON pointers, with the value if one is repeatable.
 
-    ``options`` has the option of each field that is not named like it.
+    ``options`` has the option of each field that is not named like it; ``a/b`` is a nested one.
     """
     try:
         yield
@@ -32,7 +32,7 @@ def naming_fields(body: Mapping[str, Any], **options: str) -> Iterator[None]:
             if isinstance(values := body.get(field), list | tuple) and index.isdigit():
                 place += f" {values[int(index)]}"
             if field:
-                error.places[fault.pointer] = place
+                error.places[fault.pointer] = options.get(f"{field}/{index}", place)
         raise
 
 

@@ -110,6 +110,14 @@ EXAMPLES = {
         ),
     },
     "load-balancer set": {"Switch to the VMs of a new release": "web --to app=web --to release=2"},
+    "vm-group create": {
+        "Run five web servers": "web --template web --count 5 --ready http:80/health",
+        "Autoscale over racks": "web --template web --min 2 --max 10 --spread rack",
+    },
+    "vm-group set": {
+        "Preview a rolling update": "web --image debian-13-2 --dry-run",
+        "Autoscale by CPU use": "web --min 2 --max 10 --target-cpu 60",
+    },
     "pool create": {
         "Use a directory on some nodes": "fast --directory /tank/vms --node-label disk=ssd",
         "Use Ceph RBD": "ceph --ceph mon1,mon2,mon3 --ceph-pool vms --key-file novacron.keyring",

@@ -128,9 +128,10 @@ def show_command(
     ``names_pages``: its texts name pages of the manual, which get their addresses. ``more``
     returns further fields, for which it may ask the API.
     """
+    typed = noun.replace(" ", "-")
 
     @click.command("show", help=f"Show one {noun}.")
-    @click.argument("name", metavar=noun.upper())
+    @click.argument("name", metavar=typed.upper())
     @output_option
     @watch_options
     @pass_invocation
@@ -138,7 +139,7 @@ def show_command(
         invocation: Invocation, name: str, form: str | None, watch: bool, interval: float
     ) -> None:
         output, terminal = invocation.output(form), invocation.terminal
-        path = path_of(f"{noun.lower()}s", name)
+        path = path_of(f"{typed.lower()}s", name)
 
         def fields(seen: View) -> list[tuple[str, str]]:
             found = describe(seen, terminal.now())

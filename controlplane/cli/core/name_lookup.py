@@ -36,7 +36,7 @@ LISTED = _BY_ID | {
     *("tenant", "user", "service-account", "api-key", "identity-provider", "placement-rule"),
     *("vault", "backup-target", "backup-plan", "standby", "import", "import-source"),
     *("alert-route", "silence", "webhook", "event-sink", "price-list"),
-    *("security-group", "router", "floating-ip", "load-balancer", "pool"),
+    *("security-group", "router", "floating-ip", "load-balancer", "pool", "vm-group"),
 }
 KINDS = LISTED | {"context", "disk", "snapshot"}
 

@@ -147,5 +147,7 @@ def _table(records: Sequence[AuditView]) -> Table:
 def _result(seen: AuditView) -> str:
     if seen.refused:
         return f"refused {seen.count} times: {seen.refused}"
+    if seen.cause:
+        return seen.cause
     fields = ", ".join(change.field for change in seen.changes)
     return f"changed {fields}" if fields else "done"

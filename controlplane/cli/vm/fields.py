@@ -37,6 +37,7 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         ("Size", f"{spec.vcpus} vCPUs, {out.mebibytes(spec.memory_mib)}"),
         *next_size_fields(seen.next_size if isinstance(seen, VmView) else None),
         ("Flavor", seen.flavor or out.NOTHING),
+        *([("VM group", seen.vm_group)] if isinstance(seen, VmView) and seen.vm_group else []),
         ("Boot", _boot(spec.boot)),
         *_secure_boot_fields(seen),
         ("Command line", spec.boot.cmdline or out.NOTHING),

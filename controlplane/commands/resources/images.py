@@ -38,6 +38,7 @@ from shared.model import (
 from shared.parts.image_catalog import CatalogEntry
 from shared.records.identity import Share
 from shared.records.images import Image, ImageFormat, ImageState
+from shared.records.vm_groups import VmGroup
 
 IMPORT = "image.import"
 UPLOAD = "image.upload"
@@ -375,8 +376,8 @@ class ProtectImage(Struct, frozen=True, kw_only=True, tag="protect_image"):
 class DeleteImage(Struct, frozen=True, kw_only=True, tag="delete_image"):
     """Deletes an image; the replicas then delete its content. Returns its id.
 
-    Raises NotFound, InUse while a VM has a disk created from it, StateConflict when it is
-    protected.
+    Raises NotFound, InUse while a VM has a disk created from it or a VM group needs it,
+    StateConflict when it is protected.
     """
 
     image_id: str
@@ -392,6 +393,10 @@ class DeleteImage(Struct, frozen=True, kw_only=True, tag="delete_image"):
         users = list(transaction.vms_of_image(image.id))
         if users:
             raise InUse(f"{image.name!r} is used by disks or CD drives of {_named(image, users)}")
+        for group in transaction.all_of(VmGroup):
+            if image.id in group.current.images:
+                user = repr(group.name) if group.tenant == image.tenant else "of another tenant"
+                raise InUse(f"the VM group {user} creates its members from {image.name!r}")
         transaction.audit("image.delete", image.id, self.by, image.tenant)
         if (build := _next_build(transaction, image)) is not None:
             _remove(transaction, build, self.by)

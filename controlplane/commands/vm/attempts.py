@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
+from controlplane.commands.member_health import for_new_guest
 from controlplane.commands.operations import (
     put_vm,
     waits_for_people,
@@ -140,7 +141,7 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         if ovn_nics(vm):
             status = with_condition(status, _not_connected_yet(transaction))
         transaction.event("vm.starting", vm.id, self.by, tenant=vm.tenant, generation=generation)
-        put_vm(transaction, replace(vm, status=status))
+        put_vm(transaction, for_new_guest(transaction, replace(vm, status=status), self.by))
         return generation
 
 

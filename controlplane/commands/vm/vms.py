@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.generation_ids import first_generation_id
+from controlplane.commands.member_health import after_power_request
 from controlplane.commands.network.nic_groups import with_default_group
 from controlplane.commands.operations import (
     CREATE,
@@ -190,7 +191,7 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
         operation_id = self._operation(transaction, vm, request)
         transaction.audit(f"vm.{self.action}", vm.id, self.by, vm.tenant)
         transaction.event(f"vm.{self.action}_requested", vm.id, self.by, tenant=vm.tenant)
-        put_vm(transaction, changed)
+        put_vm(transaction, after_power_request(transaction, changed))
         return operation_id
 
     def _operation(self, transaction: Transaction, vm: Vm, request: GuestRequest | None) -> str:

@@ -444,6 +444,15 @@ RULES: tuple[AlertRule, ...] = (
         summary="Order hardware within a week: {resource}[ {pool}] may be full before delivery",
     ),
     AlertRule(
+        name="vm_group_degraded",
+        figure="novacron_vm_group_degraded",
+        by=("tenant", "vm_group"),
+        above=0,
+        for_s=2 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="VM group {vm_group} of tenant {tenant} cannot maintain its members",
+    ),
+    AlertRule(
         name="old_guest_runs",
         figure="novacron_import_old_guest_runs",
         by=("import",),

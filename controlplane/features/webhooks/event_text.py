@@ -19,6 +19,7 @@ _NOUNS = {
     "api_key": "API key",
     "ssh_key": "SSH key",
     "tenant_network": "network",
+    "vm_group": "VM group",
 }
 # By the kind of an event, or else by its last word, where "was" and that word would read badly.
 _PHRASES = {
@@ -53,6 +54,12 @@ _PHRASES = {
     "router.gateway_moved": "moved to another gateway node",
     "load_balancer.backend_failing": "has backends that fail the health check",
     "load_balancer.backend_healthy": "has backends that pass the health check again",
+    "vm.ready": "is ready",
+    "vm.not_ready": "fails its readiness check",
+    "vm.removal_started": "is being removed by its group",
+    "vm.removal_cancelled": "stays in its group after all",
+    "vm_group.degraded": "cannot maintain its members",
+    "vm_group.recovered": "maintains its members again",
     "vm.nic_removed": "had a NIC removed",
     "vm.resize_postponed": "had its resize postponed",
     "node.lost": "is being removed as lost",

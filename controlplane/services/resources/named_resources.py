@@ -49,6 +49,7 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     the command to use instead of ``delete``, after an external check. ``writes_own`` is enough to
     create and delete a tenant's own resources of a kind that can also be cluster-scoped.
     ``also_of_cell``: some have no tenant, and are visible only with cluster-wide access.
+    ``deletion_needs`` is a further permission for a deletion that takes other objects with it.
     """
 
     record: type[R]
@@ -67,6 +68,7 @@ class ResourceKind(Struct, Generic[R, V, L], frozen=True, kw_only=True):
     narrowed: Callable[[Context, Principal, V], V] | None = None
     writes_own: Permission | None = None
     also_of_cell: bool = False
+    deletion_needs: Permission | None = None
 
     @property
     def name(self) -> str:
@@ -132,6 +134,8 @@ async def delete_item(
 ) -> V:
     """Delete a resource and return it. Raises Forbidden, NotFound, what committing raises."""
     authorize(principal, kind.writes, kind.writes_own)
+    if kind.deletion_needs is not None:
+        authorize(principal, kind.deletion_needs)
     if kind.writes not in principal.permissions:
         _, owner, name = name_of(find_seen(context, principal, kind, reference).record)
         if not owner:

@@ -18,7 +18,8 @@ class AuditView(Struct, frozen=True, kw_only=True):
     ``account`` is the id of the user or service account, ``address`` the client's. ``refused`` is
     the error code of ``count`` refused attempts; empty for a change. ``link`` is the record's hash
     in the chain; empty for records from before schema level 4. ``object_name`` is the object's name
-    at that time; a refused attempt has a route as its object.
+    at that time; a refused attempt has a route as its object. ``cause`` says why a VM group or a
+    schedule has acted.
     """
 
     id: str
@@ -37,6 +38,7 @@ class AuditView(Struct, frozen=True, kw_only=True):
     refused: str
     count: int
     link: str
+    cause: str
 
 
 class AuditList(Struct, frozen=True, kw_only=True):
@@ -63,4 +65,5 @@ def audit_view(record: AuditRecord, epoch: int) -> AuditView:
         refused=record.refused,
         count=record.count,
         link=record.link.hex(),
+        cause=record.cause,
     )

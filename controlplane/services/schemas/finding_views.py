@@ -85,6 +85,7 @@ class FindingCode(enum.StrEnum):
     ROUTER_NO_GATEWAY = "router_no_gateway"
     ROUTER_HOSTS_UNRESOLVED = "router_hosts_unresolved"
     BACKENDS_FAILING = "backends_failing"
+    VM_GROUP_DEGRADED = "vm_group_degraded"
     NODE_UPLINK_FAULT = "node_uplink_fault"
     NODE_CONNTRACK_HIGH = "node_conntrack_high"
     VMS_TO_RESTART = "vms_to_restart"

@@ -70,6 +70,7 @@ class VmRow(Struct, frozen=True, kw_only=True, gc=False):
     adoption: str | None
     on_node_loss: NodeLoss
     started_at: datetime | None = None
+    vm_group: str | None = None
 
 
 class VmRowList(Struct, frozen=True, kw_only=True):
@@ -176,6 +177,7 @@ def vm_row(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmRow:
         adoption=_adoption(vm),
         on_node_loss=spec.ha.on_node_loss,
         started_at=started_at(vm),
+        vm_group=None if vm.member is None else vm.member.group_name,
     )
 
 

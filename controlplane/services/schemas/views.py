@@ -91,7 +91,8 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
 class VmView(Struct, frozen=True, kw_only=True):
     """A VM. ``flavor`` is the name of its flavor, ``domain_name`` that of its libvirt domain.
 
-    ``next_size`` is the size that it gets at its next start, if a resize is pending.
+    ``next_size`` is the size that it gets at its next start, if a resize is pending. ``vm_group``
+    is the name of the VM group that it is a member of.
     """
 
     id: str
@@ -107,6 +108,7 @@ class VmView(Struct, frozen=True, kw_only=True):
     domain_name: str
     flavor: str | None
     next_size: NextSize | None
+    vm_group: str | None
     spec: VmSpec
     status: VmStatusView
 
@@ -208,6 +210,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
         domain_name=vm.domain_name,
         flavor=vm.flavor,
         next_size=vm.next_size,
+        vm_group=None if vm.member is None else vm.member.group_name,
         spec=vm.spec,
         status=VmStatusView(
             phase=vm_phase(vm),

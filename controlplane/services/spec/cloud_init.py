@@ -28,6 +28,11 @@ def encrypted_seed(context: Context, principal: Principal, new: NewVm) -> Sealed
         vendor_data=given.vendor_data,
         network_config=given.network_config,
     )
+    return seal(context, tenant, seed)
+
+
+def seal(context: Context, tenant: str, seed: Seed) -> SealedSeed:
+    """Return the new record of a tenant's cloud-init data. Raises Unavailable."""
     seed_id = context.new_id("seed")
     encrypted = available(context.encryptor, "cloud-init data").encrypt(
         pack(seed), owner_of(seed_id, tenant)

@@ -150,11 +150,15 @@ RULES: dict[str, Needs] = {
     "PATCH /networks/{network}": CHANGE,
     **{
         f"{method} /{kind}s{item}": READ if method == "GET" else CHANGE
-        for kind in ("security-group", "router", "floating-ip", "load-balancer")
+        for kind in ("security-group", "router", "floating-ip", "load-balancer", "vm-group")
         for method in ("GET", "POST", "PATCH", "DELETE")
         for item in ("", f"/{{{kind.replace('-', '_')}}}")
         if method == "GET" or (method == "POST") == (not item)
     },
+    "POST /vm-groups/{vm_group}/actions/rollback": CHANGE,
+    "POST /vm-groups/{vm_group}/actions/release": CHANGE,
+    "GET /vm-groups/{vm_group}/addresses": READ,
+    "GET /vm-groups/{vm_group}/load": READ,
     "GET /flavors": READ,
     "POST /flavors": CHANGE_CELL,
     "GET /flavors/{flavor}": READ,
@@ -378,6 +382,7 @@ BODIES: dict[str, dict[str, Any]] = {
         "port": 443,
         "selector": {"app": "web"},
     },
+    "POST /vm-groups": {"name": "new", "template": "red-template"},
     "POST /pools": {"name": "new", "directory": "/srv/new"},
     "PATCH /pools/{pool}": {"overcommit": 2},
     "POST /flavors": {"name": "new", "vcpus": 1, "memory_mib": 64},
@@ -448,6 +453,7 @@ OWNED = (
     "router",
     "floating_ip",
     "load_balancer",
+    "vm_group",
     "volume",
     "template",
     "ssh_key",

@@ -96,6 +96,7 @@ HISTORY: tuple[Struct, ...] = (
         count=3,
         number=8,
         previous=911,
+        cause="group web: 3 members, CPU 81 %",
         earlier=b"\x01" * 32,
         link=b"\x02" * 32,
         name="web-1",

@@ -68,6 +68,7 @@ from tests.worlds.samples.imports import IMPORTS
 from tests.worlds.samples.routers import ROUTING
 from tests.worlds.samples.standbys import SALVAGE, STANDBYS
 from tests.worlds.samples.tpm import TPM_RECORDS
+from tests.worlds.samples.vm_groups import VM_GROUP
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
@@ -99,6 +100,7 @@ ACCOUNT = {
 
 LIBRARY: tuple[Struct, ...] = (
     *ROUTING,
+    VM_GROUP,
     admission.JoinToken(
         id="join-1",
         sha256="5e" * 32,

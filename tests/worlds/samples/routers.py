@@ -39,6 +39,7 @@ ROUTING = (
         port=443,
         target_port=8443,
         selector={"app": "web"},
+        vm_group="vm-group-1",
         check_s=5,
         health={"vm-1": False},
         **_OWNED,

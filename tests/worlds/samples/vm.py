@@ -18,6 +18,7 @@ from shared.parts import (
     restores,
 )
 from shared.parts.firewall import NicFirewall, parse_rule
+from shared.parts.membership import Probe, ProbeResult
 from shared.parts.next_size import EarlierSize, NextSize, Postponed
 from shared.records import cloud_init, images
 from tests.worlds.samples.disk_moves import DISK_MOVE
@@ -32,6 +33,7 @@ from tests.worlds.samples.library import (
 from tests.worlds.samples.spec import SPEC
 from tests.worlds.samples.standbys import STATUS_FIELDS
 from tests.worlds.samples.tpm import DESIRED_TPM, FIRMWARE, TPM_REPORT
+from tests.worlds.samples.vm_groups import CHECK, MEMBERSHIP
 
 TERM = model.Term(2, 918842)
 PORT = attachments.Port(
@@ -120,6 +122,7 @@ VM = model.Vm(
     uefi_variables=b"entries",
     uefi_restored=True,
     old_self=OLD_SELF,
+    member=MEMBERSHIP,
     adoption=ADOPTION,
     request=REQUEST,
     request_number=3,
@@ -235,6 +238,7 @@ REPORT = protocol.VmReport(
     departed=True,
     tpm=TPM_REPORT,
     snapshot_firmware=FIRMWARE,
+    probe=ProbeResult(check=CHECK, failure="HTTP status 503"),
     firewall_fault="iptables has failed",
 )
 
@@ -299,6 +303,7 @@ DESIRED = protocol.Desired(
     may_merge=True,
     has_standby=True,
     tpm=DESIRED_TPM,
+    probe=Probe(check=CHECK, address="10.0.4.17"),
     firewalls=(
         NicFirewall(
             mac="52:54:00:00:00:01",

@@ -64,6 +64,8 @@ groups:
         expr: max by (tenant) (last_over_time(novacron_budget_expected_percent[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:order_due
         expr: max by (resource, pool) (last_over_time(novacron_order_due[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:vm_group_degraded
+        expr: max by (tenant, vm_group) (last_over_time(novacron_vm_group_degraded[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:import_old_guest_runs
         expr: max by (import) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
@@ -324,6 +326,14 @@ groups:
         annotations:
           summary: "Order hardware within a week: {{ $labels.resource }}{{ with $labels.pool }} {{ . }}{{ end }} may be full before delivery"
           runbook_url: docs/runbooks/order-due.md
+      - alert: NovaCronVmGroupDegraded
+        expr: novacron:vm_group_degraded > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "VM group {{ $labels.vm_group }} of tenant {{ $labels.tenant }} cannot maintain its members"
+          runbook_url: docs/runbooks/vm-group-degraded.md
       - alert: NovaCronOldGuestRuns
         expr: novacron:import_old_guest_runs > 0
         labels:

@@ -246,6 +246,11 @@ export interface Answers {
   "GET /load-balancers/{}": LoadBalancerView;
   "DELETE /load-balancers/{}": LoadBalancerView;
   "PATCH /load-balancers/{}": LoadBalancerView;
+  "GET /vm-groups": VmGroupList;
+  "POST /vm-groups": VmGroupView;
+  "GET /vm-groups/{}": VmGroupView;
+  "DELETE /vm-groups/{}": VmGroupView;
+  "PATCH /vm-groups/{}": VmGroupView | VmGroupPlan;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
@@ -301,6 +306,10 @@ export interface Answers {
   "PUT /cluster/certificate": CertificateView;
   "DELETE /cluster/certificate": CertificateView;
   "POST /cluster/certificate/actions/renew": CertificateView;
+  "POST /vm-groups/{}/actions/rollback": VmGroupView;
+  "POST /vm-groups/{}/actions/release": VmGroupView;
+  "GET /vm-groups/{}/addresses": MemberAddresses;
+  "GET /vm-groups/{}/load": GroupLoadView;
 }
 
 /** The bodies of requests, in the same way. */
@@ -393,6 +402,8 @@ export interface Bodies {
   "PATCH /floating-ips/{}": FloatingIpPatchInput;
   "POST /load-balancers": NewLoadBalancerInput;
   "PATCH /load-balancers/{}": LoadBalancerPatchInput;
+  "POST /vm-groups": NewVmGroupInput;
+  "PATCH /vm-groups/{}": VmGroupPatchInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
@@ -672,7 +683,8 @@ export interface AuditVerification {
  * is the id of the user or service account, `address` the client's. `refused` is the error code
  * of `count` refused attempts; empty for a change. `link` is the record's hash in the chain;
  * empty for records from before schema level 4. `object_name` is the object's name at that time;
- * a refused attempt has a route as its object.
+ * a refused attempt has a route as its object. `cause` says why a VM group or a schedule has
+ * acted.
  */
 export interface AuditView {
   id: string;
@@ -691,6 +703,7 @@ export interface AuditView {
   refused: string;
   count: number;
   link: string;
+  cause: string;
 }
 
 /**
@@ -1231,7 +1244,7 @@ export interface ClusterView {
   upgrade_blockers: FieldError[];
   leader: LeaderView | null;
   replicas: ReplicaView[];
-  members: MemberView[];
+  members: controlplane.services.schemas.cluster_views.MemberView[];
   store: StoreView;
   nodes: NodeCounts;
   vms: number;
@@ -1985,6 +1998,12 @@ export interface FreedRoom {
   at_most: boolean;
 }
 
+/** `cpu_percent` is the latest mean of the ready members; null without metrics. */
+export interface GroupLoadView {
+  cpu_percent: number | null;
+  suggested_peak: PeakView | null;
+}
+
 /** Revokes a group's role in a `tenant` or, without one, in the whole cluster. */
 export interface GroupRoleEndInput {
   group: string;
@@ -2036,6 +2055,18 @@ export interface GroupRuleInput {
   hard?: boolean;
   label?: string | null;
   max_skew?: number | null;
+}
+
+/**
+ * `notice_s`: from a member's removal from load balancers to its shutdown. A new member must be
+ * ready within `ready_within_s`, and stay so for `settle_s` before an old one goes. One that was
+ * ready is replaced when it has failed for `replace_after_s`.
+ */
+export interface GroupTimes {
+  notice_s: number;
+  settle_s: number;
+  ready_within_s: number;
+  replace_after_s: number;
 }
 
 export interface GrowOrderInput {
@@ -2800,24 +2831,23 @@ export interface MeView {
   logins: ProviderLoginView[];
 }
 
-/**
- * An etcd member. `raft_term` and `revision` show its progress, to compare with the other
- * members. `db_in_use_bytes` excludes space that compaction has freed; defragmentation returns
- * it to the disk. `problem` describes the member's error, if it has one.
- */
-export interface MemberView {
-  id: string;
-  endpoint: string;
-  reachable: boolean;
-  version: string;
-  is_leader: boolean;
-  raft_term: number;
-  revision: number;
-  db_size_bytes: number;
-  db_in_use_bytes: number;
-  alarms: string[];
-  problem: string;
+export interface MemberAddress {
+  vm: string;
+  vm_name: string;
+  address: string;
 }
+
+/** The members that should get new connections, oldest first. */
+export interface MemberAddresses {
+  items: MemberAddress[];
+}
+
+/**
+ * STARTING: it has never been ready. UNKNOWN: it was, and has no check result now. STOPPED:
+ * somebody has stopped or paused it, or is restoring its disks. UNREACHABLE: its node does not
+ * report, so it may still serve. LEAVING: it is being removed.
+ */
+export type MemberState = "failing" | "leaving" | "ready" | "starting" | "stopped" | "unknown" | "unreachable";
 
 /**
  * `destination`: a node's id or name; by default the best node is chosen. `with_group`: VMs that
@@ -3550,6 +3580,23 @@ export interface NewUserInput {
   login?: LoginOrderInput | null;
 }
 
+/**
+ * By default, a group has one member, which is ready when its guest agent answers. A member that
+ * was ready and then fails for `times.replace_after_s` is deleted with its disks.
+ */
+export interface NewVmGroupInput {
+  template: string;
+  image?: string;
+  cloud_init?: CloudInitInput | null;
+  count?: number;
+  scaling?: ScalingPatchInput | null;
+  ready?: string;
+  spread?: string | null;
+  old_first?: boolean;
+  times?: TimesPatchInput;
+  name: string;
+}
+
 /** A disk that outlives its VM. Its file is created on the node where it is first attached. */
 export interface NewVolumeInput {
   name: string;
@@ -3881,7 +3928,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "volume" | "webhook";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -4009,6 +4056,15 @@ export interface PasswordChangeInput {
 /** The caller's current password, for a change that a stolen session must not make. */
 export interface PasswordCheckInput {
   password: string;
+}
+
+/** A schedule that would start `min` members before a regular peak; no `days` for daily. */
+export interface PeakView {
+  start: string;
+  end: string;
+  min: number;
+  days: Weekday[];
+  timezone: string;
 }
 
 /**
@@ -4987,6 +5043,20 @@ export interface SalvagedVolumeView {
   waits: boolean;
 }
 
+/** Autoscaling between two counts, so that ready members use `target_cpu` % of their vCPUs. */
+export interface Scaling {
+  min: number;
+  max: number;
+  target_cpu: number;
+}
+
+/** `target_cpu` is in percent of a member's vCPUs; initially 60, and `min` 1. */
+export interface ScalingPatchInput {
+  min?: number;
+  max?: number;
+  target_cpu?: number;
+}
+
 /**
  * `at`: the times of day, on `days`, by default every day, in `timezone`. Work that has not
  * begun `window_min` minutes after its time waits for the next one.
@@ -5761,6 +5831,13 @@ export interface TerminalCodeView {
   expires_at: string;
 }
 
+export interface TimesPatchInput {
+  notice_s?: number;
+  settle_s?: number;
+  ready_within_s?: number;
+  replace_after_s?: number;
+}
+
 /** `value` null tolerates the taint whatever its value is. */
 export interface Toleration {
   key: string;
@@ -6010,6 +6087,17 @@ export interface VersionFacts {
   kernel: string;
 }
 
+/** `image` is the name of the first disk's. `proven`: a member has been ready with it. */
+export interface VersionView {
+  number: number;
+  created_at: string;
+  template: string;
+  image: string;
+  has_cloud_init: boolean;
+  ready: string;
+  proven: boolean;
+}
+
 /**
  * `standby` is null for a VM that is not replicated. `copies` are listed oldest first.
  * `salvaged` has the disks that the VM left behind when it started from a copy.
@@ -6025,6 +6113,70 @@ export interface VmCounts {
   total: number;
   by_phase: Record<string, number>;
   waiting: number;
+}
+
+export interface VmGroupList {
+  items: VmGroupView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * A change of `template`, `image` or `cloud_init` starts a rolling update. `image` replaces the
+ * source of the first disk. `spread` is a node label, such as `rack`. Null for `scaling` ends
+ * autoscaling. `old_first`: an update removes a member before it adds one, so it needs no spare
+ * quota or capacity.
+ */
+export interface VmGroupPatchInput {
+  template?: string;
+  image?: string;
+  cloud_init?: CloudInitInput | null;
+  count?: number;
+  scaling?: ScalingPatchInput | null;
+  ready?: string;
+  spread?: string | null;
+  old_first?: boolean;
+  times?: TimesPatchInput;
+}
+
+/**
+ * The group as it would be, and the names of the members that would be deleted with their disks:
+ * `replaced` by an update, or `removed` as a surplus. `kept` are outdated and stay.
+ */
+export interface VmGroupPlan {
+  group: VmGroupView;
+  added: number;
+  replaced: string[];
+  removed: string[];
+  kept: string[];
+  warnings: string[];
+}
+
+/**
+ * `wanted` is `count`, or more during a scheduled peak. The last version is the current.
+ * `outdated` counts the members that an update has yet to replace. `problem` says why the group
+ * needs a person. A group that is `deleting` goes with its last member.
+ */
+export interface VmGroupView {
+  id: string;
+  name: string;
+  tenant: string;
+  created_at: string;
+  updated_at: string;
+  count: number;
+  wanted: number;
+  ready_members: number;
+  outdated: number;
+  scaling: Scaling | null;
+  ready: string;
+  spread: string;
+  old_first: boolean;
+  times: GroupTimes;
+  versions: VersionView[];
+  members: controlplane.features.vm_groups.schemas.MemberView[];
+  problem: string;
+  warnings: string[];
+  deleting: boolean;
 }
 
 /** A VM that cannot leave the node, or not yet, and the reason. */
@@ -6121,6 +6273,7 @@ export interface VmRow {
   adoption: string | null;
   on_node_loss: NodeLoss;
   started_at: string | null;
+  vm_group: string | null;
 }
 
 export interface VmRowList {
@@ -6195,7 +6348,8 @@ export interface VmStatusView {
 
 /**
  * A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain.
- * `next_size` is the size that it gets at its next start, if a resize is pending.
+ * `next_size` is the size that it gets at its next start, if a resize is pending. `vm_group` is
+ * the name of the VM group that it is a member of.
  */
 export interface VmView {
   id: string;
@@ -6211,6 +6365,7 @@ export interface VmView {
   domain_name: string;
   flavor: string | null;
   next_size: NextSize | null;
+  vm_group: string | null;
   spec: VmSpec;
   status: VmStatusView;
 }
@@ -6324,3 +6479,38 @@ export interface WebhookView {
 export type Weekday = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "unknown" | "wednesday";
 
 export type WeekdayInput = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "wednesday";
+
+/**
+ * `detail` says why it is not ready, `kept` why the group never deletes it, and `next` what the
+ * group will do with it.
+ */
+export interface controlplane.features.vm_groups.schemas.MemberView {
+  vm: string;
+  vm_name: string;
+  state: MemberState;
+  phase: VmPhase;
+  version: number;
+  address: string;
+  detail: string;
+  kept: string;
+  next: string;
+}
+
+/**
+ * An etcd member. `raft_term` and `revision` show its progress, to compare with the other
+ * members. `db_in_use_bytes` excludes space that compaction has freed; defragmentation returns
+ * it to the disk. `problem` describes the member's error, if it has one.
+ */
+export interface controlplane.services.schemas.cluster_views.MemberView {
+  id: string;
+  endpoint: string;
+  reachable: boolean;
+  version: string;
+  is_leader: boolean;
+  raft_term: number;
+  revision: number;
+  db_size_bytes: number;
+  db_in_use_bytes: number;
+  alarms: string[];
+  problem: string;
+}

@@ -39,6 +39,7 @@ from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from shared.records.standbys import Standby, StandbySeries
 from shared.records.templates import Template
 from shared.records.tpm import SavedFirmware, TpmState
+from shared.records.vm_groups import VmGroup
 from shared.records.volumes import Volume
 from shared.records.webhooks import Backlog, DeadLetters, Positions, Webhook
 
@@ -86,7 +87,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known += [EventSink, Dismissals, PublicCertificate, Webhook]
     known += [IdentityProvider, Guesses, LogOut, TpmState, SavedFirmware]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
-    known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Pool]
+    known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Pool, VmGroup]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

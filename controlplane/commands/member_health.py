@@ -1,0 +1,70 @@
+"""Records whether the members of VM groups are ready (docs/decisions/0069-vm-groups.md).
+
+FAILING is recorded only on evidence, because a member that stays so is deleted.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.transaction import Author, Transaction
+from shared.derived.members import probe_of
+from shared.derived.vm_properties import attempt_generation
+from shared.messages.protocol import VmReport
+from shared.model import ObservedPower, Power, Vm
+from shared.parts.membership import Health
+
+_FAILURE_CHARS_MAX = 200
+_CRASHED = "the guest has crashed"
+
+
+def with_health(
+    transaction: Transaction, vm: Vm, health: Health, by: Author, failure: str = ""
+) -> Vm:
+    """Return a member with the result of its check; the same record if nothing has changed."""
+    member = vm.member
+    is_first_pass = member is not None and health is Health.READY and not member.was_ready
+    if member is None or (member.health is health and not is_first_pass):
+        return vm
+    failure = failure[:_FAILURE_CHARS_MAX]
+    member = replace(member, health=health, failure=failure, since=transaction.now)
+    if health is Health.READY:
+        member = replace(member, was_ready=True, overdue=False)
+        transaction.event("vm.ready", vm.id, by, tenant=vm.tenant)
+    elif health is Health.FAILING and member.was_ready:
+        transaction.event("vm.not_ready", vm.id, by, tenant=vm.tenant, detail=failure)
+    return replace(vm, member=member)
+
+
+def with_reported_health(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm:
+    """Return a VM, whose status already has a report, with what that says about its health."""
+    member = vm.member
+    if member is None or report.generation != attempt_generation(vm):
+        return vm
+    if vm.spec.power is not Power.RUNNING or report.power is ObservedPower.PAUSED:
+        return with_health(transaction, vm, Health.UNKNOWN, by)
+    if report.power is ObservedPower.CRASHED and not report.rebooted:
+        return with_health(transaction, vm, Health.FAILING, by, _CRASHED)
+    result = report.probe
+    if report.power is ObservedPower.RUNNING and result and result.check == member.check:
+        health = Health.FAILING if result.failure else Health.READY
+        return with_health(transaction, vm, health, by, result.failure)
+    # No result, as after a migration or a restart of the agent. A ready member keeps its traffic.
+    # A failure must be seen again, but a guest that keeps crashing may never get to its check.
+    if member.health is Health.FAILING and not vm.status.crashes and probe_of(vm) is not None:
+        return with_health(transaction, vm, Health.UNKNOWN, by)
+    return vm
+
+
+def for_new_guest(transaction: Transaction, vm: Vm, by: Author) -> Vm:
+    """Return a VM that is about to boot, without the health of its last guest."""
+    if vm.member is None or (vm.member.health is Health.FAILING and vm.status.crashes):
+        return vm
+    return with_health(transaction, vm, Health.UNKNOWN, by)
+
+
+def after_power_request(transaction: Transaction, vm: Vm) -> Vm:
+    """Return a VM whose power somebody controls: its removal ends, and its failure starts over."""
+    if vm.member is None:
+        return vm
+    return replace(vm, member=replace(vm.member, removal=None, since=transaction.now))

@@ -1,0 +1,1 @@
+"""VM groups: identical VMs that are created, replaced, updated and scaled automatically."""

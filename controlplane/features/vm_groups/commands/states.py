@@ -1,0 +1,121 @@
+"""Classifies the members of a VM group by their records. Pure."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable, Iterable
+from datetime import datetime
+
+from msgspec import Struct
+
+from controlplane.commands.shared_objects import Records
+from shared.derived.members import is_ready
+from shared.derived.states import vm_phase
+from shared.derived.vm_properties import is_deleted
+from shared.model import Node, ObservedPower, Power, Vm, VmPhase
+from shared.parts.membership import Health, Membership
+
+
+class MemberState(enum.StrEnum):
+    """STARTING: it has never been ready. UNKNOWN: it was, and has no check result now.
+
+    STOPPED: somebody has stopped or paused it, or is restoring its disks. UNREACHABLE: its node
+    does not report, so it may still serve. LEAVING: it is being removed.
+    """
+
+    READY = "ready"
+    STARTING = "starting"
+    FAILING = "failing"
+    UNKNOWN = "unknown"
+    STOPPED = "stopped"
+    UNREACHABLE = "unreachable"
+    LEAVING = "leaving"
+
+
+class Situation(Struct, frozen=True):
+    """Something that is timed; a change of any field makes it another one."""
+
+    subject: str
+    since: datetime
+    details: tuple[object, ...] = ()
+
+
+# Returns for how many seconds a situation has lasted.
+Ages = Callable[[Situation], float]
+
+
+class Member(Struct, frozen=True, kw_only=True):
+    """``age_s`` is its time in ``state``; ``kept`` says why the group must not delete it."""
+
+    vm: Vm
+    membership: Membership
+    state: MemberState
+    age_s: float
+    kept: str
+    is_reachable: bool
+
+
+def classify(records: Records, vms: Iterable[Vm], ages: Ages) -> list[Member]:
+    """Return a group's members, oldest first."""
+    members = []
+    for vm in sorted(vms, key=lambda vm: (vm.created_at, vm.id)):
+        assert vm.member is not None, "only members are classified"
+        if is_deleted(vm):
+            continue
+        node = records.find(Node, vm.status.node or "")
+        is_reachable = vm.status.unproven is None and (
+            node is None or (node.unreachable_since is None and not node.is_off)
+        )
+        state = _state(vm, vm.member, is_reachable=is_reachable)
+        members.append(
+            Member(
+                vm=vm,
+                membership=vm.member,
+                state=state,
+                age_s=ages(_situation(vm, vm.member, state, node)),
+                kept="protected" if vm.protected else _stop_reason(vm, vm.member),
+                is_reachable=is_reachable,
+            )
+        )
+    return members
+
+
+def _state(vm: Vm, member: Membership, *, is_reachable: bool) -> MemberState:
+    if vm.deleting or member.removal is not None:
+        return MemberState.LEAVING
+    if _stop_reason(vm, member):
+        return MemberState.STOPPED
+    if not is_reachable:
+        return MemberState.UNREACHABLE
+    if is_ready(vm):
+        return MemberState.READY
+    if not member.was_ready:
+        return MemberState.STARTING
+    is_observed = vm_phase(vm) is VmPhase.RUNNING or (vm.status.crashes and vm.status.node)
+    is_failing = member.health is Health.FAILING and is_observed
+    return MemberState.FAILING if is_failing else MemberState.UNKNOWN
+
+
+def _stop_reason(vm: Vm, member: Membership) -> str:
+    if vm.status.backup is not None and vm.status.backup.restores:
+        return "being restored"
+    if member.removal is not None and member.removal.shut_down:
+        return ""
+    if vm.spec.power is Power.STOPPED:
+        return "stopped"
+    is_paused = vm.spec.power is Power.PAUSED or vm.status.power_seen is ObservedPower.PAUSED
+    # A guest is paused for a moment at the end of a migration.
+    return "paused" if is_paused and vm.status.migration is None else ""
+
+
+def _situation(vm: Vm, member: Membership, state: MemberState, node: Node | None) -> Situation:
+    if member.removal is not None:
+        return Situation(vm.id, member.removal.since, (state,))
+    if not member.was_ready and state in (MemberState.STARTING, MemberState.STOPPED):
+        # The wait for capacity does not count, and a guest that keeps crashing gains no time.
+        return Situation(vm.id, vm.created_at, (member.check, vm.status.generation > 0))
+    if state is MemberState.READY or node is None:
+        return Situation(vm.id, member.since, (state,))
+    # No result is recorded during a migration, or while the node is unreachable.
+    is_moving = vm.status.migration is not None
+    return Situation(vm.id, max(member.since, node.state_since), (state, is_moving))

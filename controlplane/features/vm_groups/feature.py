@@ -1,0 +1,30 @@
+"""Registers VM groups."""
+
+from __future__ import annotations
+
+from controlplane.feature import Feature, ReplicaSetup, TermSetup
+from controlplane.features.vm_groups.checks import check_groups, group_figures
+from controlplane.features.vm_groups.reconcilers.members import MaintainGroups
+from controlplane.features.vm_groups.reconcilers.scaling import AutoscaleGroups
+from controlplane.features.vm_groups.routes import ROUTES
+from controlplane.features.vm_groups.services.groups import VM_GROUP_KIND
+from controlplane.services.extensions import Checks
+
+
+def _on_replica(setup: ReplicaSetup) -> None:
+    setup.figures.append(lambda _: group_figures(setup.state))
+
+
+def _on_term(setup: TermSetup) -> None:
+    term, context = setup.term, setup.replica.context
+    setup.run_periodically(MaintainGroups(term, context), AutoscaleGroups(term, context))
+
+
+FEATURE = Feature(
+    name="vm_groups",
+    kinds=(VM_GROUP_KIND,),
+    routes=ROUTES,
+    checks=Checks(caller=check_groups),
+    on_replica=_on_replica,
+    on_term=_on_term,
+)

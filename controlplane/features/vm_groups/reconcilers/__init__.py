@@ -1,0 +1,1 @@
+"""The loops that maintain and scale VM groups."""

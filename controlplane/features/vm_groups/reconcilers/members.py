@@ -1,0 +1,140 @@
+"""Takes the due steps of each VM group, and records what keeps it from them."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from controlplane.commands.preconditions import Conditional
+from controlplane.commands.restored import is_recovering
+from controlplane.features.vm_groups.commands.groups import NoteProblem
+from controlplane.features.vm_groups.commands.members import TakeStep
+from controlplane.features.vm_groups.commands.plan import Action, Planner, Step, Surroundings
+from controlplane.features.vm_groups.commands.states import Situation, classify
+from controlplane.features.vm_groups.services.versions import new_member
+from controlplane.reconcilers.term_parts import TermParts
+from controlplane.services.context import Context, Principal, Scope
+from controlplane.services.operation_starts import check_capacity
+from controlplane.services.spec.cloud_init import encrypted_seed
+from controlplane.services.spec.validation import check_new_vm
+from shared.errors import (
+    NameTaken,
+    NotFound,
+    QuotaExceeded,
+    StateConflict,
+    StoreFull,
+    ValidationFailed,
+)
+from shared.model import NodeState
+from shared.records.vm_groups import VmGroup
+
+log = logging.getLogger(__name__)
+
+# For each group and pass, so that a large one does not delay the others.
+STEPS_MAX = 20
+# Between attempts to add a member that was refused.
+RETRY_S = 10.0
+
+
+class Stopwatch:
+    """Times situations from the pass that first saw them, on the monotonic clock.
+
+    So a clock that jumps, and time in which no leader was watching, never shorten a wait.
+    """
+
+    def __init__(self) -> None:
+        self._starts: dict[Situation, float] = {}
+        self._seen: set[Situation] = set()
+
+    def age_s(self, situation: Situation) -> float:
+        now_s = asyncio.get_running_loop().time()
+        self._seen.add(situation)
+        return now_s - self._starts.setdefault(situation, now_s)
+
+    def end_pass(self) -> None:
+        """Forget the situations that this pass has not asked about."""
+        self._starts = {key: at for key, at in self._starts.items() if key in self._seen}
+        self._seen = set()
+
+
+class MaintainGroups:
+    name = "VM groups"
+    period_s = 1.0
+
+    def __init__(self, term: TermParts, context: Callable[[], Context]) -> None:
+        self._term = term
+        self._context = context
+        self._stopwatch = Stopwatch()
+        # By group: until when no member is added, and why.
+        self._refusals: dict[str, tuple[float, str]] = {}
+
+    async def reconcile(self) -> None:
+        state = self._term.state
+        self._stopwatch.end_pass()
+        cluster = state.cluster()
+        if cluster is None or is_recovering(cluster) or not state.count(VmGroup):
+            return
+        nodes = (stored.record for stored in state.nodes.values())
+        unreachable = sum(node.state is NodeState.SILENT and not node.is_off for node in nodes)
+        around = Surroundings(
+            now=self._term.clock.now(),
+            epoch=cluster.epoch,
+            ages=self._stopwatch.age_s,
+            is_partitioned=unreachable >= cluster.node_loss.silent_max,
+        )
+        for group_id in sorted(stored.record.id for stored in state.all_of(VmGroup)):
+            if (group := state.find(VmGroup, group_id)) is not None:
+                await self._maintain(group, around)
+                await asyncio.sleep(0)
+
+    async def _maintain(self, group: VmGroup, around: Surroundings) -> None:
+        state = self._term.state
+        planner = Planner(group, classify(state, state.members_of(group.id), around.ages), around)
+        steps, refusal = list(planner.steps()), ""
+        if not any(step.action is Action.ADD for step in steps):
+            self._refusals.pop(group.id, None)
+        # Refused steps count too, so the order must not let the same ones come first for ever.
+        if len(steps) > STEPS_MAX:
+            steps = self._term.rng.sample(steps, STEPS_MAX)
+        for step in steps:
+            try:
+                if step.action is Action.ADD:
+                    refusal = refusal or await self._add(group, step, around)
+                else:
+                    await self._submit(TakeStep(group_id=group.id, step=step, around=around))
+            except (StateConflict, NameTaken, NotFound) as error:
+                # Also while a backup or a migration holds the member; the next pass plans again.
+                log.debug("VM group %s: cannot %s: %s", group.name, step.action.value, error)
+        problem = planner.problem()
+        if refusal:
+            present = f"{group.wanted - max(0, planner.missing())} of {group.wanted} members"
+            problem = f"{present}, and no more can be added: {refusal}{planner.old_first_hint()}"
+        if problem != group.status.problem and state.get(VmGroup, group.id) is not None:
+            await self._term.applier.submit(NoteProblem(group_id=group.id, problem=problem))
+
+    async def _add(self, group: VmGroup, step: Step, around: Surroundings) -> str:
+        """Add a member; return why that is not possible."""
+        context, now_s = self._context(), asyncio.get_running_loop().time()
+        until_s, refusal = self._refusals.get(group.id, (0.0, ""))
+        if now_s < until_s:
+            return refusal
+        try:
+            check_capacity(context)
+            new = new_member(context, group, group.version(step.version))
+            check_new_vm(context.state, group.tenant, new)
+            seed = encrypted_seed(context, Principal("", frozenset(), Scope(group.tenant)), new)
+            add = TakeStep(group_id=group.id, step=step, around=around, name=new.name, seed=seed)
+            await self._submit(add)
+        except (QuotaExceeded, StoreFull) as error:
+            refusal = str(error)
+        except ValidationFailed as error:
+            refusal = "; ".join(fault.message for fault in error.errors)
+        else:
+            return ""
+        self._refusals[group.id] = now_s + RETRY_S, refusal
+        return refusal
+
+    async def _submit(self, step: TakeStep) -> None:
+        # ``Conditional`` applies the tenant's quota, as to a user's request.
+        await self._term.applier.submit(Conditional(command=step))

@@ -1,0 +1,111 @@
+"""Builds the views of VM groups and their members."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from controlplane.features.vm_groups.commands.plan import Planner, Surroundings
+from controlplane.features.vm_groups.commands.states import Member, MemberState, Situation, classify
+from controlplane.features.vm_groups.schemas import MemberView, VersionView, VmGroupView
+from controlplane.services.issue import minute
+from controlplane.services.revisions import epoch_of
+from controlplane.services.schemas.record_views import view_from
+from controlplane.state import ClusterState
+from shared.derived.members import serving_address
+from shared.derived.states import vm_phase
+from shared.parts.membership import CheckKind
+from shared.records.images import Image
+from shared.records.routers import LoadBalancer
+from shared.records.vm_groups import GroupVersion, VmGroup
+
+
+def plan_by_records(
+    state: ClusterState, group: VmGroup, now: datetime
+) -> tuple[list[Member], Planner]:
+    """Return a group's members and planner. A new leader's own timers may be behind these."""
+
+    def ages(situation: Situation) -> float:
+        return (now - situation.since).total_seconds()
+
+    members = classify(state, state.members_of(group.id), ages)
+    around = Surroundings(now=now, epoch=epoch_of(state), ages=ages)
+    return members, Planner(group, members, around)
+
+
+def group_view(state: ClusterState, group: VmGroup, now: datetime) -> VmGroupView:
+    members, planner = plan_by_records(state, group, now)
+    upcoming = upcoming_actions(group, members, planner)
+    return view_from(
+        VmGroupView,
+        group,
+        wanted=group.wanted,
+        ready_members=sum(member.state is MemberState.READY for member in members),
+        outdated=len(planner.outdated),
+        ready=str(group.current.ready),
+        versions=tuple(_version_view(state, version) for version in group.versions),
+        members=tuple(_member_view(member, upcoming.get(member.vm.id, "")) for member in members),
+        problem=group.status.problem,
+        warnings=tuple(_warnings(state, group)),
+    )
+
+
+def upcoming_actions(group: VmGroup, members: list[Member], planner: Planner) -> dict[str, str]:
+    """Return what a group will do with each member, by VM id, in words."""
+    actions = {}
+    if (surplus := planner.removed_next()) is not None:
+        actions[surplus.vm.id] = "first to be deleted in a scale-in"
+    for member in planner.outdated:
+        when = "if the update continues" if planner.stuck else "by the update"
+        actions[member.vm.id] = f"replaced {when}"
+    if (failed := planner.replaced_next()) is not None:
+        at = failed.membership.since + timedelta(seconds=group.times.replace_after_s)
+        actions[failed.vm.id] = f"replaced from {minute(at)} on, unless it recovers"
+    for member in members:
+        if group.deleting:
+            is_kept = member.kept or group.keeps_vms
+            actions[member.vm.id] = "leaves the group" if is_kept else "deleted with the group"
+        elif (removal := member.membership.removal) is not None:
+            actions[member.vm.id] = f"shut down and deleted: {removal.cause}"
+    return actions
+
+
+def _member_view(member: Member, upcoming: str) -> MemberView:
+    vm, membership = member.vm, member.membership
+    is_checked = member.state in (MemberState.STARTING, MemberState.FAILING)
+    return MemberView(
+        vm=vm.id,
+        vm_name=vm.name,
+        state=member.state,
+        phase=vm_phase(vm),
+        version=membership.version,
+        address=serving_address(vm),
+        detail=membership.failure if is_checked else "",
+        kept=member.kept,
+        next=upcoming,
+    )
+
+
+def _version_view(state: ClusterState, version: GroupVersion) -> VersionView:
+    source = version.spec.disks[0].source if version.spec.disks else None
+    image_id = "" if source is None else source.image
+    image = state.find(Image, image_id)
+    return view_from(
+        VersionView,
+        version,
+        image=image_id if image is None else image.name,
+        has_cloud_init=version.seed is not None,
+        ready=str(version.ready),
+    )
+
+
+def _warnings(state: ClusterState, group: VmGroup) -> Iterator[str]:
+    if group.spread and not any(group.spread in n.record.labels for n in state.nodes.values()):
+        yield f"no node has the label {group.spread!r}, so the members are not spread over it"
+    if group.current.ready.kind is CheckKind.LOAD_BALANCER:
+        balancers = (stored.record for stored in state.all_of(LoadBalancer))
+        if not any(balancer.vm_group == group.id and balancer.check_s for balancer in balancers):
+            yield (
+                "no member becomes ready until a load balancer checks the group (novacron "
+                f"load-balancer create … --vm-group {group.name} --check 5s)"
+            )

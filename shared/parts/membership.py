@@ -1,0 +1,81 @@
+"""Defines what ties a VM to its VM group, and the check that tells whether it is ready."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from shared.text.open_enum import OpenEnum
+
+
+class CheckKind(OpenEnum):
+    """The VM's node makes all checks but LOAD_BALANCER, whose result comes from OVN."""
+
+    AGENT = "agent"
+    TCP = "tcp"
+    HTTP = "http"
+    LOAD_BALANCER = "load-balancer"
+    UNKNOWN = "unknown"
+
+
+class ReadyCheck(Struct, frozen=True, kw_only=True, gc=False):
+    kind: CheckKind = CheckKind.AGENT
+    port: int = 0
+    path: str = ""
+
+    def __str__(self) -> str:
+        """Return the notation of the API, such as ``http:80/health``."""
+        return f"{self.kind.value}:{self.port}{self.path}" if self.port else self.kind.value
+
+
+class Probe(Struct, frozen=True, kw_only=True, gc=False):
+    """A check for a node to repeat while the guest runs. ``address`` is from the VM's record."""
+
+    check: ReadyCheck
+    address: str = ""
+
+
+class ProbeResult(Struct, frozen=True, kw_only=True, gc=False):
+    """The latest result of a check; ``failure`` says why it failed, and is empty if it passed."""
+
+    check: ReadyCheck
+    failure: str = ""
+
+
+class Health(OpenEnum):
+    READY = "ready"
+    FAILING = "failing"
+    UNKNOWN = "unknown"
+
+
+class Removal(Struct, frozen=True, kw_only=True, gc=False):
+    """The group has begun to remove a member, which gets no new connections from now on.
+
+    It is void in any other ``epoch``, since a restored record may lack a later cancellation.
+    ``shut_down``: the notice period is over, and the group has requested the guest's shutdown.
+    """
+
+    cause: str
+    since: datetime
+    epoch: int
+    shut_down: bool = False
+
+
+class Membership(Struct, frozen=True, kw_only=True, gc=False):
+    """``group`` is the id of the VM group, and ``version`` the one that the VM was created from.
+
+    ``health`` is the result of ``check`` since ``since``, and ``failure`` the reason for FAILING.
+    ``was_ready``: this check has passed at least once. ``overdue``: it did not in the time allowed.
+    """
+
+    group: str
+    group_name: str
+    version: int
+    check: ReadyCheck
+    since: datetime
+    health: Health = Health.UNKNOWN
+    failure: str = ""
+    was_ready: bool = False
+    overdue: bool = False
+    removal: Removal | None = None
