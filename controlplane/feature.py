@@ -23,7 +23,7 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.sagas.context import Saga
 from controlplane.services.context import Context
-from controlplane.services.extensions import Checks, RepeatedResult, RowView
+from controlplane.services.extensions import Checks, RepeatedResult, RowView, Upcoming
 from controlplane.services.public_urls import public_url_or
 from controlplane.services.resources.named_resources import ResourceKind
 from controlplane.services.schemas.requests import ObjectKind
@@ -108,6 +108,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     checks: Checks = Checks()
     results: tuple[RepeatedResult, ...] = ()
     rows: Mapping[ObjectKind, RowView] = {}
+    upcoming: Upcoming | None = None
     defaults: Callable[[Ports], None] = lambda ports: None
     on_replica: Callable[[ReplicaSetup], None] = lambda setup: None
     on_term: Callable[[TermSetup], None] = lambda setup: None

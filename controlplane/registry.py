@@ -38,6 +38,7 @@ def default_ports() -> Ports:
         checks=tuple(feature.checks for feature in FEATURES),
         results=tuple(result for feature in FEATURES for result in feature.results),
         rows={kind: view for feature in FEATURES for kind, view in feature.rows.items()},
+        upcoming=tuple(feature.upcoming for feature in FEATURES if feature.upcoming),
     )
     for feature in FEATURES:
         feature.defaults(ports)

@@ -30,6 +30,7 @@ from controlplane.services.vm import (
     migrations,
     nics,
     tpm,
+    upcoming,
     vms,
 )
 from shared.derived.states import VmAction
@@ -108,6 +109,7 @@ ROUTES: tuple[Route, ...] = (
     ),
     get(f"{_VM}/tpm", tpm.get_tpm, "Get when a VM's TPM state was saved, and list earlier states"),
     post(f"{_ACTIONS}/reset-tpm", tpm.reset_tpm, "Give a stopped VM an empty or an earlier TPM"),
+    get(f"{_VM}/upcoming", upcoming.list_upcoming, "List what will happen to a VM by itself"),
     get(f"{_VM}/guest", guests.guest_facts, "Get what qemu-guest-agent reports from inside a VM"),
     get(
         f"{_VM}/screenshot",

@@ -12,7 +12,8 @@ from controlplane.services.context import Context, Principal
 from controlplane.services.issue import Issue
 from controlplane.services.resources.named_resources import ResourceKind
 from controlplane.services.schemas.requests import ObjectKind
-from shared.model import Operation
+from controlplane.services.schemas.upcoming import UpcomingAction
+from shared.model import Operation, Vm
 
 
 class Checks(Struct, frozen=True, kw_only=True):
@@ -38,6 +39,8 @@ class RepeatedResult(Struct, frozen=True):
 
 # Returns a record as the event stream shows it to every reader.
 RowView = Callable[[Context, Any], Struct]
+# Returns what a feature will do to a VM by itself.
+Upcoming = Callable[[Context, Vm], Iterable[UpcomingAction]]
 
 
 class Extensions(Struct, frozen=True, kw_only=True):
@@ -47,3 +50,4 @@ class Extensions(Struct, frozen=True, kw_only=True):
     checks: tuple[Checks, ...]
     results: tuple[RepeatedResult, ...]
     rows: Mapping[ObjectKind, RowView]
+    upcoming: tuple[Upcoming, ...]

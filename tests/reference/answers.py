@@ -39,6 +39,7 @@ MODULES: dict[str, tuple[str, ...]] = {
         "SnapshotList",
         "NicList",
         "TpmView",
+        "UpcomingList",
     ),
     "plan": ("PlanView",),
     "node": ("NodeView", "NodeRow", "AdmissionView", "NewJoinTokenView"),

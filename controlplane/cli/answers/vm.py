@@ -323,3 +323,13 @@ class TpmView(Struct, frozen=True):
     state: str = ""
     saved_at: datetime | None = None
     retained: tuple[RetainedTpmView, ...] = ()
+
+
+class UpcomingAction(Struct, frozen=True):
+    at: datetime | None = None
+    action: str = ""
+    by: str = ""
+
+
+class UpcomingList(Struct, frozen=True):
+    items: tuple[UpcomingAction, ...] = ()

@@ -41,6 +41,7 @@ from controlplane.cli.vm.nics import firewall_fields, nic
 from controlplane.cli.vm.standby_copies import after_node_loss, copies_of, standby_fields
 from controlplane.cli.vm.state import describe_failed, node_of, state_of, vm_of_row
 from controlplane.cli.vm.tpm import reset_tpm, tpm_fields
+from controlplane.cli.vm.upcoming import upcoming_fields
 
 LOG_BYTES = 16 * 1024
 # The API's limit for one response.
@@ -154,6 +155,7 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         ("State", f"{state_of(seen)}, desired: {seen.spec.power}"),
         ("Node", node_of(seen) or out.NOTHING),
         *([("Node loss", status.node_loss)] if status.node_loss else []),
+        *upcoming_fields(invocation, seen.id),
         ("Domain", seen.domain_name),
         ("Adopted", _adoption(seen)),
         ("Addresses", "\n".join(status.addresses) or out.NOTHING),

@@ -17,6 +17,7 @@ export interface Answers {
   "POST /vms/{}/actions/console": ConsoleTicketView;
   "GET /vms/{}/tpm": TpmView;
   "POST /vms/{}/actions/reset-tpm": VmView;
+  "GET /vms/{}/upcoming": UpcomingList;
   "GET /vms/{}/guest": GuestFacts;
   "POST /vms/{}/actions/shutdown": OperationView | PlanView;
   "POST /vms/{}/actions/start": OperationView | PlanView;
@@ -5916,6 +5917,20 @@ export interface UnusedRoomView {
   items: CostItemView[];
   cost: string | null;
   days_unknown: number;
+}
+
+/**
+ * `action` is in words, such as `shut down`; `at` is null if it has no fixed time. `by` is its
+ * author, as operations name it: `schedule office`, `group web` or `expiry`.
+ */
+export interface UpcomingAction {
+  at: string | null;
+  action: string;
+  by: string;
+}
+
+export interface UpcomingList {
+  items: UpcomingAction[];
 }
 
 /**

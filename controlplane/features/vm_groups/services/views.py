@@ -5,15 +5,18 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from controlplane.features.vm_groups.commands.plan import Planner, Surroundings
+from controlplane.features.vm_groups.commands.plan import Planner, Surroundings, author_for
 from controlplane.features.vm_groups.commands.states import Member, MemberState, Situation, classify
 from controlplane.features.vm_groups.schemas import MemberView, VersionView, VmGroupView
+from controlplane.services.context import Context
 from controlplane.services.issue import minute
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.record_views import view_from
+from controlplane.services.schemas.upcoming import UpcomingAction
 from controlplane.state import ClusterState
 from shared.derived.members import serving_address
 from shared.derived.states import vm_phase
+from shared.model import Vm
 from shared.parts.membership import CheckKind
 from shared.records.images import Image
 from shared.records.routers import LoadBalancer
@@ -35,7 +38,7 @@ def plan_by_records(
 
 def group_view(state: ClusterState, group: VmGroup, now: datetime) -> VmGroupView:
     members, planner = plan_by_records(state, group, now)
-    upcoming = upcoming_actions(group, members, planner)
+    upcoming = _upcoming(group, members, planner)
     return view_from(
         VmGroupView,
         group,
@@ -50,7 +53,16 @@ def group_view(state: ClusterState, group: VmGroup, now: datetime) -> VmGroupVie
     )
 
 
-def upcoming_actions(group: VmGroup, members: list[Member], planner: Planner) -> dict[str, str]:
+def upcoming_of(context: Context, vm: Vm) -> Iterator[UpcomingAction]:
+    """Yield what a VM's group will do with it."""
+    group = None if vm.member is None else context.state.find(VmGroup, vm.member.group)
+    if group is not None:
+        members, planner = plan_by_records(context.state, group, context.clock.now())
+        if action := _upcoming(group, members, planner).get(vm.id):
+            yield UpcomingAction(at=None, action=action, by=author_for(group).principal)
+
+
+def _upcoming(group: VmGroup, members: list[Member], planner: Planner) -> dict[str, str]:
     """Return what a group will do with each member, by VM id, in words."""
     actions = {}
     if (surplus := planner.removed_next()) is not None:
