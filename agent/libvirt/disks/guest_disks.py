@@ -17,7 +17,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.hypervisor.definitions import Definitions, ceph_volume, layers_of
-from agent.hypervisor.disk_names import SEED_TARGET, disk_target
+from agent.hypervisor.disk_names import SEED_TARGET, ceph_directory, disk_target
 from agent.hypervisor.disk_plan import (
     WHOLE_COPY,
     AttachedDisk,
@@ -330,6 +330,12 @@ class LibvirtDisks:
         await self._of(name, generation, switch)
 
     async def end_copy(self, name: str, generation: int, target: str) -> None:
+        # QEMU closes a copy in its main loop. While Ceph hangs, a guest in any pool would too.
+        find = partial(disk_copies.find, target=target)
+        if self._pools.ceph and (copy := await self._unchecked(name, generation, find)):
+            for pool, ceph in self._pools.ceph.items():
+                if Path(copy.file).parent == Path(ceph_directory(pool)) and ceph.client.key:
+                    await ceph.probe([Path(copy.file).name])
         await self._unchecked(name, generation, lambda domain: disk_copies.end(domain, target))
 
     async def redefine(self, name: str, old: Collection[PoolFile], new: PoolFile) -> None:

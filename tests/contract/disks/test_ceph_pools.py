@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import random
 import signal
@@ -247,6 +248,25 @@ async def test_calls_fail_and_metrics_continue_while_ceph_hangs(node, ceph):
         await driver.ensure_volume("shared", ROOT, 1)
         assert not await driver.delete_unused([in_directory(ROOT)], Caution.ALL_POOLS)
     await succeeds(lambda: driver.pause(NAME, 1), PoolSilent)
+
+
+async def test_guest_continues_if_its_copy_into_a_hung_ceph_is_aborted(node, ceph):
+    driver = node.driver
+    await driver.ensure_volume("shared", ROOT, 1)
+    await run_guest(driver, definition(disks=(replace(SPEC[0], pool="shared"),)))
+    await driver.disks.begin_copy(NAME, 1, "vda", in_ceph(ROOT_1))
+
+    async def is_ready():
+        return (await driver.disks.copy_of(NAME, 1, "vda")).has_all
+
+    await until(is_ready, "the copy")
+    with ceph.frozen("osd"):
+        with contextlib.suppress(PoolSilent):
+            await driver.disks.end_copy(NAME, 1, "vda")
+        await asyncio.sleep(1)
+        assert [sample.object for sample in await driver.samples()] == [NAME], "QEMU answers"
+    await succeeds(lambda: driver.disks.end_copy(NAME, 1, "vda"), PoolSilent)
+    assert await driver.disks.copy_of(NAME, 1, "vda") is None
 
 
 async def test_full_pool_refuses_a_start_and_allows_a_deletion(node, ceph):
