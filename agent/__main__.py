@@ -27,6 +27,7 @@ from agent.drivers import Driver, open_driver
 from agent.enrolment.identity_files import IdentityFiles
 from agent.enrolment.renewal import CertificateRenewal
 from agent.enrolment.request_spawn import request_in_a_process
+from agent.guest.service_checks import check_service
 from agent.inventory import NodeFacts
 from agent.kvm.state import store_and_reprobe
 from agent.relay.files import BOOT_ID_FILE
@@ -155,7 +156,9 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
         exports=relays.exports,
         dial=dialler.session,
         rng=rng,
-        guests=GuestPorts(hypervisor.consoles, hypervisor.guest_agents, dialler.console),
+        guests=GuestPorts(
+            hypervisor.consoles, hypervisor.guest_agents, dialler.console, check_service
+        ),
         reach=reach,
         backups=hypervisor.backups,
         standbys=hypervisor.standbys,

@@ -6,6 +6,7 @@ import asyncio
 import random
 from collections.abc import Callable
 from functools import partial
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 
@@ -21,6 +22,7 @@ from agent.files.orders import FileOrders
 from agent.files.stopped_vms import StoppedVmFiles
 from agent.guest.console_streams import ConsoleStreams, DialConsole
 from agent.guest.monitor import GuestMonitor
+from agent.guest.service_checks import ServiceCheck
 from agent.guest.tpm_files import firmware_for_copy
 from agent.guest.uefi_variables import UefiVariableWatcher
 from agent.hypervisor.backups import GuestBackups
@@ -67,13 +69,20 @@ from shared.messages.telemetry import TelemetryHello
 from shared.parts.tpm import FirmwareState
 from shared.runtime.executor import Offload
 
+if TYPE_CHECKING:
+    from agent.guest.readiness import ReadinessProbes
+
 
 class GuestPorts(Struct, frozen=True):
-    """Access of users to guests; ``dial`` opens streams for their consoles."""
+    """Access of users to guests; ``dial`` opens streams for their consoles.
+
+    Without ``check_service``, TCP and HTTP readiness checks have no result.
+    """
 
     consoles: Consoles
     agents: GuestAgents
     dial: DialConsole
+    check_service: ServiceCheck | None = None
 
 
 class AgentPorts(Struct, frozen=True):
@@ -220,6 +229,8 @@ class Agent:
         )
         self._consoles: ConsoleStreams | None = None
         self._guest_monitor: GuestMonitor | None = None
+        self._guests = ports.guests
+        self._probes: ReadinessProbes | None = None
         others: dict[QueryKind, Answering] = {
             QueryKind.RELAY_PORT: partial(answer_probe, ports.reach)
         }
@@ -330,6 +341,8 @@ class Agent:
                     tasks.create_task(self._sendings.run())
         finally:
             self._vms.migrations.close()
+            if self._probes is not None:
+                self._probes.close()
             await self._fetches.close()
             await self._files.close()
             if self._standbys is not None:
@@ -342,10 +355,20 @@ class Agent:
                 await self._consoles.close()
 
     def _report(self, report: VmReport) -> None:
-        report = self._uefi.record_report(report)
+        report = self._with_readiness(self._uefi.record_report(report))
         self._outgoing.put(
             report if self._guest_monitor is None else self._guest_monitor.record_report(report)
         )
+
+    def _with_readiness(self, report: VmReport) -> VmReport:
+        desired, guests = self.reconciler.desired().get(report.vm_id), self._guests
+        if self._probes is None and guests is not None and desired and desired.probe:
+            from agent.guest.readiness import ReadinessProbes
+
+            self._probes = ReadinessProbes(
+                guests.agents, guests.check_service, self.reconciler.desired, self._vms.queue.add
+            )
+        return report if self._probes is None else self._probes.record_report(report)
 
     def _note_joined(self, joined: Joined) -> None:
         self._joined = joined

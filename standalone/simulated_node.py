@@ -149,6 +149,7 @@ async def _run_agent(
     rng: random.Random,
 ) -> None:
     driver, dialler = SimulatedDriver(state, clock), Dialler(tls, rng)
+    agents = SimulatedGuestAgents(state)
     ports = AgentPorts(
         hypervisor=driver,
         relays=SimulatedRelays(state.fabric, node.name),
@@ -160,7 +161,7 @@ async def _run_agent(
         exports=SimulatedExports(state.fabric, node.name),
         dial=dialler.session,
         rng=rng,
-        guests=GuestPorts(SimulatedConsoles(state), SimulatedGuestAgents(state), dialler.console),
+        guests=GuestPorts(SimulatedConsoles(state), agents, dialler.console, agents.check_service),
         backups=driver.backups,
         standbys=driver.standbys,
     )

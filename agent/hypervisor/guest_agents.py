@@ -40,6 +40,10 @@ class GuestAgents(Protocol):
 
     active_freezes: set[str]
 
+    async def ping(self, name: str, generation: int) -> None:
+        """Return if the agent answers."""
+        ...
+
     async def facts(self, name: str, generation: int) -> GuestFacts: ...
 
     async def addresses(self, name: str, generation: int) -> tuple[str, ...]:

@@ -43,6 +43,7 @@ _WATCHDOG = re.compile(r"(?:^| )nova\.watchdog=([0-9]+)(?= |$)")
 # By default, Linux ignores an unknown non-maskable interrupt.
 _NMI_PANIC = "unknown_nmi_panic"
 _AGENT = "nova.agent"
+_NO_SERVICE = "nova.no-service"
 _ADDRESS = "nova.address="
 _CPU_SHARE = 0.1
 # The spec of a foreign domain.
@@ -145,6 +146,8 @@ class SimulatedDomain:
         self.needs_pause_ms = 0
         self.max_downtime_ms = 300
         self._booted = False
+        # Its programs have hung: it answers no check, although QEMU runs.
+        self.is_hung = False
         self._counted = 0
         # The blocks that the guest of a self-test has in its memory.
         self.test_blocks: set[int] = set()
@@ -215,7 +218,14 @@ class SimulatedDomain:
     @property
     def agent_answers(self) -> bool:
         """Return whether a guest agent would answer now."""
-        return self.executes and self._resumed_at is not None and _AGENT in self._words()
+        runs = self.executes and self._resumed_at is not None
+        return runs and not self.is_hung and _AGENT in self._words()
+
+    @property
+    def serves(self) -> bool:
+        """Return whether a service in the guest would answer now."""
+        runs = self.executes and self._resumed_at is not None and self._guest_time_s() >= BOOT_S
+        return runs and not self.is_hung and _NO_SERVICE not in self._words()
 
     def addresses(self) -> tuple[str, ...]:
         return tuple(w.removeprefix(_ADDRESS) for w in self._words() if w.startswith(_ADDRESS))
@@ -309,6 +319,7 @@ class SimulatedDomain:
         """Continue with the guest of ``origin``, which is paused."""
         self._guest_s = origin._guest_s
         self._booted = origin._booted
+        self.is_hung = origin.is_hung
         self._counted = origin._counted
         self.test_blocks = set(origin.test_blocks)
         self._halted_at = origin._halted_at
@@ -424,7 +435,7 @@ class SimulatedDomain:
         self._guest_s = 0.0
         self._halted_at = None
         self.behind_s = 0.0
-        self._booted = False
+        self._booted = self.is_hung = False
         self._counted = 0
         self.test_blocks = set()
         self._due = []

@@ -12,6 +12,7 @@ from shared.errors import (
     HypervisorUnavailable,
 )
 from shared.parts.guests import GuestFacts, GuestFilesystem, GuestInterface, outer_addresses
+from shared.parts.membership import Probe, ProbeResult
 from shared.text.units import MIB
 
 # The same as in the libvirt driver.
@@ -26,6 +27,16 @@ class SimulatedGuestAgents:
         self.active_freezes: set[str] = set()
         self.frozen: set[str] = set()
         self.frozen_by_others: set[str] = set()
+
+    async def ping(self, name: str, generation: int) -> None:
+        self._answering(name, generation)
+
+    async def check_service(self, name: str, probe: Probe) -> ProbeResult:
+        """Implements ``ServiceCheck``: a guest serves every port once it has booted."""
+        domain = self._state.domains.get(name)
+        if domain is not None and domain.serves:
+            return ProbeResult(check=probe.check)
+        return ProbeResult(check=probe.check, failure="the port refuses connections")
 
     async def facts(self, name: str, generation: int) -> GuestFacts:
         domain = self._answering(name, generation)

@@ -48,6 +48,8 @@ def with_reported_health(transaction: Transaction, vm: Vm, report: VmReport, by:
     result = report.probe
     if report.power is ObservedPower.RUNNING and result and result.check == member.check:
         health = Health.FAILING if result.failure else Health.READY
+        if member.was_ready and not result.is_conclusive:
+            health = Health.UNKNOWN
         return with_health(transaction, vm, health, by, result.failure)
     # No result, as after a migration or a restart of the agent. A ready member keeps its traffic.
     # A failure must be seen again, but a guest that keeps crashing may never get to its check.

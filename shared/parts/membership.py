@@ -37,10 +37,14 @@ class Probe(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class ProbeResult(Struct, frozen=True, kw_only=True, gc=False):
-    """The latest result of a check; ``failure`` says why it failed, and is empty if it passed."""
+    """The latest result of a check; ``failure`` says why it failed, and is empty if it passed.
+
+    A failure is not conclusive if the node may have no route to the guest.
+    """
 
     check: ReadyCheck
     failure: str = ""
+    is_conclusive: bool = True
 
 
 class Health(OpenEnum):

@@ -100,6 +100,7 @@ async def until_its_clock_is_right(node: Node) -> None:
 async def test_a_guest_says_what_it_is(node: Node) -> None:
     await run_guest(node.driver, with_agent())
     await until_it_answers(node)
+    await node.agents.ping(NAME, 1)
     assert await node.agents.addresses(NAME, 1) == (ADDRESS,)
     facts = await node.agents.facts(NAME, 1)
     assert facts.hostname
@@ -142,7 +143,8 @@ async def test_a_guest_that_ignores_its_power_button_follows_its_agent(node: Nod
 
 async def test_a_guest_without_an_agent_is_silent(node: Node) -> None:
     await run_guest(node.driver, definition())
-    for ask in (node.agents.facts, node.agents.addresses, node.agents.set_clock, node.agents.thaw):
+    agents = node.agents
+    for ask in (agents.ping, agents.facts, agents.addresses, agents.set_clock, agents.thaw):
         with pytest.raises(GuestSilent):
             await ask(NAME, 1)
     with pytest.raises(GuestSilent):

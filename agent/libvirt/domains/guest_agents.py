@@ -104,6 +104,11 @@ class LibvirtGuestAgents:
         else:
             self._unresponsive_until_s.clear()
 
+    async def ping(self, name: str, generation: int) -> None:
+        # An agent that may not run the command has answered, too.
+        with contextlib.suppress(_CommandRefused):
+            await self._ask(name, generation, lambda domain: _command(domain, "guest-ping"))
+
     async def facts(self, name: str, generation: int) -> GuestFacts:
         return await self._ask(name, generation, _read_facts)
 

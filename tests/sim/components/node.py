@@ -229,6 +229,7 @@ class SimNode:
                 consoles=SimulatedConsoles(self.state),
                 agents=SimulatedGuestAgents(self.state),
                 dial=lambda address: cluster.network.dial(address, CONSOLE_METHOD),
+                check_service=SimulatedGuestAgents(self.state).check_service,
             ),
             reach=self._reach,
             backups=(

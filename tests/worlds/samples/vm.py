@@ -238,7 +238,7 @@ REPORT = protocol.VmReport(
     departed=True,
     tpm=TPM_REPORT,
     snapshot_firmware=FIRMWARE,
-    probe=ProbeResult(check=CHECK, failure="HTTP status 503"),
+    probe=ProbeResult(check=CHECK, failure="no answer", is_conclusive=False),
     firewall_fault="iptables has failed",
 )
 
