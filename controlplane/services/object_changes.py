@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
 
-from controlplane.commands.network.routing import is_serving
+from controlplane.commands.network.routing import backend_part
 from controlplane.commands.node.fencing import FENCE
 from controlplane.record_kinds import RESOURCES
 from controlplane.scheduler.vm_loads import loads_of
@@ -192,7 +192,7 @@ class ObjectChanges:
         """
         if not self._state.count(kind):
             return
-        related: tuple[type[Any], ...] = (Network, SecurityGroup, LoadBalancer)
+        related: tuple[type[Any], ...] = (Network, SecurityGroup, LoadBalancer, VmGroup)
         changes = [change for other in related for change in self._changes(other)]
         changes += (
             vms for vms in self._changes(Vm) if _connections(vms[0]) != _connections(vms[1])
@@ -290,7 +290,7 @@ def _offered(has: Inventory | None) -> object:
 
 
 def _connections(vm: Vm | None) -> object:
-    return vm and (vm.name, vm.labels, vm.spec.nics, vm.deleting, vm.status.node, is_serving(vm))
+    return vm and (vm.name, vm.spec.nics, vm.status.node, backend_part(vm))
 
 
 def _shown_by_plans(vm: Vm | None) -> object:

@@ -60,6 +60,7 @@ class LoadBalancerView(Struct, frozen=True):
     port: int = 0
     target_port: int = 0
     selector: dict[str, str] = {}
+    vm_group: str | None = None
     check_s: int = 0
     backends: tuple[BackendView, ...] = ()
     warnings: tuple[str, ...] = ()

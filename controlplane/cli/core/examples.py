@@ -105,6 +105,9 @@ EXAMPLES = {
         "Spread HTTPS over the VMs that have a label": (
             "web --on 192.0.2.102 --port 443 --to app=web --check 5s"
         ),
+        "Spread HTTP over the ready members of a VM group": (
+            "web --on 192.0.2.102 --port 80 --vm-group web --check 5s"
+        ),
         "Forward port 2222 to one VM": (
             "ssh --on 192.0.2.102 --port 2222 --to role=bastion --target-port 22"
         ),

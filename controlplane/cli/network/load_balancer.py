@@ -43,15 +43,19 @@ def _read_check(context: click.Context, option: click.Parameter, text: str | Non
     return 0 if text == "off" else Whole(1, "seconds").convert(text, option, context)
 
 
-def _backend_options(*, required: bool) -> list[click.Parameter]:
+def _backend_options() -> list[click.Parameter]:
     return [
         click.Option(
             ["--to", "selector"],
             type=KeyValue(),
             multiple=True,
-            required=required,
             callback=lambda *arguments: dict(once_each(*arguments)) or None,
             help="Use the VMs with this label as backends; if repeated, those with all labels.",
+        ),
+        click.Option(
+            ["--vm-group"],
+            metavar="VM-GROUP",
+            help="Use the ready members of this VM group as backends, instead of --to.",
         ),
         click.Option(
             ["--target-port"], type=int, help="Port of the backends; initially the same as --port."
@@ -70,7 +74,7 @@ def load_balancer() -> None:
     """Manage layer 4 load balancers and port forwards."""
 
 
-@load_balancer.command("create", params=_backend_options(required=True))
+@load_balancer.command("create", params=_backend_options())
 @click.argument("name", metavar="LOAD-BALANCER")
 @click.option(
     "--on", "floating_ip", metavar="FLOATING-IP", required=True, help="Address to listen on."
@@ -83,7 +87,8 @@ def load_balancer() -> None:
 def create_balancer(invocation: Invocation, /, form: str | None, **options: Any) -> None:
     """Create a load balancer on a floating IP.
 
-    VMs behind the router join and leave by their labels. With one VM, it is a port forward.
+    VMs behind the router join and leave by their labels (--to), or as the ready members of a VM
+    group. With one VM, it is a port forward.
     """
     output, body = invocation.output(form), changes.given(**options)
     with changes.naming_fields(body, **_OPTIONS):
@@ -92,14 +97,14 @@ def create_balancer(invocation: Invocation, /, form: str | None, **options: Any)
     changes.warn(invocation, _warnings(answer.decode(LoadBalancerView)))
 
 
-@load_balancer.command("set", params=_backend_options(required=False))
+@load_balancer.command("set", params=_backend_options())
 @click.argument("name", metavar="LOAD-BALANCER")
 @output_option
 @pass_invocation
 def set_balancer(invocation: Invocation, /, name: str, form: str | None, **options: Any) -> None:
     """Change a load balancer's backends, target port or health check."""
     output, path = invocation.output(form), path_of("load-balancers", name)
-    choices = "--to, --target-port or --check"
+    choices = "--to, --vm-group, --target-port or --check"
     answer = changes.patch_object(invocation, path, changes.given(**options), choices, **_OPTIONS)
     changes.show_changed(output, answer, LoadBalancerView, _summary)
     changes.warn(invocation, _warnings(answer.decode(LoadBalancerView)))
@@ -110,7 +115,8 @@ def _listener(seen: LoadBalancerView) -> str:
 
 
 def _target(seen: LoadBalancerView) -> str:
-    return f"{out.labels(seen.selector)}, port {seen.target_port}"
+    backends = f"VM group {seen.vm_group}" if seen.vm_group else out.labels(seen.selector)
+    return f"{backends}, port {seen.target_port}"
 
 
 def _serving(seen: LoadBalancerView) -> str:

@@ -8,6 +8,7 @@ from ipaddress import IPv4Address, IPv4Network, ip_address
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.transaction import Transaction
 from controlplane.state import ClusterState
+from shared.derived.members import is_leaving, is_ready
 from shared.derived.vm_properties import is_deleted
 from shared.errors import FieldError, InUse
 from shared.model import AttemptState, Node, NodeState, Power, Vm
@@ -68,6 +69,8 @@ def vms_behind(state: ClusterState, networks: Iterable[Network]) -> list[tuple[V
 
 
 def selects(balancer: LoadBalancer, vm: Vm) -> bool:
+    if balancer.vm_group:
+        return vm.member is not None and vm.member.group == balancer.vm_group
     return balancer.selector.items() <= vm.labels.items()
 
 
@@ -78,16 +81,28 @@ def is_serving(vm: Vm) -> bool:
     return runs and vm.spec.power is Power.RUNNING and not vm.deleting
 
 
+def backend_part(vm: Vm) -> object:
+    """Return the part of a VM's record that says whether balancers send it connections."""
+    membership = vm.member and (vm.member.group, is_ready(vm), is_leaving(vm))
+    return vm.labels, vm.deleting, is_serving(vm), membership
+
+
 def backends_of(
     state: ClusterState, balancer: LoadBalancer, behind: Iterable[tuple[Vm, Port]]
 ) -> list[tuple[Vm, Port]]:
     """Return those of ``vms_behind`` that get a balancer's connections, if they are healthy.
 
-    A backend's own node checks it, so a dead node reports no failure. With a health check, VMs on
-    unreachable nodes are left out while others remain: only the agents may have stopped.
+    A backend's own node checks it, so a dead node reports no failure. With a health check or a VM
+    group, VMs on unreachable nodes are left out while others remain: only the agents may have
+    stopped.
     """
-    serving = [(vm, port) for vm, port in behind if selects(balancer, vm) and is_serving(vm)]
-    if balancer.check_s:
+    is_fit = is_ready if balancer.vm_group else is_serving
+    serving = [
+        (vm, port)
+        for vm, port in behind
+        if selects(balancer, vm) and is_fit(vm) and not is_leaving(vm)
+    ]
+    if balancer.check_s or balancer.vm_group:
         nodes = ((backend, state.find(Node, backend[0].status.node or "")) for backend in serving)
         reachable = [backend for backend, node in nodes if node and node.state is NodeState.READY]
         if any(balancer.health.get(vm.id, True) for vm, _ in reachable):
@@ -175,5 +190,5 @@ def check_detachable(transaction: Transaction, network: Network) -> None:
         if balancer.router == network.router and any(selects(balancer, vm) for vm in vms.values()):
             raise InUse(
                 f"load balancer {balancer.name!r} has backends in network {network.name!r}: "
-                "delete it, or remove their labels"
+                "delete it, or give it other backends"
             )

@@ -15,6 +15,6 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/load-balancers/{load_balancer}",
         change_balancer,
-        "Change a load balancer's labels, target port or health check",
+        "Change a load balancer's backends, target port or health check",
     ),
 )

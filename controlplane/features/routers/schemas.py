@@ -103,15 +103,17 @@ class FloatingIpList(Struct, frozen=True, kw_only=True):
 
 class NewLoadBalancer(Struct, frozen=True, kw_only=True):
     """Spreads connections to a ``port`` of a floating IP over the VMs with all labels of
-    ``selector``, at their ``target_port`` (by default the same).
+    ``selector``, or else over the ready members of ``vm_group``.
 
-    ``router`` is needed only if the tenant has several at the floating IP's network.
+    ``target_port`` is the backends' port, by default the same. ``router`` is needed only if the
+    tenant has several at the floating IP's network.
     """
 
     name: Name
     floating_ip: Reference
     port: PortNumber
-    selector: Selector
+    selector: Selector | None = None
+    vm_group: Reference | None = None
     protocol: Literal["tcp", "udp"] = "tcp"
     target_port: PortNumber | None = None
     check_s: CheckSeconds = 0
@@ -119,7 +121,10 @@ class NewLoadBalancer(Struct, frozen=True, kw_only=True):
 
 
 class LoadBalancerPatch(Struct, frozen=True, kw_only=True):
+    """``selector`` and ``vm_group`` replace each other."""
+
     selector: Selector | UnsetType = UNSET
+    vm_group: Reference | UnsetType = UNSET
     target_port: PortNumber | UnsetType = UNSET
     check_s: CheckSeconds | UnsetType = UNSET
 
@@ -127,6 +132,8 @@ class LoadBalancerPatch(Struct, frozen=True, kw_only=True):
 class BackendState(enum.StrEnum):
     """HEALTHY and UNCHECKED backends get connections, and so do UNKNOWN ones, whose health check
     has no result. UNREACHABLE: its node does not report, and other backends serve instead.
+
+    NOT_READY and LEAVING are members of a VM group; their established connections continue.
     """
 
     HEALTHY = "healthy"
@@ -134,6 +141,8 @@ class BackendState(enum.StrEnum):
     UNKNOWN = "unknown"
     FAILING = "failing"
     NOT_RUNNING = "not_running"
+    NOT_READY = "not_ready"
+    LEAVING = "leaving"
     UNREACHABLE = "unreachable"
     OVER_LIMIT = "over_limit"
 
@@ -153,7 +162,10 @@ class BackendView(Struct, frozen=True, kw_only=True):
 
 
 class LoadBalancerView(Struct, frozen=True, kw_only=True):
-    """``backends`` are the first 128 VMs with the labels behind the router, those in use first."""
+    """``backends`` are the first 128 selected VMs behind the router, those in use first.
+
+    ``vm_group`` is the name of the group that has them; ``selector`` is empty then.
+    """
 
     id: str
     name: str
@@ -166,6 +178,7 @@ class LoadBalancerView(Struct, frozen=True, kw_only=True):
     port: int
     target_port: int
     selector: dict[str, str]
+    vm_group: str | None
     check_s: int
     backends: tuple[BackendView, ...]
     warnings: tuple[str, ...]

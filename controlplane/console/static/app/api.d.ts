@@ -709,9 +709,10 @@ export interface AuditView {
 
 /**
  * HEALTHY and UNCHECKED backends get connections, and so do UNKNOWN ones, whose health check has
- * no result. UNREACHABLE: its node does not report, and other backends serve instead.
+ * no result. UNREACHABLE: its node does not report, and other backends serve instead. NOT_READY
+ * and LEAVING are members of a VM group; their established connections continue.
  */
-export type BackendState = "failing" | "healthy" | "not_running" | "over_limit" | "unchecked" | "unknown" | "unreachable";
+export type BackendState = "failing" | "healthy" | "leaving" | "not_ready" | "not_running" | "over_limit" | "unchecked" | "unknown" | "unreachable";
 
 /**
  * `blocked`: no rule of its security `groups` opens the port to outside clients. Health checks
@@ -1245,7 +1246,7 @@ export interface ClusterView {
   upgrade_blockers: FieldError[];
   leader: LeaderView | null;
   replicas: ReplicaView[];
-  members: controlplane.services.schemas.cluster_views.MemberView[];
+  members: MemberView[];
   store: StoreView;
   nodes: NodeCounts;
   vms: number;
@@ -2005,6 +2006,22 @@ export interface GroupLoadView {
   suggested_peak: PeakView | null;
 }
 
+/**
+ * `detail` says why it is not ready, `kept` why the group never deletes it, and `next` what the
+ * group will do with it.
+ */
+export interface GroupMemberView {
+  vm: string;
+  vm_name: string;
+  state: MemberState;
+  phase: VmPhase;
+  version: number;
+  address: string;
+  detail: string;
+  kept: string;
+  next: string;
+}
+
 /** Revokes a group's role in a `tenant` or, without one, in the whole cluster. */
 export interface GroupRoleEndInput {
   group: string;
@@ -2714,13 +2731,18 @@ export interface LoadBalancerList {
   revision: string;
 }
 
+/** `selector` and `vm_group` replace each other. */
 export interface LoadBalancerPatchInput {
   selector?: Record<string, string>;
+  vm_group?: string;
   target_port?: number;
   check_s?: number;
 }
 
-/** `backends` are the first 128 VMs with the labels behind the router, those in use first. */
+/**
+ * `backends` are the first 128 selected VMs behind the router, those in use first. `vm_group` is
+ * the name of the group that has them; `selector` is empty then.
+ */
 export interface LoadBalancerView {
   id: string;
   name: string;
@@ -2733,6 +2755,7 @@ export interface LoadBalancerView {
   port: number;
   target_port: number;
   selector: Record<string, string>;
+  vm_group: string | null;
   check_s: number;
   backends: BackendView[];
   warnings: string[];
@@ -2849,6 +2872,25 @@ export interface MemberAddresses {
  * report, so it may still serve. LEAVING: it is being removed.
  */
 export type MemberState = "failing" | "leaving" | "ready" | "starting" | "stopped" | "unknown" | "unreachable";
+
+/**
+ * An etcd member. `raft_term` and `revision` show its progress, to compare with the other
+ * members. `db_in_use_bytes` excludes space that compaction has freed; defragmentation returns
+ * it to the disk. `problem` describes the member's error, if it has one.
+ */
+export interface MemberView {
+  id: string;
+  endpoint: string;
+  reachable: boolean;
+  version: string;
+  is_leader: boolean;
+  raft_term: number;
+  revision: number;
+  db_size_bytes: number;
+  db_in_use_bytes: number;
+  alarms: string[];
+  problem: string;
+}
 
 /**
  * `destination`: a node's id or name; by default the best node is chosen. `with_group`: VMs that
@@ -3284,14 +3326,15 @@ export interface NewJoinTokenView {
 
 /**
  * Spreads connections to a `port` of a floating IP over the VMs with all labels of `selector`,
- * at their `target_port` (by default the same). `router` is needed only if the tenant has
- * several at the floating IP's network.
+ * or else over the ready members of `vm_group`. `target_port` is the backends' port, by default
+ * the same. `router` is needed only if the tenant has several at the floating IP's network.
  */
 export interface NewLoadBalancerInput {
   name: string;
   floating_ip: string;
   port: number;
-  selector: Record<string, string>;
+  selector?: Record<string, string> | null;
+  vm_group?: string | null;
   protocol?: "tcp" | "udp";
   target_port?: number | null;
   check_s?: number;
@@ -6188,7 +6231,7 @@ export interface VmGroupView {
   old_first: boolean;
   times: GroupTimes;
   versions: VersionView[];
-  members: controlplane.features.vm_groups.schemas.MemberView[];
+  members: GroupMemberView[];
   problem: string;
   warnings: string[];
   deleting: boolean;
@@ -6494,38 +6537,3 @@ export interface WebhookView {
 export type Weekday = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "unknown" | "wednesday";
 
 export type WeekdayInput = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "wednesday";
-
-/**
- * `detail` says why it is not ready, `kept` why the group never deletes it, and `next` what the
- * group will do with it.
- */
-export interface controlplane.features.vm_groups.schemas.MemberView {
-  vm: string;
-  vm_name: string;
-  state: MemberState;
-  phase: VmPhase;
-  version: number;
-  address: string;
-  detail: string;
-  kept: string;
-  next: string;
-}
-
-/**
- * An etcd member. `raft_term` and `revision` show its progress, to compare with the other
- * members. `db_in_use_bytes` excludes space that compaction has freed; defragmentation returns
- * it to the disk. `problem` describes the member's error, if it has one.
- */
-export interface controlplane.services.schemas.cluster_views.MemberView {
-  id: string;
-  endpoint: string;
-  reachable: boolean;
-  version: string;
-  is_leader: boolean;
-  raft_term: number;
-  revision: number;
-  db_size_bytes: number;
-  db_in_use_bytes: number;
-  alarms: string[];
-  problem: string;
-}

@@ -11,7 +11,7 @@ import math
 from collections.abc import Mapping
 
 from controlplane.commands.network.machines import hosts_of_node
-from controlplane.commands.network.routing import is_serving
+from controlplane.commands.network.routing import backend_part
 from controlplane.features.ovn.port import Binding, Central, CheckedPort
 from controlplane.features.ovn.projection import (
     may_have_tunnels,
@@ -207,7 +207,7 @@ def wired_part(vm: Record | None) -> object:
         return None
     attempt = vm.status.attempt
     runs = attempt is not None and attempt.state is AttemptState.RUNNING and attempt.generation
-    for_policy = vm.spec.nics, vm.labels, vm.deleting, has_moved(vm), is_serving(vm)
+    for_policy = vm.spec.nics, has_moved(vm), backend_part(vm)
     return vm.ports, places_of(vm), vm.status.unproven is None, runs, for_policy
 
 

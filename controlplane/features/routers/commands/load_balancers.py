@@ -14,6 +14,7 @@ from controlplane.commands.network.routing import (
     unknown_router,
 )
 from controlplane.commands.resources.library import change_named, delete_named, make_named
+from controlplane.commands.shared_objects import Records, usable
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.features.routers.commands.floating_ips import leads_to
@@ -21,6 +22,7 @@ from shared.errors import FieldError, ValidationFailed
 from shared.model import Vm
 from shared.records.networks import Network
 from shared.records.routers import FloatingIp, LoadBalancer, Router
+from shared.records.vm_groups import VmGroup
 
 # OVN computes the flows of each one for each network of its router.
 BALANCERS_PER_ROUTER_MAX = 100
@@ -30,7 +32,8 @@ _LEADER = Author("leader")
 class CreateLoadBalancer(Struct, frozen=True, kw_only=True, tag="create_load_balancer"):
     """Returns the balancer's id. Raises NameTaken, UpgradeUnfinished, ValidationFailed.
 
-    In ``balancer``, the floating IP and the router are names or ids, and the router may be empty.
+    In ``balancer``, the floating IP, the router and the VM group are names or ids, and the router
+    may be empty.
     """
 
     balancer: LoadBalancer
@@ -49,7 +52,7 @@ class CreateLoadBalancer(Struct, frozen=True, kw_only=True, tag="create_load_bal
         router = _router_for(transaction, new, floating_ip, siblings, faults)
         if router is not None:
             new = replace(new, floating_ip=floating_ip.id, router=router.id)
-            faults += _backend_faults(transaction, new)
+            new = _with_checked_backends(transaction, new, faults)
             if sum(other.router == router.id for other in others) >= BALANCERS_PER_ROUTER_MAX:
                 message = f"{router.name!r} has {BALANCERS_PER_ROUTER_MAX} balancers, the maximum"
                 faults.append(FieldError("/router", "too_many", message))
@@ -59,10 +62,14 @@ class CreateLoadBalancer(Struct, frozen=True, kw_only=True, tag="create_load_bal
 
 
 class ChangeLoadBalancer(Struct, frozen=True, kw_only=True, tag="change_load_balancer"):
-    """Returns the balancer's id; None keeps a value. Raises NotFound, ValidationFailed."""
+    """Returns the balancer's id; None keeps a value. Raises NotFound, ValidationFailed.
+
+    ``selector`` and ``vm_group`` (a name or an id) replace each other.
+    """
 
     balancer_id: str
     selector: dict[str, str] | None = None
+    vm_group: str | None = None
     target_port: int | None = None
     check_s: int | None = None
     by: Author
@@ -71,12 +78,15 @@ class ChangeLoadBalancer(Struct, frozen=True, kw_only=True, tag="change_load_bal
         balancer = transaction.resource(LoadBalancer, self.balancer_id)
         changed = replace(
             balancer,
-            selector=self.selector or balancer.selector,
             target_port=self.target_port or balancer.target_port,
             check_s=balancer.check_s if self.check_s is None else self.check_s,
         )
-        if self.selector and (faults := tuple(_backend_faults(transaction, changed))):
-            raise ValidationFailed(faults)
+        faults: list[FieldError] = []
+        if self.selector or self.vm_group:
+            changed = replace(changed, selector=self.selector or {}, vm_group=self.vm_group or "")
+            changed = _with_checked_backends(transaction, changed, faults)
+        if faults:
+            raise ValidationFailed(tuple(faults))
         if changed.target_port != balancer.target_port or not changed.check_s:
             changed = replace(changed, health={})
         return change_named(transaction, "load_balancer", changed, self.by)
@@ -166,7 +176,42 @@ def _router_for(
     return None
 
 
-def _backend_faults(transaction: Transaction, balancer: LoadBalancer) -> Iterator[FieldError]:
+def _with_checked_backends(
+    transaction: Transaction, balancer: LoadBalancer, faults: list[FieldError]
+) -> LoadBalancer:
+    """Return a balancer that names its VM group by id; add the faults of its backends."""
+    if bool(balancer.selector) == bool(balancer.vm_group):
+        code = "not_allowed" if balancer.selector else "missing"
+        faults.append(FieldError("/selector", code, "give either labels or a VM group"))
+    elif balancer.selector:
+        faults += _selector_faults(transaction, balancer)
+    elif (group := transaction.named(VmGroup, balancer.vm_group, balancer.tenant)) is None:
+        message = f"there is no VM group {balancer.vm_group!r}: see novacron vm-group ls"
+        faults.append(FieldError("/vm_group", "not_found", message))
+    elif group.deleting:
+        faults.append(FieldError("/vm_group", "not_allowed", f"{group.name!r} is being deleted"))
+    elif problem := group_problem(transaction, balancer, group):
+        faults.append(FieldError("/vm_group", "not_allowed", problem))
+    else:
+        return replace(balancer, vm_group=group.id)
+    return balancer
+
+
+def group_problem(records: Records, balancer: LoadBalancer, group: VmGroup) -> str:
+    """Return why a balancer cannot reach a group's new members; empty if it can."""
+    nics = group.current.spec.nics
+    networks = filter(None, (usable(records, Network, nic.network, group.tenant) for nic in nics))
+    overlays = [network for network in networks if network.ovn]
+    router = records.find(Router, balancer.router)
+    if router is None or any(network.router == router.id for network in overlays):
+        return ""
+    problem = f"new members of {group.name!r} are in no network of router {router.name!r}"
+    if overlays:
+        return f"{problem} (novacron network set {overlays[0].name} --router {router.name})"
+    return f"{problem}: use a template with a NIC in an overlay network"
+
+
+def _selector_faults(transaction: Transaction, balancer: LoadBalancer) -> Iterator[FieldError]:
     networks = (net for net in transaction.all_of(Network) if net.router == balancer.router)
     vms = (vm for network in networks for vm in transaction.vms_in_network(network.id))
     count = len({vm.id for vm in vms if selects(balancer, vm) and not vm.deleting})

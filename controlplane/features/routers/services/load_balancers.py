@@ -22,6 +22,7 @@ from controlplane.features.routers.commands.load_balancers import (
     ChangeLoadBalancer,
     CreateLoadBalancer,
     DeleteLoadBalancer,
+    group_problem,
 )
 from controlplane.features.routers.schemas import (
     BackendState,
@@ -40,11 +41,13 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import ClusterState, Versioned
+from shared.derived.members import is_leaving, is_ready
 from shared.model import Node, NodeState, Vm
 from shared.parts.attachments import Port, bare_address
 from shared.parts.firewall import IpProtocol
 from shared.parts.ovn import OvnState
 from shared.records.routers import FloatingIp, LoadBalancer, Router
+from shared.records.vm_groups import VmGroup
 
 _SHOWN_MAX = 2 * BACKENDS_MAX
 
@@ -71,7 +74,8 @@ async def create_balancer(
         protocol=IpProtocol(new.protocol),
         port=new.port,
         target_port=new.target_port or new.port,
-        selector=new.selector,
+        selector=new.selector or {},
+        vm_group=new.vm_group or "",
         check_s=new.check_s,
     )
     balancer_id = await context.execute(CreateLoadBalancer(balancer=balancer, by=principal.author))
@@ -89,6 +93,7 @@ async def change_balancer(
     command = ChangeLoadBalancer(
         balancer_id=find_item(context, principal, LOAD_BALANCER_KIND, reference).record.id,
         selector=None if patch.selector is UNSET else patch.selector,
+        vm_group=None if patch.vm_group is UNSET else patch.vm_group,
         target_port=None if patch.target_port is UNSET else patch.target_port,
         check_s=None if patch.check_s is UNSET else patch.check_s,
         by=principal.author,
@@ -109,13 +114,18 @@ def _view(context: Context, stored: Versioned[LoadBalancer]) -> LoadBalancerView
         for vm, port in selected[:_SHOWN_MAX]
     )
     problem = "" if router is None else router_problem(state, router)
-    warnings = _warnings(state, balancer, selected) if selected else _unmatched(balancer, behind)
+    warnings = list(_warnings(state, balancer, selected))
+    if (group := state.find(VmGroup, balancer.vm_group)) is not None:
+        warnings += _group_warnings(state, balancer, group)
+    elif not selected:
+        warnings += _unmatched(balancer, behind)
     return view_from(
         LoadBalancerView,
         balancer,
         floating_ip=balancer.floating_ip if floating_ip is None else floating_ip.name,
         router=balancer.router if router is None else router.name,
         protocol=balancer.protocol.value,
+        vm_group=None if group is None else group.name,
         backends=backends,
         warnings=(*filter(None, (problem,)), *warnings),
     )
@@ -132,7 +142,7 @@ def _backend_view(
         vm=vm.id,
         vm_name=vm.name,
         address=bare_address(port.address or ""),
-        state=_health(state, balancer, vm) if is_in_use else _why_unused(state, vm),
+        state=_health(state, balancer, vm) if is_in_use else _why_unused(state, balancer, vm),
         groups=vm.spec.nics[vm.ports.index(port)].groups,
         blocked=not is_open,
     )
@@ -149,9 +159,13 @@ def _health(state: ClusterState, balancer: LoadBalancer, vm: Vm) -> BackendState
     return BackendState.HEALTHY if is_healthy else BackendState.FAILING
 
 
-def _why_unused(state: ClusterState, vm: Vm) -> BackendState:
+def _why_unused(state: ClusterState, balancer: LoadBalancer, vm: Vm) -> BackendState:
+    if is_leaving(vm):
+        return BackendState.LEAVING
     if not is_serving(vm):
         return BackendState.NOT_RUNNING
+    if balancer.vm_group and not is_ready(vm):
+        return BackendState.NOT_READY
     return BackendState.OVER_LIMIT if _is_reachable(state, vm) else BackendState.UNREACHABLE
 
 
@@ -163,7 +177,7 @@ def _is_reachable(state: ClusterState, vm: Vm) -> bool:
 def _warnings(
     state: ClusterState, balancer: LoadBalancer, selected: Sequence[tuple[Vm, Port]]
 ) -> Iterator[str]:
-    if sum(is_serving(vm) for vm, _ in selected) > BACKENDS_MAX:
+    if balancer.selector and sum(is_serving(vm) for vm, _ in selected) > BACKENDS_MAX:
         yield f"more than {BACKENDS_MAX} VMs have the labels: only the oldest get connections"
     routes = ((vm, default_route_port(vm)) for vm, _ in selected)
     routers = ((vm, None if port is None else router_of(state, port)) for vm, port in routes)
@@ -171,6 +185,16 @@ def _warnings(
         yield (
             f"the default route of {some(astray)} is on another NIC, so outside clients get no "
             "replies: remove that NIC (novacron vm nic rm)"
+        )
+
+
+def _group_warnings(state: ClusterState, balancer: LoadBalancer, group: VmGroup) -> Iterator[str]:
+    if problem := group_problem(state, balancer, group):
+        yield problem
+    if (most := max(group.wanted, group.scaling.max if group.scaling else 0)) > BACKENDS_MAX:
+        yield (
+            f"{group.name!r} can have {most} members, but only the oldest {BACKENDS_MAX} get "
+            "connections"
         )
 
 
