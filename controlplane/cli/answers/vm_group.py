@@ -33,7 +33,7 @@ class VersionView(Struct, frozen=True):
     proven: bool = False
 
 
-class MemberView(Struct, frozen=True):
+class GroupMemberView(Struct, frozen=True):
     vm: str = ""
     vm_name: str = ""
     state: str = ""
@@ -61,7 +61,7 @@ class VmGroupView(Struct, frozen=True):
     old_first: bool = False
     times: GroupTimes = GroupTimes()
     versions: tuple[VersionView, ...] = ()
-    members: tuple[MemberView, ...] = ()
+    members: tuple[GroupMemberView, ...] = ()
     problem: str = ""
     warnings: tuple[str, ...] = ()
     deleting: bool = False

@@ -10,7 +10,12 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.vm_group import GroupLoadView, MemberView, VmGroupPlan, VmGroupView
+from controlplane.cli.answers.vm_group import (
+    GroupLoadView,
+    GroupMemberView,
+    VmGroupPlan,
+    VmGroupView,
+)
 from controlplane.cli.core import changes
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
@@ -243,7 +248,7 @@ def _table(groups: Sequence[VmGroupView], _: datetime) -> Table:
     return Table(("NAME", "STATE", "READY", "AUTOSCALING", "TEMPLATE", "IMAGE"), rows)
 
 
-def _member(member: MemberView) -> str:
+def _member(member: GroupMemberView) -> str:
     kept = "" if member.kept == member.state else member.kept
     facts = (member.address, f"version {member.version}", kept)
     detail = f" ({member.detail})" if member.detail else ""

@@ -83,7 +83,7 @@ class NewVmGroup(VmGroupPatch, frozen=True, kw_only=True):
     template: Reference
 
 
-class MemberView(Struct, frozen=True, kw_only=True):
+class GroupMemberView(Struct, frozen=True, kw_only=True):
     """``detail`` says why it is not ready, ``kept`` why the group never deletes it, and ``next``
     what the group will do with it.
     """
@@ -133,7 +133,7 @@ class VmGroupView(Struct, frozen=True, kw_only=True):
     old_first: bool
     times: GroupTimes
     versions: tuple[VersionView, ...]
-    members: tuple[MemberView, ...]
+    members: tuple[GroupMemberView, ...]
     problem: str
     warnings: tuple[str, ...]
     deleting: bool

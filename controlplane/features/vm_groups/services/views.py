@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 
 from controlplane.features.vm_groups.commands.plan import Planner, Surroundings, author_for
 from controlplane.features.vm_groups.commands.states import Member, MemberState, Situation, classify
-from controlplane.features.vm_groups.schemas import MemberView, VersionView, VmGroupView
+from controlplane.features.vm_groups.schemas import GroupMemberView, VersionView, VmGroupView
 from controlplane.services.context import Context
 from controlplane.services.issue import minute
 from controlplane.services.revisions import epoch_of
@@ -82,10 +82,10 @@ def _upcoming(group: VmGroup, members: list[Member], planner: Planner) -> dict[s
     return actions
 
 
-def _member_view(member: Member, upcoming: str) -> MemberView:
+def _member_view(member: Member, upcoming: str) -> GroupMemberView:
     vm, membership = member.vm, member.membership
     is_checked = member.state in (MemberState.STARTING, MemberState.FAILING)
-    return MemberView(
+    return GroupMemberView(
         vm=vm.id,
         vm_name=vm.name,
         state=member.state,
