@@ -13,6 +13,12 @@ export const PAGES = [
   { path: /^\/(overview)?$/, load: () => import("./pages/overview.js"), section: "/" },
   { path: /^\/vms$/, load: () => import("./pages/vms.js"), section: "/vms" },
   { path: /^\/vms\/(?<vm>[^/]+)$/, load: () => import("./pages/vm.js"), section: "/vms" },
+  { path: /^\/automation$/, load: () => import("./pages/automation.js"), section: "/automation" },
+  {
+    path: /^\/automation\/vm-groups\/(?<group>[^/]+)$/,
+    load: () => import("./pages/vm_group.js"),
+    section: "/automation",
+  },
   { path: /^\/nodes$/, load: () => import("./pages/nodes.js"), section: "/nodes" },
   { path: /^\/nodes\/(?<node>[^/]+)$/, load: () => import("./pages/node.js"), section: "/nodes" },
   { path: /^\/storage$/, load: () => import("./pages/storage.js"), section: "/storage" },
@@ -54,6 +60,7 @@ const GROUPS = {
   "": [
     ["/", "Overview", "tiles", "o", "vms:read", "console"],
     ["/vms", "VMs", "screen", "v", "vms:read", "use-vms"],
+    ["/automation", "Automation", "cycle", "g", "vm-groups:read", "vm-groups"],
     ["/nodes", "Nodes", "server", "n", "nodes:read", "maintenance"],
     ["/storage", "Storage", "disk", "d", "volumes:read", "storage"],
     ["/networks", "Networks", "network", "t", "networks:read", "networks"],

@@ -7,7 +7,7 @@ import { go, nodePath, vmPath } from "./core/router.js";
 import { forbidden, may } from "./core/session.js";
 import { table, tables } from "./core/store.js";
 import { SECTIONS } from "./pages.js";
-import { libraryPath, pathOf, tenantOf } from "./parts/events.js";
+import { libraryPath, nounOf, pathOf, tenantOf } from "./parts/events.js";
 import { withValue } from "./parts/fields.js";
 import { Icon } from "./parts/icon.js";
 import { openInItsTenant, useVmsOfOtherTenants } from "./parts/other_tenants.js";
@@ -48,6 +48,7 @@ const NAMED = /** @type {const} */ ([
   "floating-ip",
   "load-balancer",
   "pool",
+  "vm-group",
 ]);
 /** @type {import("./core/store.js").Kind[]} */
 const SEARCHED = ["vm", "node", ...NAMED, ...LIBRARY];
@@ -91,6 +92,12 @@ const TABS = [
   ["/activity", "Operations", "operations:read", "tasks,task log,jobs"],
   ["/activity?tab=events", "Events", "events:read", "logs"],
   ["/activity?tab=audit", "Audit", "audit:read", "logs"],
+  [
+    "/automation?tab=vm-group",
+    "VM groups",
+    "vm-groups:read",
+    "autoscaling,auto scaling groups,asg,scale sets,instance groups,rolling updates,self-healing",
+  ],
   ["/cluster", "Control plane", "cluster:read", "replicas,etcd,leader,quorum"],
   ["/cluster?tab=joining", "Node enrolment", "cluster:read", "join tokens,approve,add node"],
   ["/cluster?tab=settings", "Settings", "cluster:read", "configuration,options,cpu model,evc,tls"],
@@ -259,7 +266,7 @@ function* entries(words, others) {
   }
   for (const kind of NAMED) {
     for (const { id, name } of tables[kind].all()) {
-      yield { text: name, about: kind.replace("-", " "), run: () => go(pathOf(kind, id, name)) };
+      yield { text: name, about: nounOf(kind), run: () => go(pathOf(kind, id, name)) };
     }
   }
 }

@@ -56,6 +56,11 @@ export function nodePath(node) {
   return `/nodes/${segment(node.name)}`;
 }
 
+/** Return the page of a VM group. @param {string} reference its name or id */
+export function vmGroupPath(reference) {
+  return `/automation/vm-groups/${segment(reference)}`;
+}
+
 /** Serve links to pages of the console without loading it again. */
 export function startRouter() {
   addEventListener("popstate", () => {

@@ -13,11 +13,12 @@ import { may } from "./session.js";
 /** @typedef {import("./api.js").Answers} Answers */
 /** @typedef {"image" | "volume" | "network" | "flavor" | "template" | "ssh-key"} LibraryKind */
 /** @typedef {"security-group" | "router" | "floating-ip" | "load-balancer"} NetworkKind */
+/** @typedef {"vm-group"} AutomationKind */
 /**
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
  *   | "backup-plan" | "standby" | "import-source" | "import" | "identity-provider"
- *   | "placement-rule" | "alert-route" | "pool" | NetworkKind} PlainKind
+ *   | "placement-rule" | "alert-route" | "pool" | NetworkKind | AutomationKind} PlainKind
  */
 /** @typedef {"vm" | "node" | "operation" | "alert" | PlainKind} Kind */
 /**
@@ -273,7 +274,8 @@ export const tables = {
   "backup-target": plain("backup-target"),
   "backup-plan": plain("backup-plan"),
   standby: plain("standby"),
-  // A stream takes at most 17 kinds, and the phase of an import changes without its record.
+  "vm-group": plain("vm-group"),
+  // A stream takes at most 20 kinds, and the phase of an import changes without its record.
   "import-source": plain("import-source", true),
   import: plain("import", true),
   "identity-provider": plain("identity-provider", true),

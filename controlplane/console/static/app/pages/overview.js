@@ -282,6 +282,7 @@ const NEXT = {
   vm_crashed: { label: "Open console", tab: "console&kind=serial" },
   vm_start_hangs: { label: "Open console", tab: "console&kind=serial" },
   vm_not_connected: { label: "See NICs", tab: "network" },
+  vm_group_degraded: { label: "See members" },
   import_old_guest_runs: { label: "Troubleshoot" },
   import_stranded: { label: "Troubleshoot" },
   import_held: { label: "Troubleshoot" },
@@ -308,6 +309,7 @@ const LISTS = /** @type {Record<string, string>} */ ({
 const PAGES = [
   [/^vm_not_(connected|filtered)/, "Open VMs", "/vms", "vms:read"],
   [/^(vm_backup|backup|vault)_/, "Open backups", "/backups", "vms:read"],
+  [/^vm_group_/, "Open VM groups", "/automation?tab=vm-group", "vm-groups:read"],
   [/^standby_/, "Open replication", "/standbys", "standbys:read"],
   [/^rebalance_(recommended|failed|cannot)/, "Review plan", "/balance", "nodes:read"],
   [/^(rebalance_time|cpu_model_|proxy_)/, "Open settings", "/cluster?tab=settings", "cluster:read"],

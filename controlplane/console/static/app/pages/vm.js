@@ -20,6 +20,7 @@ import { PlacementTab } from "./vm/placement.js";
 import { SnapshotsTab } from "./vm/snapshots.js";
 import { StandbyNotes, StandbyTab } from "./vm/standby.js";
 import { SummaryTab } from "./vm/summary.js";
+import { Upcoming } from "./vm/upcoming.js";
 
 /** @import { Children } from "../../vendor/ui.js" */
 /** @import { VmRow, VmRowList, VmView } from "../api" */
@@ -104,6 +105,7 @@ function Vm({ row }) {
     { class: `vm-page ${open}` },
     h(Head, { row }),
     h(Notes, { row, vm }),
+    h(Upcoming, { row }),
     vm && open !== "standby" && h(StandbyNotes, { row, vm }),
     h(Tabs, {
       label: `Sections of ${row.name}`,

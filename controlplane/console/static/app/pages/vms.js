@@ -33,6 +33,7 @@ const FIELDS = {
   label: (vm) => labelTexts(vm.labels),
   address: (vm) => vm.addresses,
   flavor: (vm) => vm.flavor,
+  group: (vm) => vm.vm_group,
   tenant: (vm) => vm.tenant,
   waits: (vm) => (vm.waits ? ["yes", vm.waits.code] : "no"),
 };

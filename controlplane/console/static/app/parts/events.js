@@ -4,6 +4,7 @@ import { h } from "../../vendor/ui.js";
 import { segment } from "../core/api.js";
 import { counted, fullTime, mib, time } from "../core/format.js";
 import { useRead } from "../core/read.js";
+import { vmGroupPath } from "../core/router.js";
 import { may, me } from "../core/session.js";
 import { table, tableOf } from "../core/store.js";
 import { events } from "../core/stream.js";
@@ -99,6 +100,10 @@ const VMS = {
   reboot_failed: (data) => `did not reboot${because(data.detail)}`,
   reset_failed: (data) => `was not reset${because(data.detail)}`,
   found_released: () => "was released after the cluster's backup, and is only watched",
+  ready: () => "is ready",
+  not_ready: (data) => `fails its readiness check${because(data.detail)}`,
+  removal_started: (data) => `is being removed${because(data.detail)}`,
+  removal_cancelled: () => "is no longer being removed from its group",
   tpm_reset: () => "had its TPM reset",
   tpm_rejected: () => "has a TPM state that swtpm rejected; another saved state is tried",
   rebound: (data) =>
@@ -234,6 +239,9 @@ const OTHERS = {
   "user.second_factor_begun": () => "enabled two-factor authentication",
   "user.second_factor_ended": () => "no longer uses two-factor authentication",
   "vault.joined": () => "joined the cluster",
+  "vm_group.degraded": (data) => `is degraded${because(data.detail)}`,
+  "vm_group.recovered": () => "is no longer degraded",
+  "vm_group.scaled": (data) => `was scaled${because(data.detail)}`,
   "volume.files_kept": () => "keeps files that are still in use",
   "volume.released": () => "was released with its VM",
 };
@@ -354,6 +362,7 @@ const PATHS = {
   vm: (name) => `/vms/${segment(name)}`,
   node: (name) => `/nodes/${segment(name)}`,
   pool: (name, id) => `/storage/pools/${segment(name || id)}`,
+  "vm-group": (name) => vmGroupPath(name),
   cluster: () => "/cluster",
   standby: () => "/standbys",
   webhook: (name, id) => (may("webhooks:read") ? `/webhooks?webhook=${segment(id || name)}` : ""),
@@ -400,7 +409,13 @@ const NOUNS = {
   "ssh-key": "SSH key",
   "event-sink": "sink",
   "floating-ip": "floating IP",
+  "vm-group": "VM group",
 };
+
+/** Return what an object of a kind is called. @param {string} kind */
+export function nounOf(kind) {
+  return NOUNS[kind] ?? kind.replaceAll("-", " ");
+}
 
 /** One event in one line. @param {{event: Event, about?: string}} props `about` is the id of the
  * object whose page shows it, and whose name can be left out */
@@ -420,7 +435,7 @@ export function EventLine({ event, about }) {
       event.object === about
         ? text.charAt(0).toUpperCase() + text.slice(1)
         : [
-            KINDS[kind] === undefined && `${NOUNS[kind] ?? kind.replaceAll("-", " ")} `,
+            KINDS[kind] === undefined && `${nounOf(kind)} `,
             path ? h("a", { href: path }, name) : h("strong", null, name || event.object),
             ` ${text}`,
           ],

@@ -5,7 +5,7 @@ import { ApiProblem, newKey } from "../core/api.js";
 import { table } from "../core/store.js";
 import { Button } from "./button.js";
 import { CheckField, ChipsField, errorAt, otherFaults, SelectField, TextField } from "./fields.js";
-import { Dialog, openDialog } from "./overlay.js";
+import { ask, Dialog, openDialog } from "./overlay.js";
 import { Command, ProblemBand } from "./page.js";
 
 /** @import { Children } from "../../vendor/ui.js" */
@@ -35,6 +35,8 @@ import { Command, ProblemBand } from "./page.js";
  * @property {Children} [text] what people should know first
  * @property {(values: Values) => Children} [note] shown below the fields
  * @property {(values: Values) => string} [command] that does the same
+ * @property {(values: Values) => Promise<{title: string, text: Children, verb: string} | null>}
+ *   [confirm] returns a question to ask before sending; the form stays open below it
  * @property {(values: Values, key: string) => Promise<Answer>} send
  * @property {(answer: Answer) => void} [after]
  */
@@ -66,10 +68,22 @@ function FormDialog({ form, close }) {
       setProblem(new ApiProblem({ title: "required fields are empty", errors }));
       return;
     }
+    await showingProblems(async () => {
+      const question = await form.confirm?.(values);
+      if (!question) return submit();
+      setProblem(null);
+      ask({ ...question, run: () => showingProblems(submit) });
+    });
+  };
+  const submit = async () => {
+    const answer = await form.send(values, key);
+    close();
+    form.after?.(answer);
+  };
+  /** @param {() => Promise<void>} request */
+  const showingProblems = async (request) => {
     try {
-      const answer = await form.send(values, key);
-      close();
-      form.after?.(answer);
+      await request();
     } catch (error) {
       if (!(error instanceof ApiProblem)) throw error;
       setProblem(atField(error, fields));

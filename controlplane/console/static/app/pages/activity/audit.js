@@ -27,6 +27,7 @@ const FIELDS = {
   action: (record) => record.action,
   object: (record) => [record.object_name, record.object],
   by: (record) => record.by,
+  cause: (record) => record.cause,
   from: (record) => record.address,
   refused: (record) => (record.refused ? ["yes", record.refused] : "no"),
 };
@@ -114,12 +115,13 @@ function Record({ record }) {
               count > 1 && ` · ${count} times`,
             )
           : h("span", null, `${verbOf(record.action)} ${word}`, h("strong", null, shown)),
-        h("span", { class: "quiet" }, changes.map((each) => each.field).join(", ")),
+        h("span", { class: "quiet" }, record.cause || changes.map((each) => each.field).join(", ")),
       ),
       changes.length > 0 && h(Changes, { changes }),
       h(Facts, {
         facts: [
           ["Time", fullTime(record.at)],
+          ["Cause", record.cause],
           ["Source address", record.address],
           ["Action", record.action],
           ["Object", refused ? record.object : h(Named, object)],

@@ -2,7 +2,7 @@
 
 import { h } from "../../../vendor/ui.js";
 import { tableOf, tables } from "../../core/store.js";
-import { pathOf } from "../../parts/events.js";
+import { nounOf, pathOf } from "../../parts/events.js";
 
 /** What an operation does, where its kind does not say it. @type {Record<string, string>} */
 const VERBS = {
@@ -58,6 +58,7 @@ const VERBS = {
   "webhook.replay": "Replay events to",
   "webhook.rotate_secret": "Rotate the secret of",
   "event_sink.replay": "Replay history to",
+  "vm_group.rollback": "Roll back",
   "session.open": "Log in:",
   "session.end": "Log out:",
 };
@@ -87,7 +88,7 @@ export function nodeName(id) {
  */
 export function wordsFor(kind, id, name) {
   return {
-    word: PLAIN.has(kind) ? "" : `${kind.replace("-", " ")} `,
+    word: PLAIN.has(kind) ? "" : `${nounOf(kind)} `,
     shown: name || (kind === "cluster" ? "the cluster" : id),
   };
 }

@@ -4,12 +4,12 @@ import { h } from "../../../vendor/ui.js";
 import { Ago } from "../../parts/page.js";
 
 /** @import { ComponentType } from "../../../vendor/ui.js" */
-/** @import { LibraryKind, NetworkKind } from "../../core/store.js" */
+/** @import { AutomationKind, LibraryKind, NetworkKind } from "../../core/store.js" */
 /** @template Row @typedef {import("../../parts/grid.js").Column<Row>} Column */
 /**
  * @template Row
  * @typedef {object} Kind
- * @property {LibraryKind | NetworkKind | "pool"} id
+ * @property {LibraryKind | NetworkKind | AutomationKind | "pool"} id
  * @property {string} title
  * @property {string} noun
  * @property {string} about what belongs here, in a sentence
@@ -18,6 +18,8 @@ import { Ago } from "../../parts/page.js";
  * @property {(row?: Row) => string} [not] why the caller may not delete a row, or add one; by
  *   default, for lack of the kind's permission
  * @property {(row: Row) => import("../../parts/overlay.js").Item[]} [more]
+ * @property {(row: Row) => import("../../parts/overlay.js").Item[]} [menu] the whole menu of a row,
+ *   for a kind with its own deletion dialog
  * @property {(row: Row) => string} [lost] what goes with it when it is deleted
  * @property {ComponentType} [above] a component above the list
  */

@@ -117,7 +117,7 @@ function actionColumn(kind) {
         icon: "more",
         opens: true,
         label: `Actions for ${row.name}`,
-        onClick: (event) => openMenu(event, itemsFor(kind, row), row.name),
+        onClick: (event) => openMenu(event, kind.menu?.(row) ?? itemsFor(kind, row), row.name),
       }),
   };
 }

@@ -8,7 +8,7 @@ import { slowNow } from "../../core/clock.js";
 import { duration, fullTime, quoted } from "../../core/format.js";
 import { useKeys } from "../../core/keys.js";
 import { useRead } from "../../core/read.js";
-import { go } from "../../core/router.js";
+import { go, vmGroupPath } from "../../core/router.js";
 import { may } from "../../core/session.js";
 import { Phase } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
@@ -101,7 +101,15 @@ export function Head({ row }) {
         }),
       ],
     },
-    h("span", { class: "vm-state" }, h(Phase, { vm: row }), h(Where, { row }), h(Since, { row })),
+    h(
+      "span",
+      { class: "vm-state" },
+      h(Phase, { vm: row }),
+      h(Where, { row }),
+      h(Since, { row }),
+      row.vm_group &&
+        h("span", null, "in group ", h("a", { href: vmGroupPath(row.vm_group) }, row.vm_group)),
+    ),
   );
 }
 
