@@ -12,7 +12,7 @@ from collections.abc import Awaitable
 from contextlib import nullcontext, suppress
 from typing import Any, TypeVar
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 from starlette.types import Receive, Scope, Send
 
@@ -444,7 +444,8 @@ def _without_secrets(route: Route, raw: bytes, body: object) -> bytes:
     # Whether a field is secret may depend on another one.
     if (own := getattr(body, "without_secrets", None)) is not None:
         return to_json(own())
-    return to_json({k: v for k, v in asdict(body).items() if k not in route.secrets})
+    fields = asdict(body).items()
+    return to_json({k: v for k, v in fields if k not in route.secrets and v is not UNSET})
 
 
 def _document(raw: bytes, sent: _Sent) -> Document:
