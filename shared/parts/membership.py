@@ -56,13 +56,11 @@ class Health(OpenEnum):
 class Removal(Struct, frozen=True, kw_only=True, gc=False):
     """The group has begun to remove a member, which gets no new connections from now on.
 
-    It is void in any other ``epoch``, since a restored record may lack a later cancellation.
     ``shut_down``: the notice period is over, and the group has requested the guest's shutdown.
     """
 
     cause: str
     since: datetime
-    epoch: int
     shut_down: bool = False
 
 

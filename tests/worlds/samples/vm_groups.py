@@ -20,7 +20,7 @@ MEMBERSHIP = Membership(
     failure="HTTP status 503",
     was_ready=True,
     overdue=True,
-    removal=Removal(cause="update to version 3", since=AT, epoch=2, shut_down=True),
+    removal=Removal(cause="update to version 3", since=AT, shut_down=True),
 )
 VM_GROUP = VmGroup(
     id="vm-group-1",
@@ -43,6 +43,7 @@ VM_GROUP = VmGroup(
         ),
     ),
     last_version=3,
+    epoch=2,
     spread="rack",
     old_first=True,
     scaling=Scaling(min=2, max=10, target_cpu=60),

@@ -39,7 +39,7 @@ class CreateVmGroup(Struct, frozen=True, kw_only=True, tag="create_vm_group"):
         _check_images(transaction, self.group)
         if self.seed is not None:
             transaction.put(self.seed)
-        return make_named(transaction, self.group, self.by)
+        return make_named(transaction, _confirmed(transaction, self.group), self.by)
 
 
 class ChangeVmGroup(Struct, frozen=True, kw_only=True, tag="change_vm_group"):
@@ -65,7 +65,7 @@ class ChangeVmGroup(Struct, frozen=True, kw_only=True, tag="change_vm_group"):
         group = _changeable(transaction, self.group_id)
         if (self.version or self.ready) and group.current.number != self.base:
             raise StateConflict(f"{group.name!r} has just got another version: repeat the request")
-        changed = self.applied_to(group)
+        changed = _confirmed(transaction, self.applied_to(group))
         if faults := tuple(count_faults(changed.count, changed.scaling)):
             raise ValidationFailed(faults)
         if self.version is not None:
@@ -126,7 +126,7 @@ class RollBackVmGroup(Struct, frozen=True, kw_only=True, tag="roll_back_vm_group
         reverted = replace(group, versions=group.versions[:-1], updated_at=transaction.now)
         _check_images(transaction, reverted)
         delete_seeds(transaction, group.versions, reverted.versions)
-        transaction.put(reverted)
+        transaction.put(_confirmed(transaction, reverted))
         transaction.audit("vm_group.rollback", group.id, self.by, group.tenant)
         transaction.event(
             "vm_group.changed", group.id, self.by, tenant=group.tenant, name=group.name
@@ -152,7 +152,8 @@ class DeleteVmGroup(Struct, frozen=True, kw_only=True, tag="delete_vm_group"):
         if all(vm.deleting for vm in transaction.members_of(group.id)):
             delete_seeds(transaction, group.versions, ())
             return delete_named(transaction, group, self.by)
-        transaction.put(replace(group, deleting=True, keeps_vms=group.keeps_vms or self.keep_vms))
+        deleting = replace(group, deleting=True, keeps_vms=group.keeps_vms or self.keep_vms)
+        transaction.put(_confirmed(transaction, deleting))
         transaction.audit("vm_group.delete", group.id, self.by, group.tenant)
         transaction.event("vm_group.delete_requested", group.id, self.by, tenant=group.tenant)
         return group.id
@@ -230,6 +231,12 @@ def delete_seeds(
     unused = {version.seed for version in versions} - {version.seed for version in retained}
     for seed_id in sorted(filter(None, unused)):
         transaction.delete(SealedSeed, seed_id)
+
+
+def _confirmed(transaction: Transaction, group: VmGroup) -> VmGroup:
+    """Return a group that may delete members again after a restore of the control plane."""
+    cluster = transaction.cluster()
+    return group if cluster is None else replace(group, epoch=cluster.epoch)
 
 
 def _changeable(transaction: Transaction, group_id: str) -> VmGroup:

@@ -110,7 +110,7 @@ class TakeStep(Struct, frozen=True, kw_only=True):
             member = replace(member, failure="", was_ready=False, overdue=False)
         else:
             transaction.event("vm.removal_started", vm.id, by, tenant=vm.tenant, detail=by.cause)
-            removal = Removal(cause=self.step.cause, since=now, epoch=self.around.epoch)
+            removal = Removal(cause=self.step.cause, since=now)
             member = replace(member, removal=removal)
         if action is Action.REPLACE:
             replaced = (*recent_replacements(group, now), now)

@@ -43,6 +43,9 @@ class Action(enum.Enum):
     DELETE_GROUP = "delete group"
 
 
+_DESTRUCTIVE = frozenset({Action.REMOVE, Action.REPLACE, Action.SHUT_DOWN, Action.DELETE})
+
+
 class Step(Struct, frozen=True):
     """``version`` is the number of the one that ADD creates a member from."""
 
@@ -85,6 +88,8 @@ class Planner:
         self._members = members
         self._around = around
         self._times = group.times
+        # Since the backup, somebody may have released or protected members, and stored data there.
+        self._is_restored = group.epoch != around.epoch
         counted = [member for member in members if self._counts(member)]
         self.outdated = [member for member in counted if self.is_outdated(member)]
         new = [member for member in members if not self.is_outdated(member)]
@@ -102,6 +107,12 @@ class Planner:
 
     def steps(self) -> Iterator[Step]:
         """Yield the steps that are due. Each one may change which of the others still are."""
+        return (step for step in self._due() if not self._is_withheld(step))
+
+    def _is_withheld(self, step: Step) -> bool:
+        return self._is_restored and step.action in _DESTRUCTIVE
+
+    def _due(self) -> Iterator[Step]:
         if self._group.deleting:
             yield from self._dissolve()
             return
@@ -140,6 +151,12 @@ class Planner:
     def problem(self) -> str:
         """Return what needs a person; empty if nothing does."""
         group, members = self._group, self._members
+        if self._is_restored and any(map(self._is_withheld, self._due())):
+            verb, option = ("rm", "") if group.deleting else ("set", f" --count {group.count}")
+            return (
+                "the control plane was restored, so the group deletes no member: check its "
+                f"members, then confirm with novacron vm-group {verb} {group.name}{option}"
+            )
         if group.deleting:
             return ""
         if self.stuck:
@@ -235,7 +252,7 @@ class Planner:
         """Return whether something has changed since a member's removal began."""
         removal = member.membership.removal
         assert removal is not None, "it is leaving"
-        if member.kept or removal.epoch != self._around.epoch:
+        if member.kept or self._is_restored:
             return True
         if removal.shut_down:
             return False

@@ -1,0 +1,24 @@
+"""Autoscaling against a fixed count on real loads, and the event loop during a large schedule."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from tests.bench.result import BenchResult, at_least, at_most, figure
+from tests.bench.rigs import scaling_replay
+
+HOURS_RATIO_MAX = 0.6
+
+
+def run() -> list[BenchResult]:
+    return [*_replays()]
+
+
+def _replays() -> Iterator[BenchResult]:
+    for number, load in enumerate(scaling_replay.loads(), start=1):
+        name, served_min = f"scaling.load_{number}", scaling_replay.SERVED_PERCENT_MIN
+        target, outcome = scaling_replay.best_target(load)
+        ratio = outcome.mean_count / scaling_replay.fixed_count(load)
+        yield figure(f"{name}.target_cpu", target, "%")
+        yield at_least(f"{name}.served", outcome.served_percent, "%", served_min, "of the load")
+        yield at_most(f"{name}.vm_hours", ratio, "x a fixed count", HOURS_RATIO_MAX)

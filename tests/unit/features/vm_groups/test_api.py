@@ -1,0 +1,244 @@
+"""Tests VM groups through the API, with single passes of the leader's loop."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.commands.preconditions import Conditional
+from controlplane.commands.vm.reports import ObserveVm
+from controlplane.features.vm_groups.commands.members import TakeStep
+from controlplane.features.vm_groups.commands.plan import Action, Planner, Step, Surroundings
+from controlplane.features.vm_groups.commands.states import classify
+from shared.errors import StateConflict
+from shared.messages.protocol import VmReport
+from shared.model import ObservedPower
+from shared.parts.membership import Health, ProbeResult
+from shared.records.vm_groups import VmGroup
+from tests.worlds.api.world import SYSTEM
+from tests.worlds.core.world import ready_image
+from tests.worlds.features.routing_api_world import RoutingApiWorld
+
+SPEC = {"vcpus": 1, "memory_mib": 256, "disks": [{"name": "root", "source": {"image": "one"}}]}
+SECRET = "#cloud-config\npassword: hunter2\n"
+
+
+class GroupWorld(RoutingApiWorld):
+    """Every situation has lasted for ``age_s``."""
+
+    age_s = 61.0
+
+    def image(self, name: str) -> str:
+        image = replace(ready_image(self.ids.new("image"), name), tenant=self.tenants["red"])
+        self.state.put(image, self.state.revision)
+        return image.id
+
+    async def create_group(self, **fields: Any) -> Any:
+        return await self.call("POST vm-groups", {"name": "web", "template": "web", **fields})
+
+    def record(self) -> VmGroup:
+        return self.state.named(VmGroup, "web", self.tenants["red"])
+
+    def around(self) -> Surroundings:
+        return Surroundings(now=self.clock.now(), epoch=1, ages=lambda _: self.age_s)
+
+    def steps(self) -> list[Step]:
+        group, around = self.record(), self.around()
+        members = classify(self.state, self.state.members_of(group.id), around.ages)
+        return list(Planner(group, members, around).steps())
+
+    def take(self, step: Step, name: str = "") -> None:
+        command = TakeStep(group_id=self.record().id, step=step, around=self.around(), name=name)
+        self.apply(Conditional(command=command))
+
+    def add_ready(self, *names: str) -> None:
+        for name in names:
+            self.take(self.steps()[-1], name)
+            self.run(self.vm(name).id, self.node_id)
+            self.report(name)
+        self.take(Step(Action.MARK_PROVEN))
+
+    def report(self, name: str, power=ObservedPower.RUNNING, has_result=True, **result) -> None:
+        vm = self.vm(name)
+        probe = ProbeResult(check=vm.member.check, **result) if has_result else None
+        report = VmReport(vm_id=vm.id, generation=1, power=power, permit_used=True, probe=probe)
+        self.apply(ObserveVm(node_id=self.node_id, report=report, by=SYSTEM))
+
+
+@pytest.fixture
+async def world() -> GroupWorld:
+    world = GroupWorld()
+    world.image("one")
+    await world.call("POST templates", {"name": "web", "spec": SPEC})
+    return world
+
+
+async def test_all_errors_of_a_new_group_come_at_once(world: GroupWorld) -> None:
+    await world.overlay("app", subnet="10.0.0.0/24")
+    nics = [{"network": "app", "address": "10.0.0.9"}]
+    await world.call("POST templates", {"name": "fixed", "spec": SPEC | {"nics": nics}})
+    body = {"name": "web", "template": "fixed", "image": "gone", "ready": "http:80", "count": 9}
+
+    faults = await world.faults("POST vm-groups", body | {"scaling": {"max": 4}})
+
+    assert faults.keys() == {"/template", "/image", "/ready", "/count"}
+    assert "/spec/nics/0/address: members cannot all have the same one" in faults["/template"]
+    assert "use agent, or load-balancer" in faults["/ready"]
+    assert not world.state.count(VmGroup)
+
+
+async def test_groups_wait_for_the_end_of_the_upgrade(world: GroupWorld) -> None:
+    world.as_release_0_6()
+    body = {"name": "web", "template": "web"}
+    assert (await world.call("POST vm-groups", body, status=409))["code"] == "upgrade_unfinished"
+
+
+async def test_repeated_request_returns_the_group_and_not_a_vm(world: GroupWorld) -> None:
+    headers = {"Idempotency-Key": "k" * 20, "Authorization": f"Bearer {world.tokens['red']}"}
+    async with world.client() as client:
+        first, again = [
+            await client.post(
+                "/api/v1/vm-groups", json={"name": "web", "template": "web"}, headers=headers
+            )
+            for _ in range(2)
+        ]
+    assert (again.status_code, again.json()) == (201, first.json())
+
+
+async def test_only_a_real_change_makes_a_version_and_user_data_stays_secret(
+    world: GroupWorld,
+) -> None:
+    await world.create_group(cloud_init={"user_data": SECRET})
+    world.add_ready("web-1")
+    same = {"template": "web", "image": "one", "cloud_init": {"user_data": SECRET}}
+    assert len((await world.call("PATCH vm-groups/web", same))["versions"]) == 1
+
+    changed = await world.call("PATCH vm-groups/web", {"cloud_init": {"user_data": SECRET + "#"}})
+    assert (changed["outdated"], len(world.state.seeds)) == (1, 2)
+    assert "hunter2" not in repr((changed, world.record(), world.state.history))
+
+    reverted = await world.call("POST vm-groups/web/actions/rollback")
+    assert (reverted["outdated"], len(world.state.seeds)) == (0, 1)
+    assert "no earlier version" in await world.conflict("POST vm-groups/web/actions/rollback")
+
+
+async def test_version_keeps_its_image_when_the_name_passes_to_another(world: GroupWorld) -> None:
+    await world.create_group(count=0)
+    (first,) = world.record().current.images
+    assert "the VM group 'web'" in await world.conflict("DELETE images/one")
+    world.state.put(replace(world.state.images[first].record, name="old"), world.state.revision)
+    second = world.image("one")
+    assert world.record().current.images == (first,)
+
+    await world.call("PATCH vm-groups/web", {"image": "one"})
+
+    assert world.record().current.images == (second,)
+    await world.call("DELETE images/old")
+
+
+async def test_dry_run_names_the_members_that_go_and_the_missing_quota(world: GroupWorld) -> None:
+    await world.create_group(count=3)
+    world.add_ready("web-1", "web-2", "web-3")
+    await world.call("PATCH vms/web-1", {"protected": True})
+    await world.call("PATCH tenants/red", {"quota": {"vms": 3}}, by="default")
+    world.image("two")
+
+    update = await world.call("PATCH vm-groups/web?dry_run=true", {"image": "two"})
+    smaller = await world.call("PATCH vm-groups/web?dry_run=true", {"count": 2})
+
+    assert (update["replaced"], update["kept"]) == (["web-2", "web-3"], ["web-1"])
+    assert "3 of 3 VMs are used" in update["warnings"][0]
+    assert (smaller["removed"], smaller["warnings"]) == (["web-3"], [])
+    assert (world.record().count, world.record().last_version) == (3, 1)
+    (upcoming,) = (await world.call("GET vms/web-3/upcoming"))["items"]
+    assert (upcoming["action"], upcoming["by"]) == (
+        "first to be deleted in a scale-in",
+        "group web",
+    )
+
+
+async def test_step_is_refused_if_its_member_was_protected_since_the_plan(
+    world: GroupWorld,
+) -> None:
+    await world.create_group()
+    world.add_ready("web-1")
+    world.report("web-1", failure="no answer")
+    world.age_s = 600
+    (step,) = world.steps()
+    assert step.action is Action.REPLACE
+
+    await world.call("PATCH vms/web-1", {"protected": True})
+
+    with pytest.raises(StateConflict):
+        world.take(step)
+
+
+@pytest.mark.parametrize(
+    "doubt",
+    [
+        {"has_result": False},
+        {"failure": "no answer", "is_conclusive": False},
+        {"power": ObservedPower.PAUSED},
+    ],
+)
+async def test_member_in_doubt_is_joined_by_another_and_not_replaced(
+    world: GroupWorld, doubt: dict[str, Any]
+) -> None:
+    await world.create_group()
+    world.add_ready("web-1")
+    world.report("web-1", failure="no answer")
+
+    world.report("web-1", **doubt)
+
+    world.age_s = 6000
+    assert world.vm("web-1").member.health is Health.UNKNOWN
+    assert [step.action for step in world.steps()] == [Action.ADD]
+
+
+async def test_crashing_member_is_replaced_at_most_once_an_hour(world: GroupWorld) -> None:
+    await world.create_group()
+    world.add_ready("web-1")
+    world.report("web-1", ObservedPower.CRASHED)
+    world.age_s = 600
+    world.take(*world.steps())
+    world.take(world.steps()[-1], "web-2")
+    world.run(world.vm("web-2").id, world.node_id)
+    world.report("web-2")
+
+    world.report("web-2", failure="no answer")
+
+    assert [step.action for step in world.steps()] == [Action.DELETE]
+
+
+async def test_new_check_applies_in_place_and_never_condemns_a_member(world: GroupWorld) -> None:
+    await world.bridged("lan", subnet="10.9.0.0/24")
+    await world.call(
+        "POST templates", {"name": "lan", "spec": SPEC | {"nics": [{"network": "lan"}]}}
+    )
+    await world.create_group(template="lan")
+    world.add_ready("web-1")
+
+    changed = await world.call("PATCH vm-groups/web", {"ready": "http:81"})
+    world.take(*world.steps())
+
+    assert (changed["ready"], changed["outdated"]) == ("http:81/", 0)
+    assert (await world.call("GET vm-groups/web/addresses"))["items"][0]["address"] == "10.9.0.1"
+    world.report("web-1", failure="port 81 refuses connections")
+    world.age_s = 6000
+    assert [step.action for step in world.steps()] == [Action.MARK_OVERDUE]
+
+
+async def test_released_members_become_ordinary_vms(world: GroupWorld) -> None:
+    await world.create_group(cloud_init={"user_data": SECRET})
+    world.add_ready("web-1")
+    assert (await world.call("GET vms/web-1"))["vm_group"] == "web"
+
+    await world.call("POST vm-groups/web/actions/release")
+    await world.call("DELETE vm-groups/web")
+    while world.record() is not None:
+        world.take(*world.steps())
+
+    vm = await world.call("GET vms/web-1")
+    assert (vm["vm_group"], vm["status"]["phase"], len(world.state.seeds)) == (None, "Running", 0)
