@@ -8,6 +8,7 @@ import click
 
 from controlplane.cli.answers.vm import SnapshotList, SnapshotView
 from controlplane.cli.core import output as out
+from controlplane.cli.core.changes import naming_fields
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.invocation import (
     Invocation,
@@ -75,7 +76,9 @@ def limit_disk(
         raise click.UsageError("specify --iops, --mib-per-s or both; 0 removes a limit")
 
     def submit(_: str) -> Response:
-        return invocation.client.post(path_of("vms", vm, "disks", disk, "actions", "limit"), body)
+        path = path_of("vms", vm, "disks", disk, "actions", "limit")
+        with naming_fields(body):
+            return invocation.client.post(path, body)
 
     change(invocation, (vm,), form, submit, f"has new I/O limits on disk {disk}", no_wait, timeout)
 
