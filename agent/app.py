@@ -229,13 +229,12 @@ class Agent:
         )
         self._consoles: ConsoleStreams | None = None
         self._guest_monitor: GuestMonitor | None = None
-        self._guests = ports.guests
+        self._guests = guests = ports.guests
         self._probes: ReadinessProbes | None = None
         others: dict[QueryKind, Answering] = {
             QueryKind.RELAY_PORT: partial(answer_probe, ports.reach)
         }
-        if ports.guests is not None:
-            guests = ports.guests
+        if guests is not None:
             self._consoles = ConsoleStreams(guests.consoles, guests.dial)
             self._guest_monitor = GuestMonitor(
                 guests.agents, self.reconciler.domain_of, self._vms.queue.add

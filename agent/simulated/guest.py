@@ -145,9 +145,8 @@ class SimulatedDomain:
         # The pause that a switchover needs for what the guest keeps writing to its memory.
         self.needs_pause_ms = 0
         self.max_downtime_ms = 300
-        self._booted = False
-        # Its programs have hung: it answers no check, although QEMU runs.
-        self.is_hung = False
+        # A guest whose programs have hung answers no check, although QEMU runs.
+        self._booted = self.is_hung = False
         self._counted = 0
         # The blocks that the guest of a self-test has in its memory.
         self.test_blocks: set[int] = set()

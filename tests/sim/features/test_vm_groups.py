@@ -36,6 +36,7 @@ from tests.sim.virtual_loop import true_time_s
 from tests.worlds.sim.node_loss import until_silent
 
 FIRST = ("web-1", "web-2", "web-3")
+DISTURBANCES = (*("leader", "version") * 2, "clock", "quota", "count", "agent", "node", "stop")
 
 
 async def set_quota(bench: GroupBench, vms: int | None) -> None:
@@ -273,7 +274,7 @@ async def storm(bench: GroupBench, seed: int) -> None:
 
 async def disturb(bench: GroupBench, rng: random.Random) -> None:
     node = rng.choice(list(bench.cluster.nodes.values()))
-    match rng.choice(["leader", "leader", "clock", "quota", "count", "version", "version", "agent", "node", "stop"]):
+    match rng.choice(DISTURBANCES):
         case "leader":
             await bench.change_leader()
         case "clock":

@@ -33,6 +33,7 @@ RELEASES = ROOT / "tests" / "data" / "samples"
 # Parts of other Structs, or never sent or stored on their own.
 INSIDE_OTHERS = frozenset(
     {"Record", "Term", "BootSpec", "DiskSpec", "NicSpec", "GroupRule", "PlacementSpec", "HaSpec"}
+    | {"GroupStatus", "GroupTimes", "GroupVersion", "Scaling"}
     | {"MigrationSpec", "VmSpec", "Condition", "GuestRequest", "Attempt", "Problem", "VmStatus"}
     | {"CpuFacts", "NumaCell", "PoolFacts", "VersionFacts", "Inventory", "OperationStep", "Sample"}
     | {"MigrationFacts", "DestinationLayout", "MigrationTarget", "FilesOffer", "MigrationOrder"}
