@@ -17,6 +17,7 @@ from controlplane.commands.network.routing import (
     backends_of,
     floating_target,
     networks_by_router,
+    selects,
     vms_behind,
 )
 from controlplane.features.ovn.wiring import (
@@ -34,7 +35,7 @@ from controlplane.features.ovn.wiring import (
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import has_moved
 from shared.model import Node, Vm
-from shared.parts.attachments import bare_address
+from shared.parts.attachments import Port, bare_address
 from shared.parts.firewall import FirewallRule
 from shared.records.networks import Network
 from shared.records.routers import (
@@ -171,22 +172,32 @@ def _balancers(
 ) -> tuple[Balancer, ...]:
     records = [lb.record for lb in state.all_of(LoadBalancer) if lb.record.router == router.id]
     behind = vms_behind(state, networks) if records else []
-    return tuple(
-        Balancer(
-            id=balancer.id,
-            address=floating_ip.name,
-            protocol=balancer.protocol,
-            port=balancer.port,
-            target_port=balancer.target_port,
-            check_s=balancer.check_s,
-            backends=tuple(
-                Backend(port=port.ovn.port, address=port.address)
-                for _, port in backends_of(state, balancer, behind)
-                if port.ovn is not None and port.address is not None and port.ovn.port in ports
-            ),
+    balancers = []
+    for balancer in sorted(records, key=lambda record: record.id):
+        if (floating_ip := state.find(FloatingIp, balancer.floating_ip)) is None:
+            continue
+        active = {vm.id: port for vm, port in backends_of(state, balancer, behind)}
+        members = ((vm, port) for vm, port in behind if vm.member and selects(balancer, vm))
+        balancers.append(
+            Balancer(
+                id=balancer.id,
+                address=floating_ip.name,
+                protocol=balancer.protocol,
+                port=balancer.port,
+                target_port=balancer.target_port,
+                check_s=balancer.check_s,
+                backends=_backends(active.values(), ports),
+                inactive=_backends((port for vm, port in members if vm.id not in active), ports),
+            )
         )
-        for balancer in sorted(records, key=lambda record: record.id)
-        if (floating_ip := state.find(FloatingIp, balancer.floating_ip)) is not None
+    return tuple(balancers)
+
+
+def _backends(nics: Iterable[Port], ports: Container[str]) -> tuple[Backend, ...]:
+    return tuple(
+        Backend(port=nic.ovn.port, address=nic.address)
+        for nic in nics
+        if nic.ovn is not None and nic.address is not None and nic.ovn.port in ports
     )
 
 

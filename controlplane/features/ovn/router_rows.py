@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from ipaddress import IPv4Address, IPv4Interface, IPv4Network
 
+from msgspec.structs import replace
+
 from controlplane.features.ovn.rows import Reference, RowSet, map_of, switch_uuid
 from controlplane.features.ovn.wiring import (
     Balancer,
@@ -15,7 +17,7 @@ from controlplane.features.ovn.wiring import (
     router_port,
 )
 from shared.parts.attachments import bare_address
-from shared.parts.firewall import IpProtocol
+from shared.parts.firewall import PORT_MAX, IpProtocol
 
 _MACHINES_SET = "machines"
 # Clouds serve the credentials of a machine there.
@@ -26,6 +28,11 @@ _PORT_KEY_MAX = 32767
 _FIRST_KEY = 1
 _CHECK_TIMEOUT_MAX_S = 3
 _CHECK_FAILURES = 2
+
+
+def check_delay_s(check_s: int) -> int:
+    """Return for how long a health check can keep its result after a backend has changed."""
+    return _CHECK_FAILURES * (check_s + min(check_s, _CHECK_TIMEOUT_MAX_S))
 
 
 def add_machines(rows: RowSet, machines: Machines) -> None:
@@ -119,6 +126,10 @@ def _add_outside(
         # With the router's alone, a backend would answer clients of its own network directly.
         for inner in router.inner:
             rows.link(switch_uuid(inner.switch), "load_balancer", reference)
+        if balancer.inactive:
+            used = {other.port for other in outer.balancers}
+            free_port = next(port for port in range(PORT_MAX, 0, -1) if port not in used)
+            yield "load_balancer", _add_inactive(rows, balancer, free_port)
 
 
 def _policies(subnets: str, api_ports: tuple[int, ...]) -> Iterator[tuple[int, str, str]]:
@@ -162,7 +173,20 @@ def _add_outer_port(rows: RowSet, name: str, outer: OuterPort) -> Reference:
     )
 
 
-def _add_balancer(rows: RowSet, balancer: Balancer) -> Reference:
+def _add_inactive(rows: RowSet, balancer: Balancer, free_port: int) -> Reference:
+    """Add the rows for a balancer's inactive backends, and return the one for its router."""
+    inactive = replace(balancer, backends=balancer.inactive, port=free_port)
+    if balancer.check_s:
+        # OVN sends connections to a backend whose check has no result yet. It also checks those of
+        # a row that no router or switch has, and rows share the result for a backend.
+        _add_balancer(rows, replace(inactive, id=f"{balancer.id}/checked"))
+    # A gateway translates replies only for the backends in its router's rows. With a health check,
+    # OVN chooses none that it cannot probe, so this row drops new connections.
+    draining = replace(inactive, id=f"{balancer.id}/draining", check_s=1)
+    return _add_balancer(rows, draining, can_probe=False)
+
+
+def _add_balancer(rows: RowSet, balancer: Balancer, *, can_probe: bool = True) -> Reference:
     frontend = f"{balancer.address}:{balancer.port}"
     checks, sources = [], {}
     if balancer.check_s:
@@ -175,7 +199,7 @@ def _add_balancer(rows: RowSet, balancer: Balancer) -> Reference:
         table, label = "Load_Balancer_Health_Check", f"{balancer.id}/check"
         checks.append(rows.add(table, label, vip=frontend, options=map_of(timing)))
         # Checks come from the second address of the backend's subnet, which is reserved.
-        for backend in balancer.backends:
+        for backend in balancer.backends if can_probe else ():
             address = IPv4Interface(backend.address)
             sources[str(address.ip)] = f"{backend.port}:{address.network[2]}"
     targets = (f"{bare_address(b.address)}:{balancer.target_port}" for b in balancer.backends)

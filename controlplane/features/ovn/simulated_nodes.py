@@ -130,7 +130,7 @@ class South:
             (backend.port, balancer.protocol.value, balancer.target_port): claim.answers
             for outer in self.flows().outer.values()
             for balancer in outer.balancers
-            for backend in balancer.backends
+            for backend in (*balancer.backends, *balancer.inactive)
             if balancer.check_s and (claim := self._claims.get(backend.port, Claim())).up
         }
 

@@ -78,6 +78,8 @@ class Backend(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Balancer(Struct, frozen=True, kw_only=True, gc=False):
+    """``inactive`` backends get no new connections, but are checked and keep established ones."""
+
     id: str
     address: str
     protocol: IpProtocol
@@ -85,6 +87,7 @@ class Balancer(Struct, frozen=True, kw_only=True, gc=False):
     target_port: int
     check_s: int
     backends: tuple[Backend, ...]
+    inactive: tuple[Backend, ...] = ()
 
 
 class InnerPort(Struct, frozen=True, kw_only=True, gc=False):

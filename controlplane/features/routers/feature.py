@@ -12,6 +12,7 @@ from controlplane.features.routers.checks import check_balancers, check_routers
 from controlplane.features.routers.host_lookup import HostLookup, NoHostLookup
 from controlplane.features.routers.reconcilers.gateways import MaintainGateways
 from controlplane.features.routers.reconcilers.health import RecordBackendHealth
+from controlplane.features.routers.reconcilers.members import RecordMemberHealth
 from controlplane.features.routers.reconcilers.protected_hosts import RecordProtectedHosts
 from controlplane.features.routers.routes import ROUTES
 from controlplane.features.routers.services.floating_ips import FLOATING_IP_KIND
@@ -47,6 +48,7 @@ def _on_term(setup: TermSetup) -> None:
         RecordProtectedHosts(term, term.ports[HostLookup], setup.replica.replicas),
         MaintainGateways(term, service),
         RecordBackendHealth(term, service),
+        RecordMemberHealth(term, service),
     )
     for reconciler in reconcilers:
         setup.tasks.create_task(loop.run(reconciler, service.changes))

@@ -3,21 +3,33 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
+
+import pytest
 
 from controlplane.commands.vm.vm_patch import VmPatch
-from controlplane.features.routers.schemas import NewFloatingIp, NewLoadBalancer
+from controlplane.features.routers.schemas import LoadBalancerPatch, NewFloatingIp, NewLoadBalancer
 from controlplane.features.routers.services.floating_ips import create_floating_ip
-from controlplane.features.routers.services.load_balancers import create_balancer
+from controlplane.features.routers.services.load_balancers import change_balancer, create_balancer
+from controlplane.features.vm_groups.schemas import NewVmGroup, VmGroupPatch
+from controlplane.features.vm_groups.services.groups import change_group, create_group
+from controlplane.services.resources.templates import NewTemplate, create_template
 from controlplane.services.vm.vms import act_on_vm, change_vm
 from shared.derived.states import VmAction
+from shared.model import NicSpec
+from shared.parts.membership import Health
 from shared.records.routers import LoadBalancer
+from shared.records.spec_patch import BootPatch, SpecParts
 from tests.sim.bench import ADMIN
+from tests.sim.components.node import SimNode
 from tests.sim.observers.overlay_witness import nics_of
 from tests.sim.router_bench import HTTPS, RouterBench, run
+from tests.sim.workloads.overlays import APP
 from tests.sim.workloads.routers import PUBLIC
 from tests.worlds.sim.node_loss import SHARED, confirm, until_silent
 
 PORT = 8443
+MEMBERS = ["web-1", "web-2", "web-3"]
 
 
 async def begin(bench: RouterBench, *backends: str, check_s: int = 0) -> None:
@@ -111,5 +123,110 @@ def test_backends_stay_while_all_agents_are_down() -> None:
             node.crash_agent()
         await asyncio.sleep(15)
         await serves(bench, "a", "b")
+
+    run(story)
+
+
+async def begin_group(bench: RouterBench) -> None:
+    """Give the balancer the group ``web``, whose three members it checks."""
+    await begin(bench, check_s=5)
+    context, nic = bench.cluster.context(), NicSpec(network=APP.name, groups=("web",))
+    spec = SpecParts(vcpus=1, memory_mib=128, boot=BootPatch(kernel="tiny-kernel"), nics=(nic,))
+    await create_template(context, ADMIN, NewTemplate(name="web", spec=spec, labels={"app": "web"}))
+    new = NewVmGroup(name="web", template="web", count=3, ready="load-balancer")
+    await create_group(context, ADMIN, new)
+    await change_balancer(context, ADMIN, "web", LoadBalancerPatch(vm_group="web"))
+    await asyncio.sleep(10)
+    assert bench.reached(port=PORT) == [], "an earlier guest's result may still be there"
+    await bench.until(lambda: bench.reached(port=PORT) == MEMBERS)
+
+
+def node_of(bench: RouterBench, name: str) -> SimNode:
+    return bench.cluster.nodes[bench.replay.names[bench.vm(name).status.node]]
+
+
+async def fail(bench: RouterBench, name: str) -> None:
+    node_of(bench, name).ovn.chassis.failing.add(nics_of(bench.vm(name))[0].uuid)
+    await bench.until(lambda: bench.vm(name).member.health is Health.FAILING, 5)
+
+
+@pytest.mark.parametrize("backends", [{"vm_group": "web"}, {"selector": {"app": "web"}}])
+def test_leaving_member_gets_no_new_connection(backends: dict[str, object]) -> None:
+    async def story(bench: RouterBench) -> None:
+        await begin_group(bench)
+        await change_balancer(bench.cluster.context(), ADMIN, "web", LoadBalancerPatch(**backends))
+        await change_group(bench.cluster.context(), ADMIN, "web", VmGroupPatch(count=2))
+        await serves(bench, "web-1", "web-2")
+        (outer,) = bench.third.ovn.chassis.flows.outer.values()
+        (draining,) = outer.balancers[0].inactive
+        assert draining.port == nics_of(bench.vm("web-3"))[0].uuid
+        assert not bench.vm("web-3").member.removal.shut_down
+
+    run(story)
+
+
+def test_member_that_fails_the_check_recovers_or_is_replaced() -> None:
+    async def story(bench: RouterBench) -> None:
+        await begin_group(bench)
+        await fail(bench, "web-1")
+        await serves(bench, "web-2", "web-3")
+        node_of(bench, "web-1").ovn.chassis.failing.clear()
+        await serves(bench, *MEMBERS)
+        await asyncio.sleep(60)  # until the version is proven
+        await fail(bench, "web-1")
+        await asyncio.sleep(590)
+        assert bench.vm("web-1").member.removal is None
+        await bench.until(lambda: bench.vm("web-1").member.removal is not None, 15)
+
+    run(story)
+
+
+async def switch_check_off(bench: RouterBench) -> None:
+    await change_balancer(bench.cluster.context(), ADMIN, "web", LoadBalancerPatch(check_s=0))
+
+
+async def stop_databases(bench: RouterBench) -> None:
+    for replica in bench.cluster.replicas.values():
+        replica.ovn.fault = "the disk is broken"
+        replica.ovn.kill()
+
+
+async def stop_controller(bench: RouterBench) -> None:
+    node_of(bench, "web-1").ovn.chassis.follows = False
+
+
+async def stop_agent(bench: RouterBench) -> None:
+    node_of(bench, "web-1").crash_agent()
+
+
+@pytest.mark.parametrize("fault", [switch_check_off, stop_databases, stop_controller, stop_agent])
+def test_check_that_cannot_be_made_is_no_failure(
+    fault: Callable[[RouterBench], Awaitable[None]],
+) -> None:
+    async def story(bench: RouterBench) -> None:
+        await begin_group(bench)
+        await fail(bench, "web-1")
+        await fault(bench)
+        await bench.until(lambda: bench.vm("web-1").member.health is Health.UNKNOWN, 90)
+        await asyncio.sleep(60)
+        healths = [bench.vm(name).member.health for name in MEMBERS]
+        assert healths == [Health.UNKNOWN, Health.READY, Health.READY]
+
+    run(story)
+
+
+def test_migration_makes_no_member_fail() -> None:
+    async def story(bench: RouterBench) -> None:
+        await begin_group(bench)
+        seen = set()
+        bench.hooks.append(lambda: seen.add(bench.vm("web-1").member.health))
+        target = bench.second if node_of(bench, "web-1") is bench.first else bench.first
+        # Its port is offline for a while on the destination.
+        target.ovn.chassis.failing.add(nics_of(bench.vm("web-1"))[0].uuid)
+        await bench.succeeds(bench.move("web-1", target))
+        await asyncio.sleep(5)
+        target.ovn.chassis.failing.clear()
+        await asyncio.sleep(30)
+        assert seen == {Health.READY}
 
     run(story)

@@ -19,6 +19,7 @@ from controlplane.features.ovn.simulated_policy import Datagram
 from controlplane.features.ovn.wiring import gateway_port
 from shared.model import Node, NodeState, Power, Record, Vm
 from shared.parts.firewall import IpProtocol
+from shared.parts.membership import Health
 from shared.records.admission import Admission
 from shared.records.networks import Network
 from shared.records.routers import FloatingIp, LoadBalancer, Router
@@ -163,6 +164,9 @@ class RouterWitness:
                 )
                 nic, passed = next(behind, None), replace(datagram, port=balancer.target_port)
                 is_backend = balancer.selector.items() <= vm.labels.items()
+                if (member := vm.member) is not None and balancer.vm_group:
+                    is_backend = (member.group, member.health) == (balancer.vm_group, Health.READY)
+                is_backend &= member.removal is None if member else not balancer.vm_group
                 serves = vm.spec.power is Power.RUNNING and balancer.health.get(vm.id, True)
                 if nic and is_backend and serves and self._allows(nic, passed, inbound=True):
                     yield nic

@@ -17,6 +17,7 @@ from controlplane.state import ClusterState
 from shared.derived.members import serving_address
 from shared.derived.states import vm_phase
 from shared.model import Vm
+from shared.parts.firewall import IpProtocol
 from shared.parts.membership import CheckKind
 from shared.records.images import Image
 from shared.records.routers import LoadBalancer
@@ -115,9 +116,9 @@ def _warnings(state: ClusterState, group: VmGroup) -> Iterator[str]:
     if group.spread and not any(group.spread in n.record.labels for n in state.nodes.values()):
         yield f"no node has the label {group.spread!r}, so the members are not spread over it"
     if group.current.ready.kind is CheckKind.LOAD_BALANCER:
-        balancers = (stored.record for stored in state.all_of(LoadBalancer))
-        if not any(balancer.vm_group == group.id and balancer.check_s for balancer in balancers):
+        checking = (lb.record for lb in state.all_of(LoadBalancer) if lb.record.check_s)
+        if not any((lb.vm_group, lb.protocol) == (group.id, IpProtocol.TCP) for lb in checking):
             yield (
-                "no member becomes ready until a load balancer checks the group (novacron "
+                "no member becomes ready until a TCP load balancer checks the group (novacron "
                 f"load-balancer create … --vm-group {group.name} --check 5s)"
             )

@@ -11,6 +11,7 @@ from controlplane.commands.network.routing import BACKENDS_MAX
 from controlplane.features.routers.commands.load_balancers import NoteBackendHealth
 from shared.model import Vm
 from shared.parts.ovn import OvnService, OvnState
+from shared.records.vm_groups import VmGroup
 from tests.worlds.api.world import BORN, new_vm
 from tests.worlds.features.routing import PUBLIC
 from tests.worlds.features.routing_api_world import RoutingApiWorld
@@ -235,6 +236,53 @@ async def test_balancer_has_a_limit_of_backends(world: RoutingApiWorld) -> None:
     assert [backend["state"] for backend in shown["backends"]][-2:] == ["unchecked", "over_limit"]
     second = BALANCER | {"name": "second", "port": 80}
     assert "matches 65 VMs" in (await world.faults("POST load-balancers", second))["/selector"]
+
+
+async def vm_group(world: RoutingApiWorld, name: str, network: str = "app", **fields: Any) -> None:
+    spec = new_vm(name, nics=[{"network": network}])["spec"]
+    by = fields.pop("by", "red")
+    await world.call("POST templates", {"name": name, "spec": spec}, by=by)
+    await world.call("POST vm-groups", {"name": name, "template": name, **fields}, by=by)
+
+
+async def test_balancer_has_either_labels_or_a_vm_group(world: RoutingApiWorld) -> None:
+    await floating_ip(world)
+    await vm_group(world, "web", scaling={"max": BACKENDS_MAX + 1})
+    for body in ({"selector": None}, {"vm_group": "web"}):
+        assert "either" in (await world.faults("POST load-balancers", BALANCER | body))["/selector"]
+    await world.call("POST load-balancers", BALANCER)
+    both = {"selector": {"app": "db"}, "vm_group": "web"}
+    assert "/selector" in await world.faults("PATCH load-balancers/site", both)
+
+    shown = await world.call("PATCH load-balancers/site", {"vm_group": "web"})
+
+    assert (shown["vm_group"], shown["selector"]) == ("web", {})
+    assert shown["warnings"] == [
+        "'web' can have 65 members, but only the oldest 64 get connections"
+    ]
+    assert "site" in await world.conflict("DELETE vm-groups/web")
+    shown = await world.call("PATCH load-balancers/site", {"selector": {"app": "db"}})
+    assert (shown["vm_group"], shown["selector"]) == (None, {"app": "db"})
+
+
+async def test_balancer_refuses_a_vm_group_that_it_cannot_serve(world: RoutingApiWorld) -> None:
+    await floating_ip(world)
+    await world.overlay("island")
+    await world.bridged("lan")
+    await vm_group(world, "routed")
+    await vm_group(world, "unrouted", "island")
+    await vm_group(world, "bridged", "lan")
+    await vm_group(world, "foreign", "lan", by="blue")
+    groups = {stored.record.name: stored.record for stored in world.state.all_of(VmGroup)}
+    world.state.put(replace(groups["routed"], deleting=True), world.state.revision)
+    for name, message in (
+        ("routed", "is being deleted"),
+        ("unrouted", "novacron network set island --router edge"),
+        ("bridged", "a NIC in an overlay network"),
+        (groups["foreign"].id, "there is no VM group"),
+    ):
+        body = BALANCER | {"selector": None, "vm_group": name}
+        assert message in (await world.faults("POST load-balancers", body))["/vm_group"]
 
 
 NEW = {
