@@ -7,45 +7,29 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Locator, Page, expect
+from msgspec.structs import replace
+from playwright.sync_api import expect
 
 from controlplane.features.routers.commands.load_balancers import NoteBackendHealth
+from controlplane.features.vm_groups.commands.groups import CreateVmGroup
 from shared.model import DEFAULT_TENANT, Vm
 from shared.records.identity import Role
 from shared.records.routers import LoadBalancer
 from shared.records.security_groups import SecurityGroup
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
-from tests.console.samples.overlays import OVN, report_ovn
+from tests.console.forms import press, row, submit
+from tests.console.samples.overlays import ADA, OVN, report_ovn
 from tests.console.samples.routing import fill_routing
 from tests.console.served_world import ServedWorld, furnished
 from tests.worlds.console.pages import NARROW
+from tests.worlds.features.vm_groups import version, vm_group
 
 
 @pytest.fixture
 def routed(certificate: Path) -> Iterator[ServedWorld]:
     with furnished(certificate, fill_routing) as served:
         yield served
-
-
-def press(within: Page | Locator, name: str) -> None:
-    within.get_by_role("button", name=name, exact=True).click()
-
-
-def submit(page: Page, verb: str, fields: dict[str, str]) -> None:
-    """Fill in the fields of the topmost dialog by their labels, and press its button."""
-    form = page.get_by_role("dialog").last
-    for label, value in fields.items():
-        field = form.get_by_label(label, exact=True)
-        if field.evaluate("element => element.tagName") == "SELECT":
-            field.select_option(value)
-        else:
-            field.fill(value)
-    press(form, verb)
-
-
-def row(page: Page, text: str) -> Locator:
-    return page.get_by_role("row").filter(has_text=text)
 
 
 def record(served: ServedWorld, kind, name: str):
@@ -138,6 +122,27 @@ def test_balancer_shows_failing_and_blocked_backends(routed: ServedWorld, open_p
     press(details, "Edit")
     submit(page, "Save", {"Backend labels": "app=wep", check: ""})
     expect(details).to_contain_text(re.compile("did you mean app=web.*Health checkoff"))
+
+
+@pytest.mark.long
+def test_balancer_takes_a_vm_group_instead_of_labels(routed: ServedWorld, open_page: Open) -> None:
+    spec = record(routed, Vm, "web-1").spec
+    group = vm_group("api", versions=(replace(version(), spec=spec),))
+    routed.apply(CreateVmGroup(group=group, by=ADA))
+    page = open_page(routed, "/networks?tab=floating-ip")
+    press(page, "Add floating IP")
+    submit(page, "Add", {"Outside network": "public"})
+    page.get_by_role("link", name="Load balancers").click()
+    press(page, "Add load balancer")
+
+    fields = {"Name": "shop", "Floating IP": "192.0.2.101", "Port": "443", "VM group": "api"}
+    submit(page, "Add", fields)
+    expect(row(page, "shop")).to_contain_text("VM group api, port 443")
+
+    press(page, "shop")
+    press(page, "Edit")
+    submit(page, "Save", {"VM group": "", "Backend labels": "app=web"})
+    expect(page.get_by_role("dialog", name="shop", exact=True)).to_contain_text("app=web, port 443")
 
 
 @pytest.mark.long

@@ -19,6 +19,8 @@ const STATES = {
   unknown: ["idle", "No check result"],
   failing: ["bad", "Failing"],
   not_running: ["idle", "Not running"],
+  not_ready: ["idle", "Not ready"],
+  leaving: ["idle", "Leaving its group"],
   unreachable: ["warn", "Node unreachable"],
   over_limit: ["warn", "Unused: too many"],
 };
@@ -28,10 +30,19 @@ const SERVING = ["healthy", "unchecked", "unknown"];
 /** @type {FormField[]} */
 const BACKEND_FIELDS = [
   {
+    name: "vm_group",
+    label: "VM group",
+    type: "choice",
+    hint: "Only its ready members get connections.",
+    options: () => choices("vm-group", "none: select VMs by labels"),
+    when: (values) => !!values.vm_group || table("vm-group").all().length > 0,
+  },
+  {
     name: "selector",
     label: "Backend labels",
     required: true,
     hint: "VMs behind the router that have all of them, such as app=web, join by themselves.",
+    when: (values) => !values.vm_group,
   },
   { name: "target_port", label: "Backend port", type: "number", hint: "default: the same port" },
   {
@@ -48,7 +59,7 @@ export const LOAD_BALANCER = editable({
   title: "Load balancers",
   noun: "load balancer",
   about:
-    "A load balancer spreads connections to a port of a floating IP over the VMs with certain labels.",
+    "A load balancer spreads connections to a port of a floating IP over a VM group, or the VMs with certain labels.",
   columns: [
     textColumn("Address", listenerOf),
     textColumn("Target", targetOf, WIDE_PX),
@@ -130,7 +141,7 @@ export const LOAD_BALANCER = editable({
 /** @param {Values} values @param {number} port */
 function backendsOf(values, port) {
   return {
-    selector: labelsOf(values.selector),
+    ...(values.vm_group ? { vm_group: values.vm_group } : { selector: labelsOf(values.selector) }),
     target_port: numberOf(values.target_port) ?? port,
     check_s: numberOf(values.check_s) ?? 0,
   };
@@ -150,7 +161,8 @@ function selectorOf({ selector }) {
 
 /** @param {LoadBalancerView} balancer */
 function targetOf(balancer) {
-  return `${selectorOf(balancer)}, port ${balancer.target_port}`;
+  const backends = balancer.vm_group ? `VM group ${balancer.vm_group}` : selectorOf(balancer);
+  return `${backends}, port ${balancer.target_port}`;
 }
 
 /** @param {LoadBalancerView} balancer */
