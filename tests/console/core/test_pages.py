@@ -24,6 +24,8 @@ PAGES = (
     "/",
     "/vms",
     "/vms/web-2",
+    "/automation",
+    "/automation/vm-groups/mail",
     "/nodes",
     "/nodes/n1",
     "/storage",

@@ -43,6 +43,7 @@ from shared.records.networks import Network
 from shared.records.spec_patch import BootPatch, SpecParts
 from shared.records.templates import Template
 from tests.console.samples.imports import add_imports
+from tests.console.samples.vm_groups import add_mail_group
 from tests.running_vms import running_vm
 from tests.worlds.api.world import CELL, SYSTEM, World
 from tests.worlds.core.archived import TARGET, VAULT, archive
@@ -72,6 +73,7 @@ def fill(world: World, *, vms: int, nodes: int) -> None:
     add_imports(world)
     if vms >= 4 * len(ROLES) and nodes >= 2:
         _stand_by(world)
+        add_mail_group(world)
     for object_id in (*node_ids, *list(world.state.vms)[:200]):
         _measure(world, object_id)
 

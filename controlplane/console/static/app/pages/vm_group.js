@@ -100,7 +100,7 @@ function Details({ group }) {
   const cpu = load?.cpu_percent ?? null;
   /** @type {[string, import("../../vendor/ui.js").Children][]} */
   const size = [
-    ["Ready", readyText(group)],
+    ["Members", readyText(group)],
     ["Scheduled peak", wanted !== count && `${wanted} members instead of ${count}`],
     ["Update", outdated > 0 && `${counted(outdated, "member")} left to replace`],
     ["CPU use", load && (cpu === null ? "No metrics" : `${Math.round(cpu)} %`)],
@@ -112,7 +112,8 @@ function Details({ group }) {
     ["Readiness check", group.ready],
     ["Self-healing", `After ${span(times.replace_after_s)} of failure; disks are deleted`],
     ["Updates", `${group.old_first ? "Old" : "New"} member first`],
-    ["New members", `Ready within ${span(times.ready_within_s)}, for ${span(times.settle_s)}`],
+    ["Start timeout", span(times.ready_within_s)],
+    ["Settle time", span(times.settle_s)],
     ["Shutdown notice", span(times.notice_s)],
   ];
   return [
@@ -150,7 +151,7 @@ function memberRow({ vm, vm_name, state, detail, kept, address, version, next })
     { key: vm },
     h("td", null, h("a", { href: `/vms/${segment(vm)}` }, vm_name)),
     h("td", null, h("span", null, h(Badge, { look }, word), " ", notes)),
-    h("td", { class: "mono" }, address || "–"),
+    h("td", null, h("span", { class: "mono" }, address || "–")),
     h("td", null, version),
     h("td", null, sentence(next) || "–"),
   );
@@ -160,9 +161,7 @@ function memberRow({ vm, vm_name, state, detail, kept, address, version, next })
 function Versions({ versions }) {
   const titles = ["Version", "Template", "Image", "User data", "Check", "Created"];
   const rows = [...versions].reverse().map((version, index) => {
-    const role = [version.proven ? " (current)" : " (current, not ready yet)", " (rollback)"][
-      index
-    ];
+    const role = [version.proven ? " (current)" : " (current, unproven)", " (previous)"][index];
     const cells = [
       `${version.number}${role ?? ""}`,
       version.template,

@@ -27,7 +27,6 @@ const FIELDS = {
   action: (record) => record.action,
   object: (record) => [record.object_name, record.object],
   by: (record) => record.by,
-  cause: (record) => record.cause,
   from: (record) => record.address,
   refused: (record) => (record.refused ? ["yes", record.refused] : "no"),
 };
@@ -38,9 +37,15 @@ export function Audit() {
   const { listed, problem, reload } = useRecords(search);
   const shown = useMemo(() => {
     const test = filter(search, FIELDS, (each) =>
-      [each.action, each.object_name, each.object, each.by, each.address, each.request_id].join(
-        " ",
-      ),
+      [
+        each.action,
+        each.object_name,
+        each.object,
+        each.by,
+        each.cause,
+        each.address,
+        each.request_id,
+      ].join(" "),
     );
     return (listed ?? []).filter(test).reverse();
   }, [listed, search]);

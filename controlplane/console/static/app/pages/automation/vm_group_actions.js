@@ -15,10 +15,10 @@ import { Band, Facts } from "../../parts/page.js";
 const NAMES_SHOWN = 20;
 /** The label and the command's option of each wait. */
 const TIMES = {
-  replace_after_s: ["Replace a failing member after", "replace-after"],
-  ready_within_s: ["A new member must be ready within", "ready-within"],
-  settle_s: ["A new member is ready before an old one goes for", "settle"],
-  notice_s: ["Leave load balancers before a shutdown by", "notice"],
+  replace_after_s: ["Failure time before replacement", "replace-after"],
+  ready_within_s: ["Start timeout", "ready-within"],
+  settle_s: ["Settle time of a new member", "settle"],
+  notice_s: ["Shutdown notice", "notice"],
 };
 
 /** @type {FormField[]} */
@@ -55,7 +55,7 @@ const USER_DATA = {
 
 /** @param {string} name @param {string} label @returns {FormField} */
 function scalingField(name, label) {
-  const when = (/** @type {Values} */ values) => values.autoscales;
+  const when = (/** @type {Values} */ values) => !!values.autoscales;
   return { name, label, type: "number", required: true, pointer: `/scaling/${name}`, when };
 }
 
@@ -134,7 +134,7 @@ function editSettings(group) {
   /** @type {FormField[]} */
   const times = Object.entries(TIMES).map(([name, [label]]) => {
     const pointer = `/times/${name}`;
-    return { name, label: `${label} (seconds)`, type: "number", required: true, pointer };
+    return { name, label: `${label} in seconds`, type: "number", required: true, pointer };
   });
   change(group, "Edit", [READY, SPREAD, OLD_FIRST, ...times]);
 }
@@ -162,8 +162,7 @@ function change(group, action, fields) {
         query: { dry_run: true },
       });
       const plan = /** @type {VmGroupPlan} */ (answer);
-      const isHarmless = !(plan.replaced.length || plan.removed.length || plan.warnings.length);
-      if (isHarmless && action !== "Update") return null;
+      if (action !== "Update" && !plan.removed.length && !plan.warnings.length) return null;
       return { title: `${action} ${group.name}?`, text: h(Plan, plan), verb };
     },
     send: (values, key) => send("PATCH", path, changesOf(values, before), { key }),

@@ -26,7 +26,7 @@ export const VM_GROUP = {
       order: (group) => stateOf(group)[2],
       cell: (group) => h(GroupState, { group }),
     },
-    { ...textColumn("Ready", readyText), order: (group) => group.ready_members, width: "90px" },
+    { ...textColumn("Members", readyText), order: (group) => group.wanted },
     textColumn("Autoscaling", scalingText, WIDE_PX),
     {
       ...textColumn("Version", ({ versions }) => versionText(versions.at(-1)), 760),
@@ -68,7 +68,7 @@ export function GroupState({ group }) {
 
 /** @param {VmGroupView} group */
 export function readyText({ ready_members, wanted }) {
-  return `${ready_members} of ${wanted}`;
+  return `${ready_members} of ${wanted} ready`;
 }
 
 /** @param {VmGroupView} group */
