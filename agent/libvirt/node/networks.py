@@ -8,6 +8,8 @@ from __future__ import annotations
 import contextlib
 import ipaddress
 import logging
+import socket
+import struct
 import threading
 from collections.abc import Collection, Iterator
 from pathlib import Path
@@ -27,6 +29,7 @@ from shared.parts.ovn import INTEGRATION_BRIDGE
 
 # libvirt supports VLANs on Linux bridges from this release on (libvirt's news of 11.0.0).
 VLANS_SINCE = 11_000_000
+_DHCP_SERVER_PORT = 67
 
 _log = logging.getLogger("agent.libvirt.networks")
 
@@ -232,10 +235,29 @@ def _reserve(
                     f"domain {user!r}, which was released, has the address {address} in network "
                     f"{port.network!r} here: give the VM another one"
                 )
+            if port.nat is not None:
+                _release_lease(bridge, port.nat.gateway, known_mac, known_address)
             stale = _host_xml(known_mac, known_address)
             network.update(libvirt.VIR_NETWORK_UPDATE_COMMAND_DELETE, section, -1, stale, flags)
     entry = _host_xml(mac, address)
     network.update(libvirt.VIR_NETWORK_UPDATE_COMMAND_ADD_LAST, section, -1, entry, flags)
+
+
+def _release_lease(bridge: str, server: str, mac: str, address: str) -> None:
+    """Send a DHCPRELEASE for a NIC that is gone; libvirt has no call for that.
+
+    Otherwise dnsmasq refuses the address to its next owner until the lease expires, in an hour.
+    """
+    try:
+        client, hardware = socket.inet_aton(address), bytes.fromhex(mac.replace(":", ""))
+        # RFC 2131: a request from an Ethernet address; then the cookie, the type and the server.
+        header = struct.pack("!3B9x4s12x16s192x", 1, 1, len(hardware), client, hardware)
+        options = bytes((99, 130, 83, 99, 53, 1, 7, 54, 4, *socket.inet_aton(server), 255))
+        with socket.socket(type=socket.SOCK_DGRAM) as sender:
+            sender.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, bridge.encode())
+            sender.sendto(header + options, (server, _DHCP_SERVER_PORT))
+    except OSError as error:
+        _log.warning("the DHCP lease of %s cannot be released: %s", address, error)
 
 
 def _reserved(network: libvirt.virNetwork) -> Iterator[tuple[str, str]]:
