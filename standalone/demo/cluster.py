@@ -17,6 +17,7 @@ from standalone.demo.topics import (
     replication,
     storage,
     tenants,
+    vm_groups,
     vms,
 )
 from standalone.demo.usage import Usage
@@ -37,6 +38,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *costs.STEPS,
         *certificate.STEPS,
         *vms.STEPS,
+        *vm_groups.STEPS,
         *storage.STEPS,
         *backups.steps(present),
         *replication.STEPS,

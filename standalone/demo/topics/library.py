@@ -18,11 +18,11 @@ FLAVORS = {
     "large": (4, 16, 80),
     "xlarge": (8, 32, 160),
 }
-# Flavor, image, network and description.
+# Flavor, image, network, role and description.
 TEMPLATES = {
-    "tiny": ("micro", "debian-13", "office", "Smallest Debian VM, for tests"),
-    "web-server": ("small", "debian-13", "dmz", "Debian web server in the DMZ"),
-    "database": ("large", "rocky-10", "office", "Rocky Linux database server"),
+    "tiny": ("micro", "debian-13", "office", "app", "Smallest Debian VM, for tests"),
+    "web-server": ("small", "debian-13", "dmz", "web", "Debian web server in the DMZ"),
+    "database": ("large", "rocky-10", "office", "db", "Rocky Linux database server"),
 }
 
 
@@ -34,13 +34,19 @@ async def _create(builder: Builder) -> None:
         await builder.post(
             "/flavors", name=name, vcpus=vcpus, memory_mib=memory_gib * 1024, root_gib=root_gib
         )
-    for name, (flavor, image, network, description) in TEMPLATES.items():
+    for name, (flavor, image, network, role, description) in TEMPLATES.items():
         spec = {
             "disks": [{"name": "root", "pool": SHARED_POOL, "source": {"image": image}}],
             "nics": [{"network": network}],
         }
+        labels = {"role": role}
         await builder.post(
-            "/templates", name=name, description=description, flavor=flavor, spec=spec
+            "/templates",
+            name=name,
+            description=description,
+            flavor=flavor,
+            labels=labels,
+            spec=spec,
         )
     key = Ed25519PrivateKey.generate().public_key()
     public_key = key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()

@@ -1,4 +1,4 @@
-"""Adds 30 VMs over six months, which gives the forecast its trend."""
+"""Adds 28 VMs over six months, which gives the forecast its trend."""
 
 from __future__ import annotations
 
@@ -29,8 +29,6 @@ VMS = (
     SampleVm("shop-db-1", "xlarge", "db", pool="default"),
     SampleVm("shop-web-1", "medium", "web", group="shop-web"),
     SampleVm("shop-web-2", "medium", "web", group="shop-web"),
-    SampleVm("proxy-1", "small", "web", group="proxy"),
-    SampleVm("proxy-2", "small", "web", group="proxy"),
     SampleVm("dns-1", "micro", "dns", group="dns"),
     SampleVm("dns-2", "micro", "dns", group="dns"),
     SampleVm("erp", "xlarge", "erp"),

@@ -84,6 +84,9 @@ def check_health(demo: Demo) -> None:
     (balancer,) = get(demo, "load-balancers")["items"]
     backends = [(backend["state"], backend["blocked"]) for backend in balancer["backends"]]
     assert (backends, balancer["warnings"]) == ([("healthy", False)] * 2, [])
+    (group,) = get(demo, "vm-groups")["items"]
+    assert (group["ready_members"], group["problem"], group["warnings"]) == (2, "", [])
+    assert group["versions"][0]["proven"]
     backups = get(demo, "backup-summary")
     assert backups["backed_up"] == backups["planned"] > 20
 
