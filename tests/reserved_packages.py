@@ -80,6 +80,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/relay/": "a relay is two sockets, and a connection is handed to its process",
         "shared/relay/": "a relay is two sockets",
         "agent/libvirt/domains/consoles.py": "one end of a pair, whose other end QEMU has",
+        "agent/libvirt/node/networks.py": "releases a lease at the DHCP server of a NAT network",
         "agent/doctor.py": "tries whether libvirt is there",
         "shared/runtime/local_addresses.py": "asks the kernel for the machine's addresses",
         "vault/": "accepts connections, and passes them on to its engines",
