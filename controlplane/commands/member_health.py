@@ -29,7 +29,7 @@ def with_health(
     failure = failure[:_FAILURE_CHARS_MAX]
     member = replace(member, health=health, failure=failure, since=transaction.now)
     if health is Health.READY:
-        member = replace(member, was_ready=True, overdue=False)
+        member = replace(member, was_ready=True)
         transaction.event("vm.ready", vm.id, by, tenant=vm.tenant)
     elif health is Health.FAILING and member.was_ready:
         transaction.event("vm.not_ready", vm.id, by, tenant=vm.tenant, detail=failure)

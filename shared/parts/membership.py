@@ -68,7 +68,8 @@ class Membership(Struct, frozen=True, kw_only=True, gc=False):
     """``group`` is the id of the VM group, and ``version`` the one that the VM was created from.
 
     ``health`` is the result of ``check`` since ``since``, and ``failure`` the reason for FAILING.
-    ``was_ready``: this check has passed at least once. ``overdue``: it did not in the time allowed.
+    ``was_ready``: this check has passed at least once. ``has_settled``: it has passed for a while
+    without a break. ``overdue``: that did not happen in the time allowed.
     """
 
     group: str
@@ -79,5 +80,6 @@ class Membership(Struct, frozen=True, kw_only=True, gc=False):
     health: Health = Health.UNKNOWN
     failure: str = ""
     was_ready: bool = False
+    has_settled: bool = False
     overdue: bool = False
     removal: Removal | None = None

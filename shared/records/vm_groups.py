@@ -73,7 +73,7 @@ class VmGroup(Record, frozen=True, kw_only=True):
     ``last_version`` is the highest number that was given out. ``spread`` is the node label over
     whose values new members are spread. ``old_first``: an update removes a member before it adds
     one. A group that is ``deleting`` goes with its last member; ``keeps_vms`` releases them all.
-    ``epoch`` is the cluster's at the last request for it; in a later one, it deletes no member.
+    ``epoch`` is the cluster's at its creation or confirmation; in a later one, it deletes nothing.
     """
 
     name: str

@@ -119,6 +119,12 @@ def create_group(invocation: Invocation, /, form: str | None, **options: Any) ->
 @click.argument("name", metavar="VM-GROUP")
 @click.option("--no-autoscaling", is_flag=True, help="Keep the present count from now on.")
 @click.option("--no-spread", is_flag=True, help="Spread new members over nodes only.")
+@click.option(
+    "--confirm",
+    is_flag=True,
+    default=None,
+    help="Let the group delete members again after a restore of the control plane.",
+)
 @dry_run_option
 @output_option
 @pass_invocation

@@ -54,10 +54,9 @@ class TimesPatch(Struct, frozen=True, kw_only=True):
     replace_after_s: Patience | UnsetType = UNSET
 
 
-class VmGroupPatch(Struct, frozen=True, kw_only=True):
-    """A change of ``template``, ``image`` or ``cloud_init`` starts a rolling update.
+class GroupSettings(Struct, frozen=True, kw_only=True):
+    """``image`` replaces the source of the first disk. ``spread`` is a node label, such as rack.
 
-    ``image`` replaces the source of the first disk. ``spread`` is a node label, such as ``rack``.
     Null for ``scaling`` ends autoscaling. ``old_first``: an update removes a member before it adds
     one, so it needs no spare quota or capacity.
     """
@@ -73,7 +72,16 @@ class VmGroupPatch(Struct, frozen=True, kw_only=True):
     times: TimesPatch = TimesPatch()
 
 
-class NewVmGroup(VmGroupPatch, frozen=True, kw_only=True):
+class VmGroupPatch(GroupSettings, frozen=True, kw_only=True):
+    """A change of ``template``, ``image`` or ``cloud_init`` starts a rolling update.
+
+    ``confirm`` lets the group delete members again after a restore of the control plane.
+    """
+
+    confirm: bool = False
+
+
+class NewVmGroup(GroupSettings, frozen=True, kw_only=True):
     """By default, a group has one member, which is ready when its guest agent answers.
 
     A member that was ready and then fails for ``times.replace_after_s`` is deleted with its disks.

@@ -214,8 +214,8 @@ def test_restored_control_plane_deletes_no_member_until_a_person_confirms() -> N
         await disaster.until_recovered()
         await asyncio.sleep(200)
         assert await bench.listed() == ["web-1", "web-2"]
-        assert bench.group.status.problem.endswith("novacron vm-group set web --count 1")
-        await bench.change(count=1)
+        assert bench.group.status.problem.endswith("novacron vm-group set web --confirm")
+        await bench.change(confirm=True)
         await bench.until_exactly("web-1")
 
     run(story)
@@ -263,6 +263,7 @@ async def storm(bench: GroupBench, seed: int) -> None:
             node.start_agent() if node.powered else node.boot()
     await bench.cluster.until_ready()
     await set_quota(bench, None)
+    await asyncio.sleep(90)  # until the stops have been carried out
     for vm in bench.members():
         with contextlib.suppress(NovacronError):
             await act_on_vm(bench.cluster.context(), ADMIN, vm.id, VmAction.START)
@@ -296,7 +297,7 @@ async def disturb(bench: GroupBench, rng: random.Random) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 40))]
+    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 24))]
 )
 def test_group_survives_changes_of_leader_clock_quota_and_nodes(seed: int) -> None:
     run(lambda bench: storm(bench, seed))

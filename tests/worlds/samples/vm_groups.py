@@ -19,6 +19,7 @@ MEMBERSHIP = Membership(
     health=Health.FAILING,
     failure="HTTP status 503",
     was_ready=True,
+    has_settled=True,
     overdue=True,
     removal=Removal(cause="update to version 3", since=AT, shut_down=True),
 )

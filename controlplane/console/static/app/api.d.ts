@@ -6180,10 +6180,8 @@ export interface VmGroupList {
 }
 
 /**
- * A change of `template`, `image` or `cloud_init` starts a rolling update. `image` replaces the
- * source of the first disk. `spread` is a node label, such as `rack`. Null for `scaling` ends
- * autoscaling. `old_first`: an update removes a member before it adds one, so it needs no spare
- * quota or capacity.
+ * A change of `template`, `image` or `cloud_init` starts a rolling update. `confirm` lets the
+ * group delete members again after a restore of the control plane.
  */
 export interface VmGroupPatchInput {
   template?: string;
@@ -6195,6 +6193,7 @@ export interface VmGroupPatchInput {
   spread?: string | null;
   old_first?: boolean;
   times?: TimesPatchInput;
+  confirm?: boolean;
 }
 
 /**

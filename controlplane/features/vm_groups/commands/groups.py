@@ -58,6 +58,7 @@ class ChangeVmGroup(Struct, frozen=True, kw_only=True, tag="change_vm_group"):
     ready: ReadyCheck | None = None
     version: GroupVersion | None = None
     base: int = 0
+    confirm: bool = False
     seed: SealedSeed | None = None
     by: Author
 
@@ -65,7 +66,7 @@ class ChangeVmGroup(Struct, frozen=True, kw_only=True, tag="change_vm_group"):
         group = _changeable(transaction, self.group_id)
         if (self.version or self.ready) and group.current.number != self.base:
             raise StateConflict(f"{group.name!r} has just got another version: repeat the request")
-        changed = _confirmed(transaction, self.applied_to(group))
+        changed = self.applied_to(_confirmed(transaction, group) if self.confirm else group)
         if faults := tuple(count_faults(changed.count, changed.scaling)):
             raise ValidationFailed(faults)
         if self.version is not None:
@@ -126,7 +127,7 @@ class RollBackVmGroup(Struct, frozen=True, kw_only=True, tag="roll_back_vm_group
         reverted = replace(group, versions=group.versions[:-1], updated_at=transaction.now)
         _check_images(transaction, reverted)
         delete_seeds(transaction, group.versions, reverted.versions)
-        transaction.put(_confirmed(transaction, reverted))
+        transaction.put(reverted)
         transaction.audit("vm_group.rollback", group.id, self.by, group.tenant)
         transaction.event(
             "vm_group.changed", group.id, self.by, tenant=group.tenant, name=group.name

@@ -54,9 +54,6 @@ class TakeStep(Struct, frozen=True, kw_only=True):
             self._change_member(transaction, group, transaction.vm(self.step.vm_id), by)
         elif self.step.action is Action.ADD:
             self._add(transaction, group, by)
-        elif self.step.action is Action.MARK_PROVEN:
-            proven = replace(group.current, proven=True)
-            transaction.put(replace(group, versions=(*group.versions[:-1], proven)))
         elif self.step.action is Action.CLEAR_CAUSE:
             transaction.put(replace(group, status=replace(group.status, cause="")))
         else:
@@ -101,13 +98,18 @@ class TakeStep(Struct, frozen=True, kw_only=True):
         elif action is Action.CANCEL_REMOVAL:
             transaction.event("vm.removal_cancelled", vm.id, by, tenant=vm.tenant)
             member = replace(member, removal=None)
+        elif action is Action.MARK_SETTLED:
+            member = replace(member, has_settled=True, overdue=False)
+            if member.version == group.current.number and not group.current.proven:
+                proven = replace(group.current, proven=True)
+                transaction.put(replace(group, versions=(*group.versions[:-1], proven)))
         elif action is Action.MARK_OVERDUE:
             member = replace(member, overdue=True)
         elif action is Action.UPDATE_CHECK:
             # A ready member keeps its traffic until the new check has a result.
             health = Health.READY if member.health is Health.READY else Health.UNKNOWN
             member = replace(member, check=group.current.ready, health=health, since=now)
-            member = replace(member, failure="", was_ready=False, overdue=False)
+            member = replace(member, failure="", was_ready=False, has_settled=False, overdue=False)
         else:
             transaction.event("vm.removal_started", vm.id, by, tenant=vm.tenant, detail=by.cause)
             removal = Removal(cause=self.step.cause, since=now)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Iterator, Sequence
 from datetime import datetime, timedelta
+from itertools import chain
 
 from msgspec import Struct
 
@@ -23,7 +24,9 @@ from shared.records.vm_groups import GroupVersion, VmGroup
 
 REPLACEMENT_WINDOW = timedelta(hours=1)
 # A guest that powers itself off counts as stopped by a person, so its image could fill a cluster.
-STOPPED_MAX = 10
+ABSENT_MAX = 10
+# A backup or a migration may hold a member for long; after this, a person is told.
+REMOVAL_LIMIT_S = 3600
 
 
 class Action(enum.Enum):
@@ -38,7 +41,7 @@ class Action(enum.Enum):
     RELEASE = "release"
     UPDATE_CHECK = "update check"
     MARK_OVERDUE = "mark overdue"
-    MARK_PROVEN = "mark proven"
+    MARK_SETTLED = "mark settled"
     CLEAR_CAUSE = "clear cause"
     DELETE_GROUP = "delete group"
 
@@ -77,10 +80,12 @@ def recent_replacements(group: VmGroup, now: datetime) -> tuple[datetime, ...]:
 
 
 class Planner:
-    """The *pool* has the members that count towards the wanted number for certain.
+    """The *pool* has the members that count towards the wanted number for certain; only these can
+    be surplus. The others are *absent*, and get some time before a member is added for them.
 
     During an update, the *canary* is the oldest member of the current version that has not been
     ready for long enough. Unless the old one goes first, it is the one member beyond the pool.
+    New members that have not settled in time are *stuck*, and stop the update.
     """
 
     def __init__(self, group: VmGroup, members: Sequence[Member], around: Surroundings) -> None:
@@ -90,99 +95,69 @@ class Planner:
         self._times = group.times
         # Since the backup, somebody may have released or protected members, and stored data there.
         self._is_restored = group.epoch != around.epoch
-        counted = [member for member in members if self._counts(member)]
-        self.outdated = [member for member in counted if self.is_outdated(member)]
-        new = [member for member in members if not self.is_outdated(member)]
-        self.stuck = [member for member in new if self.outdated and _is_overdue(member)]
+        staying = [member for member in members if member.state is not MemberState.LEAVING]
+        self.outdated = [m for m in staying if self.is_outdated(m) and not m.kept]
+        self.stuck = [member for member in staying if self._is_stuck(member)]
+        counted = [member for member in staying if self._counts(member)]
+        self._absent = [m for m in staying if not (self._counts(m) or self._is_stuck(m))]
         unsettled = (m for m in counted if not self.is_outdated(m) and not self._is_settled(m))
-        self._canary = next(unsettled, None) if self.outdated else None
+        self._canary = next(unsettled, None) if any(map(self.is_outdated, counted)) else None
         extra = None if group.old_first else self._canary
         self._pool = [member for member in counted if member is not extra]
-        self._ready = sum(member.state is MemberState.READY for member in self._pool)
+        self._ready = sum(map(self._carries_load, self._pool))
         self._failing = [member for member in members if member.state is MemberState.FAILING]
+        overdue = (member for member in counted if member.membership.overdue)
+        self._never_ready = [member for member in overdue if not member.membership.was_ready]
         checked = (MemberState.READY, MemberState.STARTING, MemberState.FAILING)
         self._checked = sum(member.state in checked for member in members)
-        self._down = len(self._failing) + sum(map(_is_overdue, members))
-        self._stopped = sum(member.state is MemberState.STOPPED for member in members)
+        self._down = len(self._failing) + len(self._never_ready)
 
     def steps(self) -> Iterator[Step]:
         """Yield the steps that are due. Each one may change which of the others still are."""
         return (step for step in self._due() if not self._is_withheld(step))
 
-    def _is_withheld(self, step: Step) -> bool:
-        return self._is_restored and step.action in _DESTRUCTIVE
-
-    def _due(self) -> Iterator[Step]:
-        if self._group.deleting:
-            yield from self._dissolve()
-            return
-        for member in self._members:
-            yield from self._follow(member)
-        new = (member for member in self._members if not self.is_outdated(member))
-        if not self._group.current.proven and any(map(self._is_settled, new)):
-            yield Step(Action.MARK_PROVEN)
-        if failed := self.replaced_next():
-            after_s = self._times.replace_after_s
-            # This starts again after an outage of many, which do not all recover at once.
-            calm_s = self._around.ages(Situation(self._group.id, self._group.created_at))
-            if min(failed.age_s, calm_s) >= after_s:
-                cause = f"{failed.vm.name} has failed for {after_s} s: {failed.membership.failure}"
-                yield Step(Action.REPLACE, failed.vm.id, cause=cause)
-        yield from self._resize()
-
     def is_outdated(self, member: Member) -> bool:
         return member.membership.version != self._group.current.number
 
-    def replaced_next(self) -> Member | None:
-        """Return the member that is replaced if it keeps failing."""
-        if self._fail_together() or self._has_replaced_enough() or not self._version().proven:
-            return None
-        failing = (member for member in self._failing if not member.kept)
-        return max(failing, key=lambda member: member.age_s, default=None)
-
-    def removed_next(self) -> Member | None:
-        """Return the member that goes first in a scale-in or an update."""
-        return next(iter(self._removal_order()), None)
+    def missing(self) -> int:
+        return self._group.wanted - len(self._pool) - sum(map(self._may_return, self._absent))
 
     def surplus(self) -> list[Member]:
         """Return the members beyond the wanted number, in the order in which they go."""
         return self._removal_order()[: max(0, len(self._pool) - self._group.wanted)]
 
+    def removed_next(self) -> Member | None:
+        """Return the member that goes first in a scale-in or an update."""
+        return next(iter(self._removal_order()), None)
+
+    def replaced_next(self) -> Member | None:
+        """Return the member that is replaced if it keeps failing."""
+        if self._fail_together() or self._has_replaced_enough() or not self._version().proven:
+            return None
+        failing = (m for m in self._failing if not m.kept and not self._is_on_trial(m))
+        return max(failing, key=lambda member: member.age_s, default=None)
+
+    def frees_capacity(self) -> bool:
+        """Return whether a member is leaving, so that its quota and capacity are free soon."""
+        return any(m.state is MemberState.LEAVING and m.is_reachable for m in self._members)
+
     def problem(self) -> str:
         """Return what needs a person; empty if nothing does."""
-        group, members = self._group, self._members
+        group = self._group
         if self._is_restored and any(map(self._is_withheld, self._due())):
-            verb, option = ("rm", "") if group.deleting else ("set", f" --count {group.count}")
+            verb, option = ("rm", "") if group.deleting else ("set", " --confirm")
             return (
                 "the control plane was restored, so the group deletes no member: check its "
-                f"members, then confirm with novacron vm-group {verb} {group.name}{option}"
+                f"members, then run novacron vm-group {verb} {group.name}{option}"
             )
-        if group.deleting:
-            return ""
-        if self.stuck:
+        if self.stuck and not group.deleting:
             undo = f", or run novacron vm-group rollback {group.name}" * (len(group.versions) > 1)
             return (
-                f"the update has stopped: {_never_ready(self.stuck[0])}. Inspect it, then delete "
-                f"it to try again{undo}"
+                f"the update has stopped: {_unsettled(self.stuck[0])}. Inspect it, then delete it "
+                f"to try again{undo}"
             )
-        overdue = next(filter(_is_overdue, members), None)
-        if overdue and not any(member.membership.was_ready for member in members):
-            return f"no member has ever been ready: {_never_ready(overdue)}. {_advice(overdue)}"
-        if self._failing and self._fail_together():
-            return (
-                f"{self._down} of {self._checked} members fail together, so none is replaced: "
-                "check the network, the readiness check, and the services that they depend on"
-            )
-        if self._failing and self._has_replaced_enough():
-            return "members keep failing, so no more are replaced within this hour: read their logs"
-        if overdue:
-            return f"{_never_ready(overdue)}. Inspect it, then delete it to get another"
-        if self.missing() > 0 and self._has_too_many_stopped():
-            return f"{self._stopped} members are stopped, so none is added: start or delete them"
-        if waiting := next(filter(_waits_for_capacity, members), None):
-            name, hint = waiting.vm.name, self.old_first_hint()
-            return f"{name} waits for capacity: see novacron vm explain {name}{hint}"
-        return ""
+        problems = () if group.deleting else self._health_problems()
+        return next(chain(problems, self._waits()), "")
 
     def old_first_hint(self) -> str:
         if self._group.old_first or not self.outdated:
@@ -190,17 +165,65 @@ class Planner:
         command = f"novacron vm-group set {self._group.name} --old-first"
         return f". To update without an extra VM: {command}"
 
+    def _health_problems(self) -> Iterator[str]:
+        overdue = next(iter(self._never_ready), None)
+        if overdue and not any(member.membership.was_ready for member in self._members):
+            yield f"no member has ever been ready: {_unsettled(overdue)}. {_advice(overdue)}"
+        if self._failing and self._fail_together():
+            yield (
+                f"{self._down} of {self._checked} members fail together, so none is replaced: "
+                "check the network, the readiness check, and the services that they depend on"
+            )
+        if self._failing and self._has_replaced_enough():
+            yield "members keep failing, so no more are replaced within this hour: read their logs"
+        if overdue:
+            yield f"{_unsettled(overdue)}. Inspect it, then delete it to get another"
+        if self._has_too_many_absent() and (self.missing() > 0 or self.outdated):
+            yield f"{len(self._absent)} members do not serve, so none is added: delete some"
+
+    def _waits(self) -> Iterator[str]:
+        removal_s = self._times.notice_s + REMOVAL_LIMIT_S
+        for member in self._members:
+            name = member.vm.name
+            if _waits_for_capacity(member):
+                hint = self.old_first_hint()
+                yield f"{name} waits for capacity: see novacron vm explain {name}{hint}"
+            elif member.state is MemberState.UNKNOWN and not self._may_return(member):
+                yield f"{name} has no result of its check: see novacron vm show {name}"
+            elif member.state is MemberState.LEAVING and member.age_s >= removal_s:
+                yield f"{name} has not been deleted after an hour: see novacron vm show {name}"
+
+    # The roles of members.
+
+    def _is_settled(self, member: Member) -> bool:
+        return member.state is MemberState.READY and member.age_s >= self._times.settle_s
+
+    def _is_on_trial(self, member: Member) -> bool:
+        """Return whether an update depends on a member that has yet to settle."""
+        is_new = not (self.is_outdated(member) or member.membership.has_settled)
+        return is_new and bool(self.outdated)
+
+    def _is_stuck(self, member: Member) -> bool:
+        return member.membership.overdue and self._is_on_trial(member)
+
+    def _carries_load(self, member: Member) -> bool:
+        is_trusted = member.membership.has_settled or self.is_outdated(member)
+        return member.state is MemberState.READY and is_trusted
+
     def _counts(self, member: Member) -> bool:
+        is_outdated = self.is_outdated(member)
+        if self._is_stuck(member):
+            return False
         if member.state is MemberState.STOPPED:
             # An image whose guests power off while they boot must not look like a missing member.
-            is_new = not (member.membership.was_ready or self.is_outdated(member))
-            return is_new and not self._group.current.proven
-        if member.kept and (self.is_outdated(member) or member.state is MemberState.FAILING):
-            return False
-        return member.state in (MemberState.READY, MemberState.STARTING, MemberState.FAILING)
+            return not (is_outdated or member.membership.was_ready or self._group.current.proven)
+        if member.state is MemberState.FAILING:
+            # One that is only rebooting must not be the first to go as a surplus.
+            return not member.kept and (is_outdated or member.age_s >= self._times.replace_after_s)
+        is_present = member.state in (MemberState.READY, MemberState.STARTING)
+        return is_present and not (member.kept and is_outdated)
 
     def _may_return(self, member: Member) -> bool:
-        """Return whether a member outside the pool gets more time before one is added for it."""
         if member.state is MemberState.UNREACHABLE and self._around.is_partitioned:
             return True
         if member.state in (MemberState.UNREACHABLE, MemberState.STOPPED):
@@ -208,12 +231,21 @@ class Planner:
         is_in_doubt = member.state in (MemberState.UNKNOWN, MemberState.FAILING)
         return is_in_doubt and member.age_s < self._times.replace_after_s
 
-    def missing(self) -> int:
-        absent = (member for member in self._members if not self._counts(member))
-        return self._group.wanted - len(self._pool) - sum(map(self._may_return, absent))
+    def _removal_order(self) -> list[Member]:
+        """Return who may go: those that are not ready, then outdated ones, then the newest."""
+        return sorted(
+            (member for member in reversed(self._pool) if not member.kept),
+            key=lambda member: (
+                member.state is MemberState.READY,
+                member.membership.was_ready,
+                not self.is_outdated(member),
+            ),
+        )
 
-    def _is_settled(self, member: Member) -> bool:
-        return member.state is MemberState.READY and member.age_s >= self._times.settle_s
+    # Brakes.
+
+    def _is_withheld(self, step: Step) -> bool:
+        return self._is_restored and step.action in _DESTRUCTIVE
 
     def _fail_together(self) -> bool:
         return self._down >= 2 and 2 * self._down >= self._checked
@@ -221,14 +253,32 @@ class Planner:
     def _has_replaced_enough(self) -> bool:
         return len(recent_replacements(self._group, self._around.now)) >= max(self._group.wanted, 1)
 
-    def _has_too_many_stopped(self) -> bool:
-        return self._stopped >= max(STOPPED_MAX, 2 * self._group.wanted)
+    def _has_too_many_absent(self) -> bool:
+        return len(self._absent) >= max(ABSENT_MAX, 2 * self._group.wanted)
 
-    def _version(self) -> GroupVersion:
-        """Return the version for a missing member: during an update, one that is known to work."""
-        current, earlier = self._group.current, self._group.versions[:-1]
-        is_trusted = current.proven or self._group.old_first or not self.outdated
-        return earlier[-1] if earlier and (self.stuck or not is_trusted) else current
+    # Steps.
+
+    def _due(self) -> Iterator[Step]:
+        if self._group.deleting:
+            yield from self._dissolve()
+            return
+        for member in self._members:
+            yield from self._follow(member)
+        if failed := self.replaced_next():
+            after_s = self._times.replace_after_s
+            # This starts again after an outage of many, which do not all recover at once.
+            calm_s = self._around.ages(Situation(self._group.id, self._group.created_at))
+            if min(failed.age_s, calm_s) >= after_s:
+                cause = f"{failed.vm.name} has failed for {after_s} s: {failed.membership.failure}"
+                yield Step(Action.REPLACE, failed.vm.id, cause=cause)
+        if len(self._pool) > self._group.wanted:
+            yield from self._shrink()
+        elif self.missing() > 0:
+            yield from self._grow()
+        elif self._group.status.cause:
+            yield Step(Action.CLEAR_CAUSE)
+        else:
+            yield from self._update()
 
     def _follow(self, member: Member) -> Iterator[Step]:
         vm, membership = member.vm, member.membership
@@ -241,12 +291,15 @@ class Planner:
                 yield from self._continue_removal(member)
         elif not self.is_outdated(member) and membership.check != self._group.current.ready:
             yield Step(Action.UPDATE_CHECK, vm.id)
-        elif not (membership.was_ready or membership.overdue) and self._is_late(member):
+        elif not membership.has_settled and membership.was_ready and self._is_settled(member):
+            yield Step(Action.MARK_SETTLED, vm.id)
+        elif not membership.overdue and self._is_late(member):
             yield Step(Action.MARK_OVERDUE, vm.id)
 
     def _is_late(self, member: Member) -> bool:
-        has_started = member.vm.status.generation > 0
-        return has_started and self._counts(member) and member.age_s >= self._times.ready_within_s
+        is_awaited = self._is_on_trial(member) or self._counts(member)
+        is_over = member.trial_s >= self._times.ready_within_s
+        return is_awaited and is_over and member.state is not MemberState.READY
 
     def _must_stay(self, member: Member) -> bool:
         """Return whether something has changed since a member's removal began."""
@@ -269,49 +322,48 @@ class Planner:
         elif not removal.shut_down and member.age_s >= self._times.notice_s:
             yield Step(Action.SHUT_DOWN, vm.id, cause=removal.cause)
 
-    def _resize(self) -> Iterator[Step]:
-        group, wanted = self._group, self._group.wanted
-        surplus, missing = len(self._pool) - wanted, self.missing()
-        update = f"update to version {group.current.number}"
-        if surplus > 0:
-            ready = self._ready
-            for member in self.surplus():
-                ready -= member.state is MemberState.READY
-                if member.state is MemberState.READY and ready < wanted:
-                    return
-                other = update if self.is_outdated(member) else f"more than {wanted} members"
-                yield Step(Action.REMOVE, member.vm.id, cause=group.status.cause or other)
-        elif missing > 0 and not self._has_too_many_stopped():
-            cause = group.status.cause or f"{wanted - missing} of {wanted} members"
-            if group.old_first and self.outdated and not group.status.cause:
-                cause = update
-            yield from [Step(Action.ADD, version=self._version().number, cause=cause)] * missing
-        elif surplus == 0 and group.status.cause:
-            yield Step(Action.CLEAR_CAUSE)
-        elif surplus == 0 and self.outdated and self._canary is None and not self._is_held_up():
-            old = next(filter(self.is_outdated, self._removal_order()), None)
-            if not group.old_first:
-                yield Step(Action.ADD, version=group.current.number, cause=update)
-            elif old and (old.state is not MemberState.READY or self._ready >= wanted):
-                yield Step(Action.REMOVE, old.vm.id, cause=update)
+    def _shrink(self) -> Iterator[Step]:
+        group, ready = self._group, self._ready
+        for member in self.surplus():
+            ready -= self._carries_load(member)
+            if member.state is MemberState.READY and ready < group.wanted:
+                return
+            surplus = f"more than {group.wanted} members"
+            cause = self._update_cause() if self.is_outdated(member) else surplus
+            yield Step(Action.REMOVE, member.vm.id, cause=group.status.cause or cause)
 
-    def _is_held_up(self) -> bool:
-        """Return whether an update has stopped, or waits for an old member to free its capacity."""
-        leaving = (m for m in self._members if m.state is MemberState.LEAVING and m.is_reachable)
-        return bool(self.stuck) or any(leaving) or self._has_too_many_stopped()
+    def _grow(self) -> Iterator[Step]:
+        group, missing, version = self._group, self.missing(), self._version()
+        if self._has_too_many_absent() or (self.stuck and version is group.current):
+            return
+        if version is not group.current and not any(map(self._is_on_trial, self._members)):
+            # The update must not wait for these: their version may have lost a network or a key.
+            yield Step(Action.ADD, version=group.current.number, cause=self._update_cause())
+        cause = group.status.cause or f"{group.wanted - missing} of {group.wanted} members"
+        yield from [Step(Action.ADD, version=version.number, cause=cause)] * missing
 
-    def _removal_order(self) -> list[Member]:
-        """Return who may go: those that are not ready, then outdated ones, then the newest."""
-        stuck = {member.vm.id for member in self.stuck}
-        members = [m for m in reversed(self._pool) if not m.kept and m.vm.id not in stuck]
-        return sorted(
-            members,
-            key=lambda m: (
-                m.state is MemberState.READY,
-                m.membership.was_ready,
-                not self.is_outdated(m),
-            ),
+    def _update(self) -> Iterator[Step]:
+        group, old = self._group, next(filter(self.is_outdated, self._removal_order()), None)
+        awaited = (
+            self._may_return(member) or (member.is_reachable and self._is_on_trial(member))
+            for member in self._absent
         )
+        is_busy = self._canary or self.frees_capacity() or any(awaited)
+        if old is None or is_busy or self.stuck or self._has_too_many_absent():
+            return
+        if not group.old_first:
+            yield Step(Action.ADD, version=group.current.number, cause=self._update_cause())
+        elif old.state is not MemberState.READY or self._ready >= group.wanted:
+            yield Step(Action.REMOVE, old.vm.id, cause=self._update_cause())
+
+    def _update_cause(self) -> str:
+        return f"update to version {self._group.current.number}"
+
+    def _version(self) -> GroupVersion:
+        """Return the version for a missing member: during an update, one that is known to work."""
+        current, earlier = self._group.current, self._group.versions[:-1]
+        is_trusted = current.proven or self._group.old_first or not self.outdated
+        return earlier[-1] if earlier and (self.stuck or not is_trusted) else current
 
     def _dissolve(self) -> Iterator[Step]:
         members = [member for member in self._members if not member.vm.deleting]
@@ -329,19 +381,15 @@ class Planner:
             yield Step(Action.DELETE_GROUP)
 
 
-def _is_overdue(member: Member) -> bool:
-    is_present = member.state in (MemberState.STARTING, MemberState.STOPPED)
-    return member.membership.overdue and is_present
-
-
 def _waits_for_capacity(member: Member) -> bool:
     placed = condition(member.vm, PLACED)
     return not member.kept and placed is not None and not placed.status
 
 
-def _never_ready(member: Member) -> str:
+def _unsettled(member: Member) -> str:
     why = member.kept or member.membership.failure
-    return f"{member.vm.name} did not become ready{f' ({why})' if why else ''}"
+    verb = "stay" if member.membership.was_ready else "become"
+    return f"{member.vm.name} did not {verb} ready{f' ({why})' if why else ''}"
 
 
 def _advice(member: Member) -> str:

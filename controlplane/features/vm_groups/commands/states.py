@@ -45,12 +45,16 @@ Ages = Callable[[Situation], float]
 
 
 class Member(Struct, frozen=True, kw_only=True):
-    """``age_s`` is its time in ``state``; ``kept`` says why the group must not delete it."""
+    """``age_s`` is its time in ``state``; ``kept`` says why the group must not delete it.
+
+    ``trial_s`` is the time that it has had to settle; 0 once it has.
+    """
 
     vm: Vm
     membership: Membership
     state: MemberState
     age_s: float
+    trial_s: float
     kept: str
     is_reachable: bool
 
@@ -73,6 +77,7 @@ def classify(records: Records, vms: Iterable[Vm], ages: Ages) -> list[Member]:
                 membership=vm.member,
                 state=state,
                 age_s=ages(_situation(vm, vm.member, state, node)),
+                trial_s=_trial_s(vm, vm.member, ages) if is_reachable else 0,
                 kept="protected" if vm.protected else _stop_reason(vm, vm.member),
                 is_reachable=is_reachable,
             )
@@ -97,7 +102,8 @@ def _state(vm: Vm, member: Membership, *, is_reachable: bool) -> MemberState:
 
 
 def _stop_reason(vm: Vm, member: Membership) -> str:
-    if vm.status.backup is not None and vm.status.backup.restores:
+    # A guest that runs from its backup no longer has the claim of a restore.
+    if vm.disks.lazy or (vm.status.backup is not None and vm.status.backup.restores):
         return "being restored"
     if member.removal is not None and member.removal.shut_down:
         return ""
@@ -108,12 +114,17 @@ def _stop_reason(vm: Vm, member: Membership) -> str:
     return "paused" if is_paused and vm.status.migration is None else ""
 
 
+def _trial_s(vm: Vm, member: Membership, ages: Ages) -> float:
+    """The wait for capacity does not count, and a guest that keeps crashing gains no time."""
+    is_waiting = not vm.status.generation and vm.spec.power is Power.RUNNING
+    if member.has_settled or is_waiting:
+        return 0
+    return ages(Situation(vm.id, vm.created_at, (member.check,)))
+
+
 def _situation(vm: Vm, member: Membership, state: MemberState, node: Node | None) -> Situation:
     if member.removal is not None:
         return Situation(vm.id, member.removal.since, (state,))
-    if not member.was_ready and state in (MemberState.STARTING, MemberState.STOPPED):
-        # The wait for capacity does not count, and a guest that keeps crashing gains no time.
-        return Situation(vm.id, vm.created_at, (member.check, vm.status.generation > 0))
     if state is MemberState.READY or node is None:
         return Situation(vm.id, member.since, (state,))
     # No result is recorded during a migration, or while the node is unreachable.

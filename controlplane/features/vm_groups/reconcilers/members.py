@@ -19,11 +19,13 @@ from controlplane.services.operation_starts import check_capacity
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import check_new_vm
 from shared.errors import (
-    NameTaken,
+    Conflict,
+    LeadershipLost,
     NotFound,
     QuotaExceeded,
-    StateConflict,
+    RecordUnreadable,
     StoreFull,
+    Unavailable,
     ValidationFailed,
 )
 from shared.model import NodeState
@@ -66,12 +68,14 @@ class MaintainGroups:
         self._term = term
         self._context = context
         self._stopwatch = Stopwatch()
-        # By group: until when no member is added, and why.
-        self._refusals: dict[str, tuple[float, str]] = {}
+        # By group and version: until when no member is added, and why.
+        self._refusals: dict[tuple[str, int], tuple[float, str]] = {}
 
     async def reconcile(self) -> None:
         state = self._term.state
         self._stopwatch.end_pass()
+        now_s = asyncio.get_running_loop().time()
+        self._refusals = {key: pause for key, pause in self._refusals.items() if now_s < pause[0]}
         cluster = state.cluster()
         if cluster is None or is_recovering(cluster) or not state.count(VmGroup):
             return
@@ -92,33 +96,30 @@ class MaintainGroups:
         state = self._term.state
         planner = Planner(group, classify(state, state.members_of(group.id), around.ages), around)
         steps, refusal = list(planner.steps()), ""
-        if not any(step.action is Action.ADD for step in steps):
-            self._refusals.pop(group.id, None)
         # Refused steps count too, so the order must not let the same ones come first for ever.
         if len(steps) > STEPS_MAX:
             steps = self._term.rng.sample(steps, STEPS_MAX)
         for step in steps:
             try:
                 if step.action is Action.ADD:
-                    refusal = refusal or await self._add(group, step, around)
+                    refusal = await self._add(group, step, around, planner) or refusal
                 else:
                     await self._submit(TakeStep(group_id=group.id, step=step, around=around))
-            except (StateConflict, NameTaken, NotFound) as error:
+            except (Conflict, NotFound) as error:
                 # Also while a backup or a migration holds the member; the next pass plans again.
                 log.debug("VM group %s: cannot %s: %s", group.name, step.action.value, error)
         problem = planner.problem()
-        if refusal:
+        if refusal and not planner.stuck and not planner.frees_capacity():
             present = f"{group.wanted - max(0, planner.missing())} of {group.wanted} members"
-            problem = f"{present}, and no more can be added: {refusal}{planner.old_first_hint()}"
+            problem = f"{present}, and no more can be added: {refusal}"
         if problem != group.status.problem and state.get(VmGroup, group.id) is not None:
             await self._term.applier.submit(NoteProblem(group_id=group.id, problem=problem))
 
-    async def _add(self, group: VmGroup, step: Step, around: Surroundings) -> str:
+    async def _add(self, group: VmGroup, step: Step, around: Surroundings, planner: Planner) -> str:
         """Add a member; return why that is not possible."""
-        context, now_s = self._context(), asyncio.get_running_loop().time()
-        until_s, refusal = self._refusals.get(group.id, (0.0, ""))
-        if now_s < until_s:
-            return refusal
+        context, key = self._context(), (group.id, step.version)
+        if key in self._refusals:
+            return self._refusals[key][1]
         try:
             check_capacity(context)
             new = new_member(context, group, group.version(step.version))
@@ -126,13 +127,17 @@ class MaintainGroups:
             seed = encrypted_seed(context, Principal("", frozenset(), Scope(group.tenant)), new)
             add = TakeStep(group_id=group.id, step=step, around=around, name=new.name, seed=seed)
             await self._submit(add)
-        except (QuotaExceeded, StoreFull) as error:
-            refusal = str(error)
+        except LeadershipLost:
+            raise
+        except QuotaExceeded as error:
+            refusal = f"{error}{planner.old_first_hint()}"
+        except (StoreFull, RecordUnreadable, Unavailable) as error:
+            refusal = str(error)  # also for user data that cannot be decrypted
         except ValidationFailed as error:
             refusal = "; ".join(fault.message for fault in error.errors)
         else:
             return ""
-        self._refusals[group.id] = now_s + RETRY_S, refusal
+        self._refusals[key] = asyncio.get_running_loop().time() + RETRY_S, refusal
         return refusal
 
     async def _submit(self, step: TakeStep) -> None:

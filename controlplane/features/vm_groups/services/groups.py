@@ -161,6 +161,7 @@ def _change(
         spread=None if patch.spread is UNSET else patch.spread or "",
         old_first=None if patch.old_first is UNSET else patch.old_first,
         times=None if (times := merged(group.times, patch.times)) == group.times else times,
+        confirm=patch.confirm,
         base=group.current.number,
         by=principal.author,
     )

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from controlplane.commands.shared_objects import usable
 from controlplane.encryption import Ciphertext, available
 from controlplane.features.vm_groups.commands.members import member_spec
-from controlplane.features.vm_groups.schemas import VmGroupPatch
+from controlplane.features.vm_groups.schemas import GroupSettings
 from controlplane.services.context import Context
 from controlplane.services.schemas.requests import CloudInit, NewVm, VmOrder
 from controlplane.services.spec.cloud_init import seal
@@ -19,7 +19,7 @@ from controlplane.services.spec.user_data import as_guest_reads
 from controlplane.services.spec.validation import new_vm_faults
 from controlplane.services.spec.vm_defaults import whole_vm
 from controlplane.state import ClusterState
-from shared.errors import FieldError
+from shared.errors import FieldError, RecordUnreadable, Unavailable
 from shared.model import Power, VmSpec
 from shared.parts.membership import CheckKind, ReadyCheck
 from shared.parts.spec_parts import DiskSource
@@ -38,7 +38,7 @@ def requested_version(
     context: Context,
     tenant: str,
     base: GroupVersion | None,
-    patch: VmGroupPatch,
+    patch: GroupSettings,
     faults: list[FieldError],
 ) -> tuple[GroupVersion, SealedSeed | None] | None:
     """Return a version with a request's changes, and its user data if that is new.
@@ -46,11 +46,8 @@ def requested_version(
     Adds the request's errors to ``faults``; returns None if the template cannot be used.
     """
     state = context.state
-    cloud_init = cloud_init_of(context, base)
-    is_new_data = patch.cloud_init is not UNSET
-    if patch.cloud_init is not UNSET:
-        given = None if patch.cloud_init is None else as_guest_reads(patch.cloud_init)
-        is_new_data, cloud_init = given != cloud_init, given
+    cloud_init = as_guest_reads(patch.cloud_init) if patch.cloud_init else None
+    is_new_data = patch.cloud_init is not UNSET and not _has_data(context, base, cloud_init)
     version = base
     if patch.template is not UNSET:
         version = _from_template(context, tenant, patch.template, base, faults)
@@ -102,6 +99,13 @@ def cloud_init_of(context: Context, version: GroupVersion | None) -> CloudInit |
     return CloudInit(**{name: getattr(seed, name) for name in CloudInit.__struct_fields__})
 
 
+def _has_data(context: Context, version: GroupVersion | None, given: CloudInit | None) -> bool:
+    try:
+        return cloud_init_of(context, version) == given
+    except (Unavailable, RecordUnreadable):
+        return False  # so that it can be replaced
+
+
 def _from_template(
     context: Context,
     tenant: str,
@@ -114,7 +118,7 @@ def _from_template(
     if new.template is None:
         faults += whole.faults
         return None
-    faults += (_traced(fault, new.template.name, VmGroupPatch()) for fault in whole.faults)
+    faults += (_traced(fault, new.template.name, GroupSettings()) for fault in whole.faults)
     return GroupVersion(
         number=1,
         created_at=context.clock.now(),
@@ -158,7 +162,7 @@ def _unshareable(spec: VmSpec) -> Iterator[FieldError]:
         yield FieldError("/spec/placement/anti_affinity", "too_long", message)
 
 
-def _traced(fault: FieldError, template: str, patch: VmGroupPatch) -> FieldError:
+def _traced(fault: FieldError, template: str, patch: GroupSettings) -> FieldError:
     """Return the fault of a member as that of the request's field which causes it."""
     if fault.pointer.startswith("/cloud_init"):
         return fault

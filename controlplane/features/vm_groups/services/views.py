@@ -9,7 +9,6 @@ from controlplane.features.vm_groups.commands.plan import Planner, Surroundings,
 from controlplane.features.vm_groups.commands.states import Member, MemberState, Situation, classify
 from controlplane.features.vm_groups.schemas import GroupMemberView, VersionView, VmGroupView
 from controlplane.services.context import Context
-from controlplane.services.issue import minute
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.upcoming import UpcomingAction
@@ -18,10 +17,12 @@ from shared.derived.members import serving_address
 from shared.derived.states import vm_phase
 from shared.model import Vm
 from shared.parts.firewall import IpProtocol
-from shared.parts.membership import CheckKind
+from shared.parts.membership import CheckKind, Membership
 from shared.records.images import Image
 from shared.records.routers import LoadBalancer
 from shared.records.vm_groups import GroupVersion, VmGroup
+
+_REPLACED = "replaced, unless it recovers"
 
 
 def plan_by_records(
@@ -57,10 +58,15 @@ def group_view(state: ClusterState, group: VmGroup, now: datetime) -> VmGroupVie
 def upcoming_of(context: Context, vm: Vm) -> Iterator[UpcomingAction]:
     """Yield what a VM's group will do with it."""
     group = None if vm.member is None else context.state.find(VmGroup, vm.member.group)
-    if group is not None:
+    if group is not None and vm.member is not None:
         members, planner = plan_by_records(context.state, group, context.clock.now())
         if action := _upcoming(group, members, planner).get(vm.id):
-            yield UpcomingAction(at=None, action=action, by=author_for(group).principal)
+            at = _replaced_at(group, vm.member) if action == _REPLACED else None
+            yield UpcomingAction(at=at, action=action, by=author_for(group).principal)
+
+
+def _replaced_at(group: VmGroup, member: Membership) -> datetime:
+    return member.since + timedelta(seconds=group.times.replace_after_s)
 
 
 def _upcoming(group: VmGroup, members: list[Member], planner: Planner) -> dict[str, str]:
@@ -72,8 +78,7 @@ def _upcoming(group: VmGroup, members: list[Member], planner: Planner) -> dict[s
         when = "if the update continues" if planner.stuck else "by the update"
         actions[member.vm.id] = f"replaced {when}"
     if (failed := planner.replaced_next()) is not None:
-        at = failed.membership.since + timedelta(seconds=group.times.replace_after_s)
-        actions[failed.vm.id] = f"replaced from {minute(at)} on, unless it recovers"
+        actions[failed.vm.id] = _REPLACED
     for member in members:
         if group.deleting:
             is_kept = member.kept or group.keeps_vms

@@ -45,9 +45,12 @@ class GroupWorld(RoutingApiWorld):
         return Surroundings(now=self.clock.now(), epoch=1, ages=lambda _: self.age_s)
 
     def steps(self) -> list[Step]:
+        return list(self.planner().steps())
+
+    def planner(self) -> Planner:
         group, around = self.record(), self.around()
         members = classify(self.state, self.state.members_of(group.id), around.ages)
-        return list(Planner(group, members, around).steps())
+        return Planner(group, members, around)
 
     def take(self, step: Step, name: str = "") -> None:
         command = TakeStep(group_id=self.record().id, step=step, around=self.around(), name=name)
@@ -55,10 +58,19 @@ class GroupWorld(RoutingApiWorld):
 
     def add_ready(self, *names: str) -> None:
         for name in names:
-            self.take(self.steps()[-1], name)
-            self.run(self.vm(name).id, self.node_id)
+            self.add_running(name)
             self.report(name)
-        self.take(Step(Action.MARK_PROVEN))
+            self.take(Step(Action.MARK_SETTLED, self.vm(name).id))
+
+    def add_running(self, name: str) -> None:
+        self.take(self.steps()[-1], name)
+        self.run(self.vm(name).id, self.node_id)
+
+    def actions(self) -> list[Action]:
+        return [step.action for step in self.steps()]
+
+    def problem(self) -> str:
+        return self.planner().problem()
 
     def report(self, name: str, power=ObservedPower.RUNNING, has_result=True, **result) -> None:
         vm = self.vm(name)
@@ -203,9 +215,7 @@ async def test_crashing_member_is_replaced_at_most_once_an_hour(world: GroupWorl
     world.report("web-1", ObservedPower.CRASHED)
     world.age_s = 600
     world.take(*world.steps())
-    world.take(world.steps()[-1], "web-2")
-    world.run(world.vm("web-2").id, world.node_id)
-    world.report("web-2")
+    world.add_ready("web-2")
 
     world.report("web-2", failure="no answer")
 
@@ -228,6 +238,73 @@ async def test_new_check_applies_in_place_and_never_condemns_a_member(world: Gro
     world.report("web-1", failure="port 81 refuses connections")
     world.age_s = 6000
     assert [step.action for step in world.steps()] == [Action.MARK_OVERDUE]
+
+
+async def test_member_that_a_person_starts_again_is_not_the_surplus(world: GroupWorld) -> None:
+    await world.create_group()
+    world.add_ready("web-1")
+    world.report("web-1", ObservedPower.PAUSED)
+    world.add_ready("web-2")
+
+    world.report("web-1", failure="the guest is still booting")
+    assert world.steps() == []
+    world.report("web-1")
+    assert [(s.action, s.vm_id) for s in world.steps()] == [(Action.REMOVE, world.vm("web-2").id)]
+
+
+async def test_member_that_runs_from_its_backup_is_not_replaced(world: GroupWorld) -> None:
+    await world.create_group()
+    world.add_ready("web-1")
+    world.report("web-1", failure="no answer")
+    vm, world.age_s = world.vm("web-1"), 600
+    world.state.put(replace(vm, disks=replace(vm.disks, lazy=("root",))), world.state.revision)
+    assert world.actions() == [Action.ADD]
+
+
+async def updating(world: GroupWorld) -> None:
+    await world.create_group()
+    world.add_ready("web-1")
+    world.image("two")
+    await world.call("PATCH vm-groups/web", {"image": "two"})
+    world.add_running("web-2")
+
+
+@pytest.mark.parametrize("result", [{}, {"is_conclusive": False}])
+async def test_new_member_that_passes_only_once_stops_the_update(
+    world: GroupWorld, result: dict[str, bool]
+) -> None:
+    await updating(world)
+    world.report("web-2")
+    world.report("web-2", failure="no answer", **result)
+    assert world.steps() == []
+
+    world.age_s = 600
+    assert world.actions() == [Action.MARK_OVERDUE]
+    world.take(*world.steps())
+
+    assert world.steps() == []
+    assert world.problem().startswith("the update has stopped: web-2 did not stay ready")
+
+
+async def test_stopped_update_adds_the_old_version_for_a_member_in_doubt(world: GroupWorld) -> None:
+    await updating(world)
+    world.age_s = 600
+    world.take(*world.steps())
+
+    world.report("web-1", failure="no answer", is_conclusive=False)
+
+    assert [(step.action, step.version) for step in world.steps()] == [(Action.ADD, 1)]
+
+
+async def test_members_without_a_result_are_not_joined_without_end(world: GroupWorld) -> None:
+    await world.create_group()
+    world.age_s = 600
+    for number in range(1, 11):
+        world.add_ready(f"web-{number}")
+        world.report(f"web-{number}", failure="no answer", is_conclusive=False)
+
+    assert world.steps() == []
+    assert world.problem().startswith("10 members do not serve")
 
 
 async def test_released_members_become_ordinary_vms(world: GroupWorld) -> None:
