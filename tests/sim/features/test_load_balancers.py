@@ -230,3 +230,16 @@ def test_migration_makes_no_member_fail() -> None:
         assert seen == {Health.READY}
 
     run(story)
+
+
+def test_crash_counts_as_a_failure_until_the_guest_stays_up() -> None:
+    async def story(bench: RouterBench) -> None:
+        await begin_group(bench)
+        await switch_check_off(bench)
+        node_of(bench, "web-1").state.guest_crashes(bench.vm("web-1").domain_name)
+        await asyncio.sleep(30)
+        assert bench.vm("web-1").status.generation == 2
+        assert bench.vm("web-1").member.health is Health.FAILING
+        await bench.until(lambda: bench.vm("web-1").member.health is Health.UNKNOWN, 60)
+
+    run(story)
