@@ -29,6 +29,7 @@ def definition_of(desired: Desired, generation: int) -> DomainDefinition:
         adopted=desired.adopted,
         cpu=desired.cpu,
         firewalls=desired.firewalls,
+        is_job=desired.is_job,
     )
 
 

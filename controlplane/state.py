@@ -287,6 +287,10 @@ class ClusterState:
         """Return the VMs that wait for another size, the one that changed last at the end."""
         return self._vm_index.with_next_size
 
+    def expiring_vm_ids(self) -> Collection[str]:
+        """Return the VMs that have an expiry and are not being deleted, in no order."""
+        return self._vm_index.expiring
+
     def standby_series_of(self, vm_id: str) -> list[StandbySeries]:
         """Return the series of copies that nodes keep of a VM, oldest first."""
         table = self._table(StandbySeries)

@@ -44,6 +44,7 @@ class VmIndex:
         self.claimed: set[str] = set()
         self.unproven: set[str] = set()
         self.with_next_size: dict[str, None] = {}
+        self.expiring: set[str] = set()
 
     def add(self, vm: Vm) -> None:
         self._add_status(vm)
@@ -55,6 +56,7 @@ class VmIndex:
         self.claimed.discard(vm.id)
         self.unproven.discard(vm.id)
         self.with_next_size.pop(vm.id, None)
+        self.expiring.discard(vm.id)
         for node_id in nodes_of(vm):
             discard_member(self.by_node, node_id, vm.id)
             self.matches.pop(node_id, None)
@@ -79,6 +81,8 @@ class VmIndex:
             self.unproven.add(vm.id)
         if vm.next_size is not None:
             self.with_next_size[vm.id] = None
+        if vm.expiry is not None and not vm.deleting:
+            self.expiring.add(vm.id)
         held = (
             vm.status.migration is not None or may_run_elsewhere(vm) or unproven or is_watched(vm)
         )

@@ -39,6 +39,7 @@ from shared.parts.cluster_settings import (
     WebhookSettings,
 )
 from shared.parts.cpu_models import CpuModel, CpuSettings
+from shared.parts.expiry import Expiry
 from shared.parts.failed_starts import FailedStarts
 from shared.parts.firewall import GroupNames
 from shared.parts.guest_requests import GuestRequest
@@ -413,6 +414,7 @@ class Vm(Record, frozen=True, kw_only=True):
     generation_id: str = ""
     old_self: OldSelf | None = None
     member: Membership | None = None
+    expiry: Expiry | None = None
     request: GuestRequest | None = None
     request_number: int = 0
     deleting: bool = False

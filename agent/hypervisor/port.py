@@ -61,6 +61,8 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     that it is paused or stopped because of a migration. ``starting``: libvirt is still starting it,
     or preparing it for an incoming migration, so ``power`` is no result yet. ``start_error``: why
     it is CRASHED, if libvirt has given up its start. ``io_error``: a failed disk request paused it.
+    ``powered_off``: it is SHUT_OFF, this driver saw its guest power off, and saw no press of its
+    power button since it booted.
     """
 
     name: str
@@ -71,6 +73,7 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     load: ForeignLoad | None = None
     reboots: int = 0
     rebooted: bool = False
+    powered_off: bool = False
     migrated: bool = False
     starting: bool = False
     io_error: bool = False
@@ -86,7 +89,7 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
     ``seeded``: the domain has a cloud-init disk. ``adopted``: the domain was created by another
     tool and keeps its definition. ``cpu`` is the name of its CPU model; empty for qemu64.
     ``elsewhere`` are disks whose latest data is in files of other tools. ``firewalls`` are those of
-    its NICs with security groups.
+    its NICs with security groups. ``is_job``: libvirt must not reach a guest agent in it.
     """
 
     vm_id: str
@@ -105,6 +108,7 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
     cpu: str = ""
     elsewhere: Mapping[str, PoolFile] = {}
     firewalls: tuple[NicFirewall, ...] = ()
+    is_job: bool = False
 
     def firewall_of(self, port: Port) -> NicFirewall | None:
         return next((firewall for firewall in self.firewalls if firewall.mac == port.mac), None)

@@ -74,6 +74,10 @@ _LOCKED = re.compile(r"Failed to get (?:shared )?\"[a-z ,]+\" lock|Failed to loc
 
 # A domain event of our own, beside libvirt's numbers: the guest has rebooted.
 REBOOTED = -1
+# QEMU's event for a press of the power button, by any tool.
+BUTTON_PRESSED = "POWERDOWN"
+
+_BY_PATTERN = libvirt_qemu.VIR_CONNECT_DOMAIN_QEMU_MONITOR_EVENT_REGISTER_REGEX
 
 _log = logging.getLogger(__name__)
 _event_loop_lock = threading.Lock()
@@ -113,7 +117,8 @@ class LibvirtLink:
         since earlier events may be lost. ``domain_changed(name, event, detail)`` gets libvirt's
         numbers, or REBOOTED. ``job_completed(name, figures)`` is called after a long job on a
         domain. ``facts_changed(name)`` is called when the metadata of a domain has changed, or its
-        guest agent has connected or disconnected. ``guest_ended(name, reason)`` gets QEMU's reason.
+        guest agent has connected or disconnected. ``guest_ended(name, reason)`` gets QEMU's reason,
+        and BUTTON_PRESSED when the guest is asked to end.
         """
         self._uri = uri
         self._rng = rng
@@ -339,8 +344,8 @@ class LibvirtLink:
             _call_on_loop(loop, self._facts_changed, domain.name())
 
         def ended(_connection: object, domain: Any, *event: Any) -> None:
-            _name, _seconds, _micros, details, _opaque = event
-            reason = json.loads(details or "{}").get("reason", "")
+            kind, _seconds, _micros, details, _opaque = event
+            reason = json.loads(details or "{}").get("reason", kind)
             _call_on_loop(loop, self._guest_ended, domain.name(), reason)
 
         connection.registerCloseCallback(closed, None)
@@ -361,7 +366,9 @@ class LibvirtLink:
             connection.domainEventRegisterAny(None, event, callback, None)
             for event, callback in events
         )
-        of_qemu = libvirt_qemu.qemuMonitorEventRegister(connection, None, "SHUTDOWN", ended, None)
+        of_qemu = libvirt_qemu.qemuMonitorEventRegister(
+            connection, None, f"^(SHUTDOWN|{BUTTON_PRESSED})$", ended, None, _BY_PATTERN
+        )
         return Watched(connection, callback_ids, of_qemu, lost)
 
     async def _disconnect(self, loop: asyncio.AbstractEventLoop) -> None:

@@ -70,7 +70,8 @@ class DomainStates:
         A restart of libvirtd loses the reason for domains that stopped before it, but not for those
         that stopped while it was away.
         """
-        info = replace(info, reboots=self._reboots[info.name])
+        powered_off = self._ends.has_powered_off(info)
+        info = replace(info, reboots=self._reboots[info.name], powered_off=powered_off)
         before = self._last_seen.get(info.name)
         if info.power is not ObservedPower.UNKNOWN or before is None:
             return info

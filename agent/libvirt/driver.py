@@ -446,6 +446,7 @@ class LibvirtDriver:
 
     def _events_lost(self) -> None:
         self._incoming.forget()
+        self._ends.forget_power_offs()
         self._sample_reader.forget()
         self.guest_agents.forget_unresponsive()
         self._notify("")

@@ -154,6 +154,10 @@ class SimulatedDomain:
         self.armed = False
         self.rebooted = False
         self.off_while_armed = False
+        # Its power button was pressed since it booted; it was seen to power off without that.
+        self.was_asked = False
+        self.powered_off = False
+        self.is_job = False
         self._timer: asyncio.TimerHandle | None = None
         # State of a migration: the job; whether the domain is still incoming; whether its guest has
         # not run here yet; whether the domain is already persistent; why it is paused; and whether
@@ -179,6 +183,7 @@ class SimulatedDomain:
             load=self._load() if self.vm_id is None and self.is_active() else None,
             reboots=self._reboots,
             rebooted=self.rebooted,
+            powered_off=self.powered_off and self.power is ObservedPower.SHUT_OFF,
             io_error=self.io_error,
             migrated=self.migrated or self.end_state() is EndState.AWAY,
             size=None if self.spec is None else (self.spec.vcpus, self.spec.memory_mib),
@@ -215,7 +220,8 @@ class SimulatedDomain:
     @property
     def agent_answers(self) -> bool:
         """Return whether a guest agent would answer now."""
-        return self.executes and self._resumed_at is not None and _AGENT in self._words()
+        has_agent = _AGENT in self._words() and not self.is_job
+        return self.executes and self._resumed_at is not None and has_agent
 
     def addresses(self) -> tuple[str, ...]:
         return tuple(w.removeprefix(_ADDRESS) for w in self._words() if w.startswith(_ADDRESS))
@@ -247,6 +253,7 @@ class SimulatedDomain:
         self.copies.clear()
         self.captured_until = None
         self.off_while_armed = self.armed and power is ObservedPower.SHUT_OFF
+        self.powered_off = power is ObservedPower.SHUT_OFF and not self.was_asked
         self.armed = self.io_error = False
         self.power = power
         self.pause_reason = PauseReason.NONE
@@ -316,6 +323,7 @@ class SimulatedDomain:
         self.needs_pause_ms = origin.needs_pause_ms
         self._due = list(origin._due)
         self.armed = origin.armed
+        self.is_job = origin.is_job
         self.incoming = False
         self.arrived = True
         if paused:
@@ -327,6 +335,7 @@ class SimulatedDomain:
 
     def miss_end(self) -> None:
         """Lose the event that told a power-off from a reboot, as when nobody listened."""
+        self.powered_off = self.was_asked = False
         if self.off_while_armed:
             self.power, self.rebooted, self.off_while_armed = ObservedPower.STOPPED, True, False
 
@@ -370,6 +379,7 @@ class SimulatedDomain:
     def press_power_button(self, outcome: str) -> None:
         """Make the guest do ``outcome`` soon; a guest that is still booting ignores the button."""
         self.catch_up()
+        self.was_asked = True
         if self._booted:
             self._end_soon(outcome)
 
@@ -424,7 +434,7 @@ class SimulatedDomain:
         self._guest_s = 0.0
         self._halted_at = None
         self.behind_s = 0.0
-        self._booted = False
+        self._booted = self.was_asked = False
         self._counted = 0
         self.test_blocks = set()
         self._due = []

@@ -77,6 +77,9 @@ class VmReports:
             kept_files=outcome.retained_files,
             missed_moves=self._moves.missed(vm_id),
             rebooted=rebooted,
+            powered_off=domain is not None
+            and domain.powered_off
+            and domain.generation == generation,
             departed=departed,
         )
 

@@ -14,13 +14,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.dismissals import delete_with_dismissals
+from controlplane.commands.expiry import with_valid_expiry
 from controlplane.commands.rebalance_journal import note_child_end
 from controlplane.commands.selftest_journal import note_failed_check
 from controlplane.commands.stop_proof import while_idle
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.problems import problem
 from shared.derived.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
-from shared.derived.vm_properties import attempt_generation, is_deleted, reverts_disks
+from shared.derived.vm_properties import attempt_generation, is_deleted, is_job, reverts_disks
 from shared.errors import DiskElsewhere, StateConflict, TpmStateMissing
 from shared.journals.backups import RestoreJournal
 from shared.journals.clones import CloneJournal
@@ -196,7 +197,7 @@ def open_operation_id(transaction: Transaction, kind: str, vm: Vm) -> str | None
 
 def put_vm(transaction: Transaction, vm: Vm) -> None:
     """Write a VM and update its open operations; every change of a VM goes through here."""
-    vm = while_idle(transaction, vm)
+    vm = with_valid_expiry(transaction, while_idle(transaction, vm))
     transaction.put(replace(vm, updated_at=transaction.now))
     for operation in transaction.operations_on(vm.id):
         if operation.saga is None:
@@ -466,7 +467,8 @@ class ExpireOperation(Struct, frozen=True, kw_only=True):
     """Fails an operation whose deadline has passed; a saga is undone instead (``GiveUpSaga``).
 
     A VM that fitted nowhere in all that time is set to stopped: a start days later would surprise
-    its user. The member of a VM group waits on. Does nothing when the operation has ended.
+    its user. The member of a VM group waits on, and so does a job, with its operation. Does nothing
+    when the operation has ended.
     """
 
     operation_id: str
@@ -478,12 +480,15 @@ class ExpireOperation(Struct, frozen=True, kw_only=True):
             return
         if operation.deadline_at > transaction.now:
             raise StateConflict(f"{operation.id} does not expire before {operation.deadline_at}")
+        vm = transaction.find(Vm, operation.target)
+        if operation.kind == CREATE and vm is not None and is_job(vm) and not vm.status.node:
+            transaction.put(replace(operation, deadline_at=transaction.now + CREATE_DEADLINE))
+            return
         fault = problem(
             "deadline_exceeded",
             f"the operation did not finish before its deadline, {operation.deadline_at}; its last "
             f"phase was {operation.phase}",
         )
         end_operation(transaction, operation, OperationEvent.FAILED, fault)
-        vm = transaction.find(Vm, operation.target)
         if operation.kind == CREATE and vm is not None and not (vm.status.node or vm.member):
             put_vm(transaction, replace(vm, spec=replace(vm.spec, power=Power.STOPPED)))

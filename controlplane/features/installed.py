@@ -7,6 +7,7 @@ from controlplane.features.alerts.feature import FEATURE as ALERTS
 from controlplane.features.backups.feature import FEATURE as BACKUPS
 from controlplane.features.certificate.feature import FEATURE as CERTIFICATE
 from controlplane.features.costs.feature import FEATURE as COSTS
+from controlplane.features.expiry.feature import FEATURE as EXPIRY
 from controlplane.features.forecast.feature import FEATURE as FORECAST
 from controlplane.features.imports.feature import FEATURE as IMPORTS
 from controlplane.features.ledger.feature import FEATURE as LEDGER
@@ -35,6 +36,7 @@ FEATURES: tuple[Feature, ...] = (
     RECOMMENDATIONS,
     SIGN_ON,
     SELFTEST,
+    EXPIRY,
     CERTIFICATE,
     SECURITY_GROUPS,
     ROUTERS,

@@ -17,6 +17,7 @@ from shared.derived.vm_properties import (
     attempt_generation,
     cleanups_of,
     disks_change,
+    is_job,
     is_watched,
     may_run_elsewhere,
     ports_of,
@@ -139,6 +140,7 @@ def _owned(versioned: Versioned[Vm], node: Node, term: Term) -> Desired:
         uefi_variables=vm.uefi_variables if permitted else b"",
         may_merge=_may_merge(vm),
         probe=probe_of(vm),
+        is_job=is_job(vm),
     )
 
 

@@ -47,7 +47,7 @@ TENANT_EVENTS = _kinds(
         revert_requested running shut_off shutdown_requested snapshot_requested
         standby_placed start_failed start_requested started_from_standby starting
         stop_requested stopped tpm_rejected tpm_reset unproven""",
-    "vm: not_ready ready removal_cancelled removal_started",
+    "vm: expired expiry_cancelled not_ready ready removal_cancelled removal_started",
     "vm_group: changed created degraded delete_requested deleted recovered scaled",
     "volume: created deleted files_kept released restore_requested restored salvaged",
     "webhook: created deleted replayed secret_rotated tested",
@@ -131,7 +131,7 @@ AUDIT_ACTIONS = _kinds(
         add_login begin_second_factor change create delete end_second_factor grant_role
         lock_second_factor log_out_at_provider lose_groups revoke_role set_password""",
     "vault: create delete join",
-    "vm: remove_tpm reset_tpm",
+    "vm: expire remove_tpm reset_tpm",
     """vm:
         add_nic adopt apply_recommendation attach_volume backup change clone
         console_screenshot console_serial console_vnc create delete delete_snapshot

@@ -148,6 +148,11 @@ def is_deleted(vm: Vm) -> bool:
     return vm.deleting and vm.name == vm.id
 
 
+def is_job(vm: Vm) -> bool:
+    """Return whether a VM expires when its guest powers itself off."""
+    return vm.expiry is not None and vm.expiry.once
+
+
 def is_watched(vm: Vm) -> bool:
     """Return whether NovaCron only watches the VM's domain, which others have made."""
     return vm.adoption is not None and vm.adoption.stage is not AdoptionStage.MANAGED

@@ -218,6 +218,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     keeps_managed: bool = False
     missed_moves: tuple[DiskMove, ...] = ()
     rebooted: bool = False
+    # QEMU said that the guest powered itself off, and nobody had pressed its power button.
+    powered_off: bool = False
     departed: bool = False
     tpm: TpmReport | None = None
     # Read when the snapshot of ``disk_change`` was taken.
@@ -415,6 +417,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     # The largest packed variables that this leader accepts.
     uefi_bytes_max: int = PACKED_BYTES_MAX_IN_0_6
     ends_at_reboot: bool = False
+    is_job: bool = False
     may_merge: bool = False
     tpm: DesiredTpm | None = None
     firewalls: tuple[NicFirewall, ...] = ()

@@ -20,6 +20,7 @@ import libvirt_qemu
 from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainInfo
+from agent.libvirt.connection import BUTTON_PRESSED
 from agent.libvirt.domains import lifecycle
 from shared.model import ObservedPower
 
@@ -49,14 +50,30 @@ class GuestEnds:
     def __init__(self) -> None:
         self._reasons: dict[str, str] = {}
         self._awaited: set[str] = set()
+        self._pressed: set[str] = set()
+        self._powered_off: set[str] = set()
 
     def record(self, name: str, reason: str) -> None:
         if reason in _REASONS:
             self._reasons[name] = reason
+        if reason == BUTTON_PRESSED:
+            self._pressed.add(name)
+        elif reason == _POWER_OFF and name not in self._pressed:
+            self._powered_off.add(name)
 
     def forget(self, name: str) -> None:
         self._reasons.pop(name, None)
         self._awaited.discard(name)
+        self._pressed.discard(name)
+        self._powered_off.discard(name)
+
+    def forget_power_offs(self) -> None:
+        """Note that events were lost: a guest that has powered off may have booted again."""
+        self._powered_off.clear()
+
+    def has_powered_off(self, info: DomainInfo) -> bool:
+        """Return whether a domain has ended because its guest powered itself off, unasked."""
+        return info.power is ObservedPower.SHUT_OFF and info.name in self._powered_off
 
     def expect(self, name: str) -> None:
         """Note that a guest is being armed, so that the reason for its end is waited for."""

@@ -38,6 +38,9 @@ METADATA_PREFIX = "novacron"
 
 # The channel name through which qemu-guest-agent and libvirt find each other.
 GUEST_AGENT_CHANNEL = "org.qemu.guest_agent.0"
+# libvirt shuts a guest down through its agent without any event, so that a job would seem to have
+# finished. A job's channel has another name, which leaves libvirt only the power button.
+_JOB_CHANNEL = "dev.novacron.unused.0"
 METADATA_TAG = f"{{{METADATA_NAMESPACE}}}vm"
 # Marks an adopted domain that has its generation, but was not started under it yet.
 BEGUN, NOT_BEGUN = "begun", "no"
@@ -384,8 +387,9 @@ def _devices(root: etree._Element, definition: DomainDefinition, layout: DomainL
     etree.SubElement(console, "target", type="serial", port="0")
     if spec.display:
         _screen(devices, "usb" if has_usb else "virtio")
+    channel = _JOB_CHANNEL if definition.is_job else GUEST_AGENT_CHANNEL
     agent = etree.SubElement(devices, "channel", type="unix")
-    etree.SubElement(agent, "target", type="virtio", name=GUEST_AGENT_CHANNEL)
+    etree.SubElement(agent, "target", type="virtio", name=channel)
     balloon = etree.SubElement(devices, "memballoon", model="virtio")
     etree.SubElement(balloon, "stats", period=str(_GUEST_STATS_PERIOD_S))
     rng = etree.SubElement(devices, "rng", model="virtio")

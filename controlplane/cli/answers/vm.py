@@ -28,6 +28,13 @@ class NextSize(Struct, frozen=True):
     postponed: str | None = None
 
 
+class ExpiryView(Struct, frozen=True):
+    until: datetime | None = None
+    keep_s: int = 0
+    once: bool = False
+    expired_at: datetime | None = None
+
+
 class BootSpec(Struct, frozen=True):
     firmware: str = ""
     kernel: str | None = None
@@ -222,6 +229,7 @@ class VmView(Struct, frozen=True):
     domain_name: str = ""
     flavor: str | None = None
     next_size: NextSize | None = None
+    expiry: ExpiryView | None = None
     vm_group: str | None = None
     spec: VmSpec = VmSpec()
     status: VmStatusView = VmStatusView()

@@ -12,6 +12,8 @@ EXAMPLES = {
         "Install from an ISO image onto an empty disk": (
             "db-1 --cdrom netinst --vcpus 4 --memory 8GiB --disk root=40GiB --nic prod"
         ),
+        "Create a test VM for eight hours": "test-1 --template web --for 8h",
+        "Queue a batch job": "job-1 --template render --once --no-wait",
     },
     "vm ls": {
         "List the VMs on one node": "--node n1",
@@ -27,6 +29,7 @@ EXAMPLES = {
     "vm set": {
         "Resize a stopped VM": "web-1 --vcpus 4 --memory 8GiB",
         "Resize a running VM at its next start": "web-1 --memory 8GiB --next-start",
+        "Postpone its expiry": "test-1 --for 3d",
     },
     "vm grow-disk": {"Grow the root disk to 40 GiB": "web-1 root 40GiB"},
     "vm limit-disk": {

@@ -20,6 +20,7 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format
+from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER, expiry_options, expiry_words, pop_expiry
 from controlplane.cli.vm.explain import at_odds
 from controlplane.cli.vm.hardware import HardwareOption
 from controlplane.cli.vm.next_size import next_size_patch, size_words
@@ -47,6 +48,7 @@ _OPTION_OF_POINTER = {
     "/spec/placement/anti_affinity": "--anti-affinity",
     "/spec/placement/policy": "--policy",
     **SETTING_OF_POINTER,
+    **EXPIRY_OF_POINTER,
 }
 
 
@@ -114,6 +116,8 @@ _OPTION_OF_POINTER = {
     help="Policy for choosing among suitable nodes; 'none' uses the tenant's or cluster's.",
 )
 @setting_options
+@expiry_options
+@click.option("--no-expiry", is_flag=True, help="Cancel the VM's shutdown and deletion.")
 @yes_option
 @dry_run_option
 @output_option
@@ -162,6 +166,7 @@ def set_fields(
     later = next_size_patch(size, next_start=next_start, takes_back=no_next_size)
     spec = ({} if next_start else size) | _given(hardware=hardware, placement=placement or None)
     spec |= _given(sockets=sockets)
+    later |= pop_expiry(settings)
     add_settings(spec, settings)
     body = _given(name=name, description=description, spec=spec or None) | later
     if not body:
@@ -182,7 +187,7 @@ def set_fields(
     elif next_start and seen.next_size is not None:
         output.line(f"{seen.name} gets {size_words(seen.next_size)} at its next start")
     else:
-        output.line(f"{seen.name} changed")
+        output.line(f"{seen.name} {expiry_words(seen) if 'expiry' in body else 'changed'}")
     if "placement" in spec and seen.status.node is not None:
         _warn_of_violated_rules(invocation, seen)
 

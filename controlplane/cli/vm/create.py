@@ -22,6 +22,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.wait import Waiting, run_operations
+from controlplane.cli.vm.expiry import expiry_options, expiry_words, pop_expiry
 from controlplane.cli.vm.explain import refusal_summary, show_plan
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.key_files import key_name
@@ -38,6 +39,10 @@ from controlplane.cli.vm.state import node_of
 @click.option("--vendor-data", type=TextFile(), help="cloud-init vendor data for the guest.")
 @click.option(
     "--network-config", type=TextFile(), help="cloud-init network configuration for the guest."
+)
+@expiry_options
+@click.option(
+    "--once", is_flag=True, help="Run as a batch job, which expires when its guest powers off."
 )
 @dry_run_option
 @output_option
@@ -60,6 +65,7 @@ def create(
     keys = [key_name(invocation, given, may_add=False) for given in options["ssh_keys"]]
     known = [key for key in keys if key is not None]
     body = body_of(file, options | {"ssh_keys": known}, invocation)
+    merge(body, pop_expiry(options))
     name = body.get("name")
     if not isinstance(name, str) or not name:
         raise click.UsageError("the VM needs a name: add NAME, or set name in the file")
@@ -93,6 +99,8 @@ def _create(
         seen = invocation.client.get_as(VmView, path_of("vms", operation.target))
         where = f" on {node_of(seen)}" if node_of(seen) else ""
         output.line(f"{seen.name} created: {seen.status.phase}{where}")
+        if seen.expiry is not None:
+            output.line(f"{seen.name} {expiry_words(seen)}")
         if body.get("os") and not seen.spec.nics:
             output.line(
                 "It has no NIC, but Windows 11 Home and Pro need a network during setup: stop it, "

@@ -18,6 +18,7 @@ from controlplane.cli.answers.vm import (
     VmView,
 )
 from controlplane.cli.core import output as out
+from controlplane.cli.vm.expiry import expiry_words
 from controlplane.cli.vm.hardware import hardware_words
 from controlplane.cli.vm.next_size import next_size_fields
 from shared.parts import node_rules
@@ -38,6 +39,7 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         *next_size_fields(seen.next_size if isinstance(seen, VmView) else None),
         ("Flavor", seen.flavor or out.NOTHING),
         *([("VM group", seen.vm_group)] if isinstance(seen, VmView) and seen.vm_group else []),
+        *([("Expiry", expiry_words(seen))] if isinstance(seen, VmView) and seen.expiry else []),
         ("Boot", _boot(spec.boot)),
         *_secure_boot_fields(seen),
         ("Command line", spec.boot.cmdline or out.NOTHING),

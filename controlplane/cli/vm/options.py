@@ -19,6 +19,7 @@ from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Function, Invocation, KeyValue, once_each
 from controlplane.cli.network.firewall import group_option
+from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER
 from controlplane.cli.vm.hardware import BootOrderOption, HardwareOption
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from shared.errors import TextUnreadable
@@ -60,6 +61,7 @@ _OPTION_OF_POINTER = {
     "/spec/guest/ssh_keys": "--ssh-key",
     "/spec/guest/watchdog": "--watchdog",
     "/spec/ha/on_node_loss": "--on-node-loss",
+    "/spec/ha/priority": "--ha-priority",
     "/spec/migration/rebalance": "--no-rebalance",
     "/spec/hot_plug_ports": "--hot-plug-ports",
     "/spec/cpu": "--cpu",
@@ -75,6 +77,7 @@ _OPTION_OF_POINTER = {
     "/spec/placement/affinity": "--affinity",
     "/spec/placement/anti_affinity": "--anti-affinity",
     "/spec/placement/policy": "--policy",
+    **EXPIRY_OF_POINTER,
 }
 
 
@@ -346,6 +349,12 @@ _OPTIONS = (
         help="If the node fails: restart the VM elsewhere once the node is confirmed off, or wait "
         "for the node to return.  [default: restart]",
     ),
+    click.option(
+        "--ha-priority",
+        type=int,
+        help="VMs with a higher priority get free capacity first, also after a node failure; 0 to "
+        "1000.",
+    ),
     rebalance_option,
     click.option("--stopped", is_flag=True, help="Do not start the VM."),
     click.option(
@@ -445,7 +454,7 @@ def body_from_options(options: Document) -> Document:
         hardware=(options["hardware"] or {}) | _given(tpm=options["tpm"]),
         devices=list(options["devices"]),
         hugepages_mib=HUGEPAGES_MIB.get(options["hugepages"]),
-        ha=_given(on_node_loss=options["on_node_loss"]),
+        ha=_given(on_node_loss=options["on_node_loss"], priority=options["ha_priority"]),
         migration=_given(rebalance=options["rebalance"]),
         guest=_given(
             hostname=options["hostname"],

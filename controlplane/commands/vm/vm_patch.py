@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from controlplane.commands.expiry import ExpiryPatch, with_changed_expiry
 from controlplane.commands.operations import put_vm
 from controlplane.commands.shared_objects import Records, usable
 from controlplane.commands.tpm import switch_tpm
@@ -54,7 +55,7 @@ from shared.records.spec_patch import (
 from shared.text.names import LABELS_MAX, Labels, Name, OneLine
 
 # Fields of a VM that are no part of its spec.
-_OWN_FIELDS = ("name", "description", "labels", "protected", "next_size")
+_OWN_FIELDS = ("name", "description", "labels", "protected", "next_size", "expiry")
 
 
 class BootChange(Struct, frozen=True, kw_only=True):
@@ -83,7 +84,7 @@ class VmPatch(Struct, frozen=True, kw_only=True):
     """Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted.
 
     ``next_size`` applies at the VM's next start, and may be set while it runs. Null cancels it, and
-    so does a size in ``spec``.
+    so does a size in ``spec``. Null for ``expiry`` cancels the shutdown and the deletion.
     """
 
     name: Name | UnsetType = UNSET
@@ -92,6 +93,7 @@ class VmPatch(Struct, frozen=True, kw_only=True):
     protected: bool | UnsetType | None = UNSET
     spec: SpecPatch | UnsetType = UNSET
     next_size: NextSizePatch | UnsetType | None = UNSET
+    expiry: ExpiryPatch | UnsetType | None = UNSET
 
 
 class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
@@ -116,6 +118,8 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         changed, faults = patched(transaction, vm, self.patch)
         if faults:
             raise ValidationFailed(faults)
+        if self.patch.expiry:
+            changed = with_changed_expiry(transaction, changed, self.patch.expiry)
         if _switches_secure_boot(vm, changed, self.patch):
             require_level(transaction, TOPOLOGY_LEVEL, "Secure Boot")
             check_redefinable(transaction, vm, "boot settings")
@@ -158,8 +162,12 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
 
 
 def patched(records: Records, vm: Vm, patch: VmPatch) -> tuple[Vm, tuple[FieldError, ...]]:
-    """Return a VM with a patch of valid parts merged into it, and the faults of the whole."""
-    changed, spec, wanted = merged(vm, replace(patch, next_size=UNSET)), patch.spec, patch.next_size
+    """Return a VM with a patch of valid parts merged into it, and the faults of the whole.
+
+    A new expiry is left out, since it depends on the date.
+    """
+    plain = replace(patch, next_size=UNSET, expiry=None if patch.expiry is None else UNSET)
+    changed, spec, wanted = merged(vm, plain), patch.spec, patch.next_size
     if is_resized(vm, changed):
         changed = replace(changed, flavor=None)  # It no longer has the size that its flavor names.
     if wanted is None or (spec and (spec.vcpus or spec.memory_mib)):

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
+from controlplane.commands.expiry import ExpiryOrder, check_expiry_level, new_expiry
 from controlplane.commands.generation_ids import first_generation_id
 from controlplane.commands.member_health import after_power_request
 from controlplane.commands.network.nic_groups import with_default_group
@@ -85,6 +86,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
     flavor: str | None = None
     template: str | None = None
     nic_places: NicPlaces = NicPlaces()
+    expiry: ExpiryOrder | None = None
 
     def decide(self, transaction: Transaction) -> str:
         vm = self.make(transaction)
@@ -104,6 +106,8 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
         check_spec(transaction, self.spec)
         if self.description:
             require_level(transaction, HARDWARE_LEVEL, "a VM description")
+        if self.expiry is not None:
+            check_expiry_level(transaction)
         flavor = _still_there(transaction, Flavor, self.flavor, "/flavor")
         _still_there(transaction, Template, self.template, "/template")
         vm_id = transaction.new_id("vm")
@@ -135,6 +139,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             origins=parts.origins,
             seed=None if self.seed is None else self.seed.id,
             flavor=None if flavor is None else flavor.name,
+            expiry=None if self.expiry is None else new_expiry(self.expiry, transaction.now),
         )
 
 

@@ -54,6 +54,8 @@ _PHRASES = {
     "router.gateway_moved": "moved to another gateway node",
     "load_balancer.backend_failing": "has backends that fail the health check",
     "load_balancer.backend_healthy": "has backends that pass the health check again",
+    "vm.expired": "has expired",
+    "vm.expiry_cancelled": "no longer expires",
     "vm.ready": "is ready",
     "vm.not_ready": "fails its readiness check",
     "vm.removal_started": "is being removed by its group",

@@ -26,6 +26,7 @@ from shared.derived.vm_properties import (
     condition,
     is_deleted,
     is_displaced,
+    is_job,
     is_watched,
 )
 from shared.errors import TpmStateMissing
@@ -245,6 +246,8 @@ def _of_condition(vm: Vm, kind: str, verdict: FindingVerdict) -> Issue:
     remedy = _REMEDIES[kind]
     if noted is not None and noted.reason == HELD_BACK:
         remedy = "add a node, or stop VMs; see docs/capacity.md"
+    if code is FindingCode.VM_UNPLACED and is_job(vm):
+        verdict = FindingVerdict.WARNING  # Jobs are meant to queue.
     message = "" if noted is None else noted.message
     since = None if noted is None else noted.since
     return _issue(vm, code, message or _DETAILS.get(kind, ""), remedy, verdict, since)

@@ -58,6 +58,7 @@ async def plan_create(context: Context, principal: Principal, new: NewVm) -> Pla
         by=principal.author,
         flavor=None if new.flavor is None else new.flavor.id,
         template=None if new.template is None else new.template.id,
+        expiry=new.expiry,
     )
     await dry_run(context, command)
     vm = hypothetical_vm(context, principal, new)

@@ -12,6 +12,7 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from controlplane.commands.expiry import ExpiryOrder
 from controlplane.commands.vm.vm_patch import SpecPatch, VmPatch
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.pages import LIMIT_DEFAULT, LIMIT_MAX, CursorText, Limit, RowLimit
@@ -100,6 +101,7 @@ class VmOrder(Struct, frozen=True, kw_only=True):
     flavor: Reference | UnsetType | None = UNSET
     cloud_init: CloudInit | None = None
     os: OsPreset | None = None
+    expiry: ExpiryOrder | None = None
 
 
 class NewVm(Struct, frozen=True, kw_only=True):
@@ -112,6 +114,7 @@ class NewVm(Struct, frozen=True, kw_only=True):
     cloud_init: CloudInit | None = None
     flavor: Flavor | None = None
     template: Template | None = None
+    expiry: ExpiryOrder | None = None
 
 
 class LimitOrder(Struct, frozen=True, kw_only=True):

@@ -37,6 +37,7 @@ from shared.model import (
 )
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import Port, bare_address
+from shared.parts.expiry import Expiry
 from shared.parts.failed_starts import FailedStarts
 from shared.parts.next_size import NextSize
 from shared.records.history_entries import Event
@@ -88,6 +89,18 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     secure_boot: str
 
 
+class ExpiryView(Struct, frozen=True, kw_only=True):
+    """The VM is shut down at ``until``, and deleted once it has been stopped for ``keep_s``.
+
+    ``once``: it is a job. A job with ``expired_at`` and without ``until`` has finished.
+    """
+
+    until: datetime | None
+    keep_s: int
+    once: bool
+    expired_at: datetime | None
+
+
 class VmView(Struct, frozen=True, kw_only=True):
     """A VM. ``flavor`` is the name of its flavor, ``domain_name`` that of its libvirt domain.
 
@@ -108,6 +121,7 @@ class VmView(Struct, frozen=True, kw_only=True):
     domain_name: str
     flavor: str | None
     next_size: NextSize | None
+    expiry: ExpiryView | None
     vm_group: str | None
     spec: VmSpec
     status: VmStatusView
@@ -193,6 +207,12 @@ class ProgressFrameView(Struct, frozen=True, kw_only=True):
     progress: Progress
 
 
+def _expiry(expiry: Expiry) -> ExpiryView:
+    return ExpiryView(
+        until=expiry.until, keep_s=expiry.keep_s, once=expiry.once, expired_at=expiry.expired_at
+    )
+
+
 def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
     vm = versioned.record
     status = vm.status
@@ -210,6 +230,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
         domain_name=vm.domain_name,
         flavor=vm.flavor,
         next_size=vm.next_size,
+        expiry=None if vm.expiry is None else _expiry(vm.expiry),
         vm_group=None if vm.member is None else vm.member.group_name,
         spec=vm.spec,
         status=VmStatusView(

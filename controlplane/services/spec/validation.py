@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
+from controlplane.commands.expiry import check_expiry_level
 from controlplane.commands.resources.ovn_networks import NO_NODE_HAS_OVN
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.upgrade import IMAGES_LEVEL, check_spec, require_level
@@ -52,6 +53,8 @@ def check_new_vm(state: ClusterState, tenant: str, new: NewVm) -> None:
     check_spec(state, new.spec)
     if new.cloud_init is not None:
         require_level(state, IMAGES_LEVEL, "cloud_init")
+    if new.expiry is not None:
+        check_expiry_level(state)
     if faults := new_vm_faults(state, tenant, new):
         raise ValidationFailed(faults)
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from controlplane.commands.expiry import check_expiry_level, expiry_faults
 from controlplane.commands.upgrade import check_spec
 from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, patched
 from controlplane.encryption import available
@@ -30,6 +31,9 @@ def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch)
     if changed.spec.hardware.tpm and not vm.spec.hardware.tpm:
         available(context.encryptor, "TPM states")
     faults = list(found)
+    if patch.expiry:
+        check_expiry_level(context.state)
+        faults += expiry_faults(patch.expiry, context.clock.now(), vm)
     if vm_phase(vm) is VmPhase.STOPPED:
         faults += _size_faults(context, principal, vm, changed, "/spec")
     if patch.next_size and vm.adoption is None:

@@ -13,6 +13,7 @@ from typing import TypeVar
 from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 
+from controlplane.commands.expiry import expiry_faults
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, check_spec, has_level
 from controlplane.services.context import Context, Principal
@@ -61,12 +62,15 @@ def resolved_vm(
     """
     state, tenant = context.state, principal.scope.tenant
     whole = whole_vm(state, tenant, order)
+    faults = whole.faults
+    if order.expiry is not None:
+        faults += tuple(expiry_faults(order.expiry, context.clock.now()))
     try:
-        if whole.faults:
+        if faults:
             # The unknown template might have contained the missing parts.
             is_lost = order.template is not None and whole.new.template is None
             find_others = find_faults or (part_faults if is_lost else new_vm_faults)
-            raise ValidationFailed((*whole.faults, *find_others(state, tenant, whole.new)))
+            raise ValidationFailed((*faults, *find_others(state, tenant, whole.new)))
         yield whole.new
     except ValidationFailed as refused:
         faults = tuple(_traced(fault, order, whole.new.template) for fault in refused.errors)
@@ -95,6 +99,7 @@ def whole_vm(state: ClusterState, tenant: str, order: VmOrder) -> ResolvedVm:
         cloud_init=None if order.cloud_init is None else as_guest_reads(order.cloud_init),
         flavor=flavor,
         template=template,
+        expiry=order.expiry,
     )
     unknown: list[FieldError] = []
     if order.template is not None and template is None:

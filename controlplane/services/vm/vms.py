@@ -123,6 +123,7 @@ async def create_vm(context: Context, principal: Principal, new: NewVm) -> Opera
         by=principal.author,
         flavor=None if new.flavor is None else new.flavor.id,
         template=None if new.template is None else new.template.id,
+        expiry=new.expiry,
         seed=encrypted_seed(context, principal, new),
     )
     return await start_operation(context, command)

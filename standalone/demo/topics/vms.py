@@ -89,4 +89,12 @@ async def _end_trial(builder: Builder) -> None:
     await builder.post("/vms/crm-trial/actions/shutdown")
 
 
-STEPS = (*(Step(vm.days_ago, partial(_create, vm)) for vm in VMS), Step(55, _end_trial))
+async def _limit_notebook(builder: Builder) -> None:
+    await builder.request("PATCH", "/vms/notebook-2", {"expiry": {"for_s": 30 * 86400}}, ANALYTICS)
+
+
+STEPS = (
+    *(Step(vm.days_ago, partial(_create, vm)) for vm in VMS),
+    Step(55, _end_trial),
+    Step(6, _limit_notebook),
+)

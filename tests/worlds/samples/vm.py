@@ -17,6 +17,7 @@ from shared.parts import (
     ovn,
     restores,
 )
+from shared.parts.expiry import Expiry, Retention
 from shared.parts.firewall import NicFirewall, parse_rule
 from shared.parts.membership import Probe, ProbeResult
 from shared.parts.next_size import EarlierSize, NextSize, Postponed
@@ -122,6 +123,13 @@ VM = model.Vm(
     uefi_variables=b"entries",
     uefi_restored=True,
     old_self=OLD_SELF,
+    expiry=Expiry(
+        until=AT,
+        keep_s=3600,
+        once=True,
+        expired_at=AT,
+        retention=Retention(kept_s=60, at=AT, epoch=2),
+    ),
     member=MEMBERSHIP,
     adoption=ADOPTION,
     request=REQUEST,
@@ -235,6 +243,7 @@ REPORT = protocol.VmReport(
     keeps_managed=True,
     missed_moves=(DISK_MOVE,),
     rebooted=True,
+    powered_off=True,
     departed=True,
     tpm=TPM_REPORT,
     snapshot_firmware=FIRMWARE,
@@ -300,6 +309,7 @@ DESIRED = protocol.Desired(
     uefi_bytes_max=49152,
     uefi_variables=b"entries",
     ends_at_reboot=True,
+    is_job=True,
     may_merge=True,
     has_standby=True,
     tpm=DESIRED_TPM,

@@ -1694,6 +1694,39 @@ export interface EventView {
   data: Record<string, unknown>;
 }
 
+/**
+ * The VM is shut down at `until`, or `for_s` seconds after this request. It is deleted once it
+ * has been stopped for `keep_s` seconds; by default seven days. `once` makes it a job, which
+ * also expires when its guest powers itself off.
+ */
+export interface ExpiryOrderInput {
+  until?: string;
+  for_s?: number;
+  keep_s?: number;
+  once?: boolean;
+}
+
+/**
+ * The VM is shut down at `until`, or `for_s` seconds after this request. It is deleted once it
+ * has been stopped for `keep_s` seconds; by default seven days.
+ */
+export interface ExpiryPatchInput {
+  until?: string;
+  for_s?: number;
+  keep_s?: number;
+}
+
+/**
+ * The VM is shut down at `until`, and deleted once it has been stopped for `keep_s`. `once`: it
+ * is a job. A job with `expired_at` and without `until` has finished.
+ */
+export interface ExpiryView {
+  until: string | null;
+  keep_s: number;
+  once: boolean;
+  expired_at: string | null;
+}
+
 /** An expression to test against a VM, by id or name. */
 export interface ExpressionCheckInput {
   expression: string;
@@ -1828,6 +1861,7 @@ export interface FitOrderInput {
   flavor?: string | null;
   cloud_init?: CloudInitInput | null;
   os?: "windows" | null;
+  expiry?: ExpiryOrderInput | null;
   lose?: number | null;
   lose_label?: string | null;
 }
@@ -6232,12 +6266,13 @@ export interface VmOrderInput {
   flavor?: string | null;
   cloud_init?: CloudInitInput | null;
   os?: "windows" | null;
+  expiry?: ExpiryOrderInput | null;
 }
 
 /**
  * Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted.
  * `next_size` applies at the VM's next start, and may be set while it runs. Null cancels it, and
- * so does a size in `spec`.
+ * so does a size in `spec`. Null for `expiry` cancels the shutdown and the deletion.
  */
 export interface VmPatchInput {
   name?: string;
@@ -6246,6 +6281,7 @@ export interface VmPatchInput {
   protected?: boolean | null;
   spec?: SpecPatchInput;
   next_size?: NextSizePatchInput | null;
+  expiry?: ExpiryPatchInput | null;
 }
 
 /** The phase shown to users; it is derived from the record. */
@@ -6380,6 +6416,7 @@ export interface VmView {
   domain_name: string;
   flavor: string | null;
   next_size: NextSize | null;
+  expiry: ExpiryView | null;
   vm_group: string | null;
   spec: VmSpec;
   status: VmStatusView;

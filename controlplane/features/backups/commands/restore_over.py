@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.expiry import without_expiry
 from controlplane.commands.generation_ids import with_new_generation_id
 from controlplane.commands.operations import put_vm
 from controlplane.commands.tpm import (
@@ -95,6 +96,7 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
             firmware = EncryptedFirmware(tpm=self.tpm, uefi_variables=self.uefi_variables)
             saved = save_firmware(transaction, vm.id, firmware)
             claim = replace(claim, uefi_variables=b"", firmware=saved)
+        vm = without_expiry(transaction, vm, "it is being restored from a backup")
         put_vm(transaction, replace(vm, status=replace(vm.status, backup=claim)))
         return operation.id
 

@@ -107,6 +107,9 @@ function optionsOf(order) {
     ...(secureBoot ? ["--secure-boot"] : []),
     ...option("--on-node-loss", loss),
     ...(rebalance === false ? ["--no-rebalance"] : []),
+    ...option("--until", order.expiry?.until),
+    ...option("--keep-for", order.expiry?.keep_s && `${order.expiry.keep_s}s`),
+    ...(order.expiry?.once ? ["--once"] : []),
     ...(power === "stopped" ? ["--stopped"] : []),
   ];
 }

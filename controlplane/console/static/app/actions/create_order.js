@@ -1,5 +1,7 @@
 /** Makes the request for a new VM out of a form's values. Pure. */
 
+import { expiryChanges } from "../core/expiry.js";
+
 /** @import { NewDiskInput, SpecPartsInput, VmOrderInput, VmView } from "../api" */
 
 /**
@@ -36,6 +38,9 @@
  * @property {string} cpu
  * @property {boolean} waitsForNode
  * @property {boolean} staysPut
+ * @property {string} until
+ * @property {string} keepDays
+ * @property {boolean} isJob
  */
 /**
  * What a VM is made from.
@@ -80,6 +85,9 @@ export const EMPTY_FORM = {
   cpu: "",
   waitsForNode: false,
   staysPut: false,
+  until: "",
+  keepDays: "",
+  isJob: false,
 };
 export const COUNT_MAX = 100;
 const INSTALLED_GIB = 20;
@@ -144,6 +152,7 @@ export function orderOf(form, source, labels) {
     user_data: form.userData || undefined,
     network_config: form.networkConfig || undefined,
   });
+  const expiry = given({ ...expiryChanges(form), once: form.isJob || undefined });
   return given({
     name: form.name.trim(),
     template: isTemplate ? source.name : undefined,
@@ -153,6 +162,7 @@ export function orderOf(form, source, labels) {
     labels: Object.keys(labels).length ? labels : undefined,
     spec,
     cloud_init: Object.keys(cloudInit).length ? cloudInit : undefined,
+    expiry: Object.keys(expiry).length ? expiry : undefined,
   });
 }
 

@@ -4,6 +4,7 @@ import { h } from "../../vendor/ui.js";
 import { may } from "../core/session.js";
 import { table } from "../core/store.js";
 import { Button } from "../parts/button.js";
+import { EXPIRY_POINTER, ExpiryFields } from "../parts/expiry.js";
 import { CheckField, ChipsField, errorAt, TextField } from "../parts/fields.js";
 import { Section } from "../parts/section.js";
 import { Pool } from "./pools.js";
@@ -32,6 +33,7 @@ export const SECTION_POINTERS = [
   CLOUD_INIT,
   SOCKETS,
   CPU,
+  EXPIRY_POINTER,
   "/labels",
   "/description",
 ];
@@ -43,6 +45,7 @@ export function Sections(props) {
     h(Hardware, { key: "hardware", ...props }),
     h(CloudInit, { key: "cloud-init", ...props }),
     h(Placement, { key: "placement", ...props }),
+    h(Expiry, { key: "expiry", ...props }),
     h(Others, { key: "others", ...props }),
   ];
 }
@@ -309,6 +312,22 @@ function nodeLabels() {
     value: label,
     label: `${label} (${names.length > 3 ? `${names.length} nodes` : names.join(", ")})`,
   })).sort((one, other) => one.value.localeCompare(other.value));
+}
+
+/** @param {Props} props */
+function Expiry({ form, fault, change }) {
+  const about = form.until.replace("T", " ") || (form.isJob ? "batch job" : "");
+  return h(
+    Section,
+    { title: "Expiry", about, error: errorAt(fault, EXPIRY_POINTER) },
+    h(ExpiryFields, { values: form, problem: fault, onChange: change }),
+    h(CheckField, {
+      label: "Batch job",
+      hint: "Expires when its guest powers itself off, and waits for capacity without a time limit.",
+      checked: form.isJob,
+      onChange: (isJob) => change({ isJob }),
+    }),
+  );
 }
 
 /** @param {Props} props */

@@ -7,8 +7,10 @@
 
 import { h, useEffect, useState } from "../../../vendor/ui.js";
 import { ApiProblem, newKey, read, send } from "../../core/api.js";
+import { expiryChanges, expiryValues } from "../../core/expiry.js";
 import { labelTexts } from "../../core/search.js";
 import { Button } from "../../parts/button.js";
+import { EXPIRY_POINTER, ExpiryFields } from "../../parts/expiry.js";
 import { CheckField, errorAt, otherFaults, TextField } from "../../parts/fields.js";
 import { ask, Dialog } from "../../parts/overlay.js";
 import { Band, Loading, ProblemBand } from "../../parts/page.js";
@@ -21,7 +23,8 @@ import { addSettings, SETTINGS, SettingSections, settingsOf } from "./settings.j
 /**
  * What the form holds of a VM.
  * @typedef {{name: string, description: string, labels: string, vcpus: string, memory: string,
- *   sockets: string, virtio: boolean, protected: boolean}} OwnValues
+ *   sockets: string, virtio: boolean, protected: boolean, expires: boolean, until: string,
+ *   keepDays: string}} OwnValues
  * @typedef {OwnValues & import("./settings.js").Settings} Values
  */
 /** @typedef {keyof OwnValues} Name */
@@ -37,6 +40,9 @@ const FIELDS = {
   sockets: ["CPU sockets", "/spec/sockets"],
   virtio: ["Use VirtIO devices (faster)", "/spec/hardware/virtio"],
   protected: ["Protected from deletion", "/protected"],
+  expires: ["Expires", EXPIRY_POINTER],
+  until: ["Shut down at"],
+  keepDays: ["Days until deletion"],
 };
 
 const NAMES = [...Object.keys(FIELDS), ...Object.keys(SETTINGS)];
@@ -53,6 +59,8 @@ function valuesOf(vm, isLater) {
     sockets: `${vm.spec.sockets ?? ""}`,
     virtio: vm.spec.hardware.virtio,
     protected: vm.protected,
+    expires: !!vm.expiry,
+    ...expiryValues(vm.expiry),
     ...settingsOf(vm),
   };
 }
@@ -93,7 +101,15 @@ export function patchOf(before, after, isLater = false) {
     labels: Object.keys(labels).length ? labels : undefined,
     spec: unlessEmpty(spec),
     next_size: isLater ? unlessEmpty(size) : undefined,
+    expiry: expiryPatch(before, after),
   };
+}
+
+/** @param {Values} before @param {Values} after */
+function expiryPatch(before, after) {
+  if (!after.expires) return before.expires ? null : undefined;
+  const changes = expiryChanges(after, before);
+  return before.expires ? unlessEmpty(changes) : changes;
 }
 
 /** @template {object} Part @param {Part} part */
@@ -208,7 +224,7 @@ function Form({ id, base, close }) {
     setValues(Object.assign({}, values, taken));
   };
   /**
-   * @param {Exclude<Name, "protected" | "virtio">} name
+   * @param {Exclude<Name, "protected" | "virtio" | "expires">} name
    * @param {Partial<import("../../parts/fields.js").TextProps>} more
    */
   const field = (name, more) =>
@@ -278,6 +294,20 @@ function Form({ id, base, close }) {
         checked: values.protected,
         onChange: (value) => setValues({ ...values, protected: value }),
       }),
+      !adoption &&
+        !base.data.vm_group &&
+        h(CheckField, {
+          label: FIELDS.expires[0],
+          hint: base.data.expiry?.once ? "A batch job: also when its guest powers itself off." : "",
+          checked: values.expires,
+          onChange: (expires) => setValues({ ...values, expires }),
+        }),
+      values.expires &&
+        h(ExpiryFields, {
+          values,
+          problem,
+          onChange: (changes) => setValues({ ...values, ...changes }),
+        }),
       h(SettingSections, {
         values,
         problem,

@@ -1,0 +1,1 @@
+"""Shuts down and deletes VMs that have expired."""

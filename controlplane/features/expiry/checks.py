@@ -1,0 +1,80 @@
+"""Announces each shutdown and deletion, as a finding and among the VM's upcoming actions."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+from functools import partial
+
+from controlplane.commands.expiry import PRINCIPAL
+from controlplane.features.expiry.commands import deletion_obstacle
+from controlplane.services.context import Context, Principal
+from controlplane.services.issue import NAME, Issue, minute
+from controlplane.services.schemas.finding_views import FindingCode
+from controlplane.services.schemas.upcoming import UpcomingAction
+from shared.derived.states import vm_phase
+from shared.model import Node, Vm, VmPhase
+
+# A shutdown, and the deletion of a finished job, are announced this early.
+NOTICE = timedelta(days=1)
+
+_POSTPONE = f"novacron vm set {NAME} --for DURATION, or --no-expiry"
+
+
+def upcoming_of(context: Context, vm: Vm) -> Iterator[UpcomingAction]:
+    expiry = vm.expiry
+    if expiry is None or vm.deleting or vm.adoption is not None:
+        return
+    if expiry.expired_at is None and expiry.until is not None:
+        action = "expire" if vm_phase(vm) is VmPhase.STOPPED else "shut down"
+        yield UpcomingAction(at=expiry.until, action=action, by=PRINCIPAL)
+    if not vm.protected and (at := expiry.earliest_deletion(context.clock.now())):
+        yield UpcomingAction(at=at, action="delete", by=PRINCIPAL)
+    if expiry.expired_at is None and expiry.once:
+        yield UpcomingAction(at=None, action="expire when the guest powers off", by=PRINCIPAL)
+
+
+async def check_expiries(context: Context, principal: Principal, sees_nodes: bool) -> list[Issue]:
+    state, now = context.state, context.clock.now()
+    vms = (state.vms[vm_id].record for vm_id in state.expiring_vm_ids())
+    shown = [
+        (vm, state.find(Node, vm.status.node or ""))
+        for vm in vms
+        if principal.scope.shows(vm.tenant) and vm.adoption is None
+    ]
+    if not shown:
+        return []
+    return await context.offload(
+        lambda: [issue for vm, node in shown for issue in _issues(vm, node, now)]
+    )
+
+
+def _issues(vm: Vm, node: Node | None, now: datetime) -> Iterator[Issue]:
+    expiry, issue = vm.expiry, partial(Issue, kind="vm", id=vm.id, name=vm.name)
+    assert expiry is not None, "the index has only VMs with an expiry"
+    if expiry.expired_at is None:
+        if expiry.until is not None and expiry.until - now <= NOTICE:
+            yield issue(
+                code=FindingCode.VM_EXPIRING,
+                detail="expires within a day, and will be shut down",
+                own=f" at {minute(expiry.until)}",
+                remedy=f"to keep it running: {_POSTPONE}",
+            )
+        if expiry.once and vm.status.has_run and vm_phase(vm) is VmPhase.STOPPED:
+            yield issue(
+                code=FindingCode.VM_JOB_UNFINISHED,
+                detail="the job is off, but its guest was not seen to power itself off",
+                remedy=f"check its output (novacron vm logs {NAME}), then start or delete it",
+            )
+        return
+    at = expiry.earliest_deletion(now)
+    if vm.protected or at is None or (expiry.until is None and at - now > NOTICE):
+        return
+    obstacle = deletion_obstacle(vm, node) if at <= now else ""
+    yield issue(
+        code=FindingCode.VM_EXPIRED,
+        detail="has expired, and will be deleted with its disks",
+        own=f"; the deletion waits: {obstacle}" if obstacle else f" at {minute(max(at, now))}",
+        remedy=f"to keep it: start it, or {_POSTPONE}",
+        since=expiry.expired_at,
+    )
