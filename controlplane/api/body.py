@@ -10,7 +10,8 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncGenerator, Iterator
-from typing import Any, Generic, TypeVar
+from datetime import datetime
+from typing import Annotated, Any, Generic, TypeVar
 from urllib.parse import parse_qsl
 
 import jsonschema
@@ -281,6 +282,7 @@ _CODES: dict[str, tuple[str, str]] = {
     "minProperties": ("too_short", "must have at least {} entries"),
     "maxProperties": ("too_long", "must have at most {} entries"),
     "pattern": ("bad_format", "must match {}"),
+    "format": ("bad_format", "must be a date and time with a zone, such as 2030-01-31T17:00:00Z"),
 }
 
 
@@ -292,6 +294,17 @@ def _whole_pattern(
         yield jsonschema.ValidationError("does not match")
 
 
+def _date_format(
+    validator: Any, name: str, instance: Any, schema: Schema
+) -> Iterator[jsonschema.ValidationError]:
+    """Check a date as msgspec will read it, so that its error has a pointer."""
+    if name == "date-time" and isinstance(instance, str):
+        try:
+            msgspec.convert(instance, Annotated[datetime, msgspec.Meta(tz=True)])
+        except msgspec.ValidationError:
+            yield jsonschema.ValidationError("is not a date")
+
+
 def _is_integer(_: object, instance: object) -> bool:
     """Return whether a value is an integer; 2.0 is none, as for msgspec's decoder."""
     return isinstance(instance, int) and not isinstance(instance, bool)
@@ -299,6 +312,6 @@ def _is_integer(_: object, instance: object) -> bool:
 
 _Validator: Any = jsonschema.validators.extend(  # type: ignore[no-untyped-call]
     Draft202012Validator,
-    validators={"pattern": _whole_pattern},
+    validators={"pattern": _whole_pattern, "format": _date_format},
     type_checker=Draft202012Validator.TYPE_CHECKER.redefine("integer", _is_integer),
 )

@@ -39,7 +39,7 @@ class AuditRecord(Struct, frozen=True, kw_only=True, tag="audit", gc=False):
     level 4 on: ``number`` counts from 1, ``previous`` is the ``seq`` of the record before, and
     ``link`` the digest of this record and of that one's link. After a restore a new chain begins:
     ``earlier`` is the last link of the one before. ``name`` is the object's name at that time.
-    ``cause`` says why a VM group or a schedule has acted.
+    ``cause`` says why a VM group, a schedule or an expiry has acted.
     """
 
     seq: int

@@ -22,7 +22,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.wait import Waiting, run_operations
-from controlplane.cli.vm.expiry import expiry_options, expiry_words, pop_expiry
+from controlplane.cli.vm.expiry import expiry_options, expiry_words
 from controlplane.cli.vm.explain import refusal_summary, show_plan
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.key_files import key_name
@@ -65,7 +65,6 @@ def create(
     keys = [key_name(invocation, given, may_add=False) for given in options["ssh_keys"]]
     known = [key for key in keys if key is not None]
     body = body_of(file, options | {"ssh_keys": known}, invocation)
-    merge(body, pop_expiry(options))
     name = body.get("name")
     if not isinstance(name, str) or not name:
         raise click.UsageError("the VM needs a name: add NAME, or set name in the file")

@@ -19,7 +19,7 @@ from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Function, Invocation, KeyValue, once_each
 from controlplane.cli.network.firewall import group_option
-from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER
+from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER, pop_expiry
 from controlplane.cli.vm.hardware import BootOrderOption, HardwareOption
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from shared.errors import TextUnreadable
@@ -473,7 +473,7 @@ def body_from_options(options: Document) -> Document:
         os=options["os"],
         cloud_init=cloud_init,
     )
-    return around | {"spec": spec}
+    return around | {"spec": spec} | pop_expiry(dict(options))
 
 
 def _disks(image: str | None, disks: list[Document]) -> list[Document]:

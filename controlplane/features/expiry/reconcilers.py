@@ -35,6 +35,8 @@ CHECKPOINT_MIN_S = 60
 CLOCKS_ASKED_MAX = 25
 # Far more than the age of a node's latest telemetry.
 CLOCK_LEAD_MAX = timedelta(minutes=2)
+# A new leader has no telemetry yet, and one whose clock is ahead drops it as old every minute.
+DATES_WAIT_S = 60.0
 # VMs checked before other tasks run.
 SCAN_STEP = 500
 
@@ -48,6 +50,7 @@ class ExpireVms:
         self._latest = latest
         # By VM id: the expiry whose retention is being timed, and when this leader first saw it.
         self._watched: dict[str, tuple[Expiry, float]] = {}
+        self._unreported_since_s: float | None = None
 
     async def reconcile(self) -> None:
         state = self._term.state
@@ -66,7 +69,11 @@ class ExpireVms:
                 due.append(ExpireVm(vm_id=vm_id, seen=vm.expiry))
             elif count := self._due_count(vm, vm.expiry, now, cluster.epoch):
                 await self._submit(count)
-        if due and not await self._is_clock_ahead():
+                if (counted := state.find(Vm, vm_id)) and counted.expiry:
+                    self._watch(vm_id, counted.expiry)
+        if not due:
+            self._unreported_since_s = None
+        elif await self._is_date_credible():
             for command in due:
                 await self._submit(command)
 
@@ -78,10 +85,7 @@ class ExpireVms:
             return None if retention is None else CountRetention(vm_id=vm.id, seen=expiry)
         if retention is None or retention.epoch != epoch:
             return CountRetention(vm_id=vm.id, seen=expiry)
-        now_s = asyncio.get_running_loop().time()
-        if vm.id not in self._watched or self._watched[vm.id][0] != expiry:
-            self._watched[vm.id] = expiry, now_s
-        watched_s = int(now_s - self._watched[vm.id][1])
+        watched_s = self._watch(vm.id, expiry)
         if retention.kept_s + watched_s >= expiry.keep_s:
             if deletion_obstacle(vm, self._term.state.find(Node, vm.status.node or "")):
                 return None
@@ -89,18 +93,29 @@ class ExpireVms:
             return None
         return CountRetention(vm_id=vm.id, seen=expiry, watched_s=watched_s)
 
-    async def _is_clock_ahead(self) -> bool:
-        """Return whether most nodes that report their date contradict that of the leader."""
+    def _watch(self, vm_id: str, expiry: Expiry) -> int:
+        """Return the seconds since this leader first saw a VM with exactly this expiry."""
+        now_s = asyncio.get_running_loop().time()
+        if vm_id not in self._watched or self._watched[vm_id][0] != expiry:
+            self._watched[vm_id] = expiry, now_s
+        return int(now_s - self._watched[vm_id][1])
+
+    async def _is_date_credible(self) -> bool:
+        """Return whether most nodes confirm the leader's date, or none has reported its own."""
         nodes = (stored.record for stored in self._term.state.nodes.values())
         ready = islice(
             (node.id for node in nodes if node.state is NodeState.READY), CLOCKS_ASKED_MAX
         )
         dates = sorted(rates.at for rates in (await self._latest(list(ready))).values())
-        earliest = (self._term.clock.now() - CLOCK_LEAD_MAX).timestamp()
-        if dates and dates[len(dates) // 2] < earliest:
+        if not dates:
+            now_s = asyncio.get_running_loop().time()
+            self._unreported_since_s = self._unreported_since_s or now_s
+            return now_s - self._unreported_since_s >= DATES_WAIT_S
+        self._unreported_since_s = None
+        if dates[len(dates) // 2] < (self._term.clock.now() - CLOCK_LEAD_MAX).timestamp():
             log.warning("no VM expires while this replica's clock is ahead of the nodes' clocks")
-            return True
-        return False
+            return False
+        return True
 
     async def _submit(self, command: ExpireVm | CountRetention) -> None:
         try:

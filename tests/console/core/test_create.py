@@ -158,6 +158,10 @@ def test_shown_command_creates_the_same_vm_as_the_form(
     page.get_by_label("Labels", exact=True).fill("tier=gold team=web")
     page.get_by_label("Description").fill("the shop's front")
     page.get_by_label("Do not start after creation").check()
+    page.get_by_text("Expiry", exact=True).click()
+    page.get_by_label("Shut down at").fill(f"{stocked.world.clock.now().year + 2}-01-31T18:00")
+    page.get_by_label("Days until deletion").fill("1.5")
+    page.get_by_label("Batch job").check()
     settle(page, 500)
     assert barriers(page) == {}
     command = page.locator(".command-text code").inner_text()
@@ -165,6 +169,7 @@ def test_shown_command_creates_the_same_vm_as_the_form(
     expect(page.get_by_role("dialog")).to_have_count(0)
 
     assert len(sent) == 1
+    assert (sent[0]["expiry"]["keep_s"], sent[0]["expiry"]["once"]) == (36 * 3600, True)
     assert _order(_body(command)) == _order(sent[0])
 
 

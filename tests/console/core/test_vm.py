@@ -10,6 +10,7 @@ from playwright.sync_api import Page, expect
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vm_patch import ChangeVm, SpecPatch, VmPatch
 from shared.model import DiskSpec, Vm
+from shared.parts.expiry import Expiry
 from shared.parts.hardware import DiskBus
 from shared.parts.spec_parts import GroupRule
 from shared.records.identity import Role
@@ -94,6 +95,34 @@ def test_the_keyboard_alone_gives_a_stopped_vm_more_memory(
     expect(page.get_by_role("heading", name="spare-2")).to_be_visible()
     expect(page).to_have_url(re.compile("/vms/spare-2$"))
     assert vm_named(cell, "spare-2").spec.memory_mib == 4096
+
+
+def test_expiry_is_set_changed_and_cancelled(
+    cell: ServedWorld, open_page: Open, expected: list[str]
+) -> None:
+    expected.append("422 for PATCH")
+    page, until = open_page(cell, "/vms/spare-1"), f"{cell.world.clock.now().year + 2}-01-31T18:00"
+    form = page.get_by_role("dialog")
+
+    def save() -> Expiry | None:
+        form.get_by_role("button", name="Save").click()
+        expect(form).to_have_count(0)
+        page.get_by_role("button", name="Edit").click()
+        return vm_named(cell, "spare-1").expiry
+
+    page.get_by_role("button", name="Edit").click()
+    form.get_by_label("Expires").check()
+    form.get_by_label("Shut down at").fill("2001-01-31T18:00")
+    form.get_by_role("button", name="Save").click()
+    expect(form.locator(".wrong")).to_contain_text("is in the past")
+    form.get_by_label("Shut down at").fill(until)
+    first = save()
+    assert first is not None
+    expect(form.get_by_label("Shut down at")).to_have_value(until)
+    form.get_by_label("Days until deletion").fill("2")
+    assert save() == replace(first, keep_s=2 * 86400)
+    form.get_by_label("Expires").uncheck()
+    assert save() is None
 
 
 def test_stopped_vm_with_old_devices_switches_to_virtio(cell: ServedWorld, open_page: Open) -> None:

@@ -1,1 +1,1 @@
-"""Unit tests of ``controlplane/features/selftest``."""
+"""Unit tests of ``controlplane/features/expiry``."""

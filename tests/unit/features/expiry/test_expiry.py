@@ -39,7 +39,8 @@ class Expiring(Cell):
             return (await client.request(method, f"/api/v1{path}", json=body)).json()
 
     async def create(self, **expiry: Any) -> None:
-        self.id = (await self.send("POST", "/vms", new_vm("test-1") | {"expiry": expiry}))["target"]
+        new = new_vm("test-1", disks=[{"name": "root", "size_gib": 1}])
+        self.id = (await self.send("POST", "/vms", new | {"expiry": expiry}))["target"]
 
     async def running(self, **expiry: Any) -> None:
         await self.create(**expiry)
@@ -151,7 +152,7 @@ async def test_shutdown_and_deletion_are_audited_with_their_cause(cell: Expiring
     cell.apply(cell.count(1))
     assert cell.record.deleting
     audited = [entry for entry in cell.state.history.values() if isinstance(entry, AuditRecord)]
-    causes = {entry.action: entry.cause for entry in audited if entry.principal == "expiry"}
+    causes = {entry.action: entry.cause for entry in audited if entry.by == "expiry"}
     assert "expiry date was" in causes["vm.shutdown"]
     assert "retention is over" in causes["vm.delete"]
     assert not cell.state.expiring_vm_ids()
@@ -194,7 +195,7 @@ async def test_the_deletion_waits(cell: Expiring, obstacle: str) -> None:
     elif obstacle == "restored":
         cell.change_cluster(restored=Restored(backup_at=BORN, at=BORN))
     else:
-        await cell.send("POST", f"{VM}/snapshots", {"name": "last"})
+        assert "target" in await cell.send("POST", f"{VM}/snapshots", {"name": "last"})
     with pytest.raises(StateConflict, match=obstacle):
         cell.apply(cell.count())
 
