@@ -219,8 +219,10 @@ def test_a_job_survives_every_end_but_its_own_power_off() -> None:
         vm_id = bench.vm().id
         node_of(bench).state.guest_crashes(vm_id)
         await asyncio.sleep(SOON_S)
-        await lose(bench, node_of(bench))
+        lost = node_of(bench)
+        await lose(bench, lost)
         await asyncio.sleep(SOON_S)
+        lost.boot()
         node_of(bench).state.guest_reboots(vm_id)
         await asyncio.sleep(2)
         await act(bench, VmAction.SHUTDOWN)

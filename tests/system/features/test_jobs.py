@@ -12,6 +12,7 @@ import pytest
 from controlplane.services.schemas.views import VmView
 from tests.contract.agent_guest import AGENT_CMDLINE
 from tests.lab.cluster import Lab, LabPlan
+from tests.lab.faults.fault_injection import qemu_pid
 from tests.lab.guests.guest_image import QUICK_BOOT
 from tests.lab.guests.obeying_guest import MEMORY_MIB
 from tests.lab.nodes import LightNode
@@ -62,8 +63,7 @@ class Jobs:
         return self.lab.node(vm.status.node_name or "")
 
     def signal_qemu(self, vm: VmView, number: signal.Signals) -> None:
-        pid_file = self.node_of(vm).libvirt_socket.parent / "qemu" / f"{vm.id}.pid"
-        os.kill(int(pid_file.read_text()), number)
+        os.kill(qemu_pid(self.node_of(vm), vm.id), number)
 
     def check_only_off(self, name: str) -> None:
         self.in_phase(name, "Stopped")
