@@ -35,6 +35,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "await_end": "waits for an operation that its caller has started",
     "carry_out": "runs a use case, which has its own",
     "check_capacity": "is a step of the use cases that add or grow disks",
+    "check_expiries": "finds issues in the scope of ``list_findings``",
     "delete_item": "the permission depends on the resource's kind",
     "exchange_token": "is a way of ``open_session``",
     "find_backup": "finds what its caller may see or change",

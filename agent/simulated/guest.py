@@ -153,21 +153,16 @@ class SimulatedDomain:
         self._due: list[tuple[float, str]] = []
         self._reboots = 0
         # A reboot ends its guest; one has; it has powered off while a reboot would have ended it.
-        self.armed = False
-        self.rebooted = False
-        self.off_while_armed = False
+        self.armed = self.rebooted = self.off_while_armed = False
         # Its power button was pressed since it booted; it was seen to power off without that.
-        self.was_asked = False
-        self.powered_off = False
+        self.was_asked = self.powered_off = False
         self.is_job = False
         self._timer: asyncio.TimerHandle | None = None
         # State of a migration: the job; whether the domain is still incoming; whether its guest has
         # not run here yet; whether the domain is already persistent; why it is paused; and whether
         # libvirt resumed it after its switchover.
         self.migration: DomainMigration | None = None
-        self.incoming = False
-        self.never_ran = False
-        self.stays = False
+        self.incoming = self.never_ran = self.stays = False
         self.pause_reason = PauseReason.NONE
         self.resumed_by_libvirt = False
         self.arrived = False
