@@ -135,8 +135,11 @@ class WebCluster(RouterCluster):
         connection = http.client.HTTPConnection(self.address)
         connection.sock = self.outside_socket()
         connection.sock.settimeout(_REQUEST_LIMIT_S)
+        deadline = time.monotonic() + _REQUEST_LIMIT_S
 
         def finish() -> str:
+            # The requests that a dead node had time out together.
+            connection.sock.settimeout(max(deadline - time.monotonic(), _POLL_S))
             try:
                 with closing(connection), connection.getresponse() as response:
                     body = response.read().decode()
