@@ -180,8 +180,9 @@ def _add_inactive(rows: RowSet, balancer: Balancer, free_port: int) -> Reference
         # OVN sends connections to a backend whose check has no result yet. It also checks those of
         # a row that no router or switch has, and rows share the result for a backend.
         _add_balancer(rows, replace(inactive, id=f"{balancer.id}/checked"))
-    # A gateway translates replies only for the backends in its router's rows. With a health check,
-    # OVN chooses none that it cannot probe, so this row drops new connections.
+    # A gateway has flows to undo DNAT only for the backends in its router's rows. OVN 23.03 manages
+    # without them, but later releases track SNAT in another zone. With a health check, OVN chooses
+    # no backend that it cannot probe, so this row drops new connections.
     draining = replace(inactive, id=f"{balancer.id}/draining", check_s=1)
     return _add_balancer(rows, draining, can_probe=False)
 

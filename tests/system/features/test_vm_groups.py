@@ -34,7 +34,7 @@ def update_and_roll_back(cluster: WebCluster) -> None:
         cluster.run("vm-group set web --template two")
         working = ids(cluster.wait_for_version("two", ready_min=3))
 
-        cluster.run(f"vm-group set web --template {BROKEN} --ready-within 10s --notice 0s")
+        cluster.run(f"vm-group set web --template {BROKEN} --ready-within 10s --notice 1s")
         group = cluster.wait_for(lambda group: members(group, version=3), "a new member")
         (broken,) = members(group, version=3)
         cluster.wait_for(lambda group: members(group, version=3, phase="Running"), "its start")
