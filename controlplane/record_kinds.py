@@ -39,6 +39,7 @@ from shared.records.standbys import Standby, StandbySeries
 from shared.records.templates import Template
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.vm_groups import VmGroup
+from shared.records.vm_schedules import VmSchedule
 from shared.records.volumes import Volume
 from shared.records.webhooks import Backlog, DeadLetters, Positions, Subscription, Webhook
 
@@ -106,6 +107,7 @@ REGISTERED: dict[type[Record], Registration] = {
     FloatingIp: Registration("floating-ip", _VIEWERS, _OPERATORS),
     LoadBalancer: Registration("load-balancer", _VIEWERS, _OPERATORS),
     VmGroup: Registration("vm-group", _VIEWERS, _OPERATORS),
+    VmSchedule: Registration("schedule", _VIEWERS, _OPERATORS),
     Pool: Registration("pool", _VIEWERS, _CELL_ADMINS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}

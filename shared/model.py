@@ -53,6 +53,7 @@ from shared.parts.node_power import NodeLossSettings, NodeOff, NodePower, ended_
 from shared.parts.ovn import OvnService
 from shared.parts.rebalance_settings import RebalanceSettings
 from shared.parts.restores import NodeRecovery, Restored, Unproven
+from shared.parts.schedule_marks import ScheduleMarks
 from shared.parts.spec_parts import (
     CDROMS_MAX,
     DEVICES_MAX,
@@ -415,6 +416,7 @@ class Vm(Record, frozen=True, kw_only=True):
     member: Membership | None = None
     request: GuestRequest | None = None
     request_number: int = 0
+    scheduled: ScheduleMarks | None = None
     deleting: bool = False
     status: VmStatus = VmStatus()
 

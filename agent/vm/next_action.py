@@ -54,7 +54,7 @@ _GUEST_ACTIONS: dict[RequestKind, Action] = {
 
 
 class ShutdownState(enum.Enum):
-    """The progress of a graceful shutdown. DUE_AGAIN: repeat the request. OVERDUE: force a stop."""
+    """The progress of a graceful shutdown. DUE_AGAIN: repeat the request. OVERDUE: time is up."""
 
     NOT_ASKED = "not asked"
     ASKED = "asked"
@@ -80,7 +80,7 @@ def next_action(
     request = _pending(desired, facts)
     if desired.intent in (Intent.RUN, Intent.PAUSE):
         if running and domain is not None:
-            return _while_running(desired, domain, request)
+            return _while_running(desired, domain, request, shutdown)
         return _while_not_running(desired, facts, boot_id, request)
     if desired.intent in (Intent.STOP, Intent.REMOVE):
         if running:
@@ -111,7 +111,9 @@ def _pending(desired: Desired, facts: VmFacts) -> GuestRequest | None:
     return request
 
 
-def _while_running(desired: Desired, domain: DomainInfo, request: GuestRequest | None) -> Action:
+def _while_running(
+    desired: Desired, domain: DomainInfo, request: GuestRequest | None, shutdown: ShutdownState
+) -> Action:
     if desired.intent is Intent.PAUSE and domain.power is ObservedPower.RUNNING:
         return Action.PAUSE
     if desired.intent is Intent.RUN and domain.power is ObservedPower.PAUSED:
@@ -120,6 +122,10 @@ def _while_running(desired: Desired, domain: DomainInfo, request: GuestRequest |
         return Action.SETTLED
     if request.generation != desired.generation:
         return Action.ANSWER  # meant for an earlier run of the guest: void
+    if request.kind is RequestKind.SOFT_SHUTDOWN:
+        if shutdown is ShutdownState.OVERDUE or not request.deadline_s:
+            return Action.ANSWER
+        return Action.SETTLED if shutdown is ShutdownState.ASKED else Action.ASK_TO_SHUT_DOWN
     return _GUEST_ACTIONS.get(request.kind, Action.ANSWER)
 
 

@@ -3,7 +3,7 @@
 A guest notices its power button only once it has booted, and some only wake their display at first.
 So one press is not enough, and more do no harm: a guest that is shutting down ignores them. The
 qemu-guest-agent is asked only near the deadline, since Windows' agent ends programs that have
-unsaved work.
+unsaved work, and never for a soft shutdown.
 
 After a restart of libvirtd or of the agent, a reboot may have happened unseen. The button is not
 pressed again then, but until the deadline libvirt still boots the guest when it powers off.
@@ -32,6 +32,7 @@ log = logging.getLogger(__name__)
 PRESS_PERIOD_S = 10.0
 # This long before the deadline the qemu-guest-agent is asked as well: time for a clean end.
 INSIST_S = 25.0
+_SHUTDOWNS = (RequestKind.SHUTDOWN, RequestKind.SOFT_SHUTDOWN)
 
 
 class _PowerRequest(Struct):
@@ -66,7 +67,7 @@ class PowerRequests:
 
     def shutdown_state(self, desired: Desired) -> ShutdownState:
         request = desired.request
-        if request is None or request.kind is not RequestKind.SHUTDOWN:
+        if request is None or request.kind not in _SHUTDOWNS:
             return ShutdownState.NOT_ASKED
         asked, now_s = self._shutdowns.get(desired.vm_id), asyncio.get_running_loop().time()
         if asked is None or asked.number != request.number:
@@ -207,7 +208,7 @@ def _ignored(request: GuestRequest) -> Problem:
 
 def _is_near_its_end(asked: _PowerRequest | None, request: GuestRequest) -> bool:
     """Return whether a guest that was asked before has little time left to follow."""
-    if asked is None or asked.number != request.number:
+    if asked is None or asked.number != request.number or request.kind is RequestKind.SOFT_SHUTDOWN:
         return False
     return asyncio.get_running_loop().time() > asked.end_s - INSIST_S
 

@@ -46,6 +46,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
         "vm_group",
         "Run identical VMs that heal, update and scale.",
     ),
+    "schedule": ("resources.schedule", "schedule", "Shut down, start and snapshot VMs on time."),
     "router": ("network.router", "router", "Connect overlay networks to the outside (SNAT)."),
     "floating-ip": ("network.floating_ip", "floating_ip", "Give VMs public addresses."),
     "load-balancer": (

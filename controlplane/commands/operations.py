@@ -66,6 +66,7 @@ DISK_CHANGES = (
 DELETE = f"vm.{VmAction.DELETE}"
 ADOPT, MANAGE, RELEASE = "vm.adopt", "vm.manage", "vm.release"
 MERGE = "vm.merge"
+SOFT_SHUTDOWN = "vm.soft_shutdown"
 # These succeed when the VM's record is deleted.
 _LAST = frozenset({DELETE, RELEASE})
 STARTS = frozenset({CREATE, f"vm.{VmAction.START}"})
@@ -102,6 +103,10 @@ def _is_paused(vm: Vm, _: Operation) -> bool:
 def _is_stopped(vm: Vm, _: Operation) -> bool:
     attempt = vm.status.attempt
     return attempt is None or attempt.state is AttemptState.ENDED
+
+
+def _stays_off(vm: Vm, operation: Operation) -> bool:
+    return _is_stopped(vm, operation) and vm.spec.power is Power.STOPPED
 
 
 def _is_answered(vm: Vm, operation: Operation) -> bool:
@@ -150,6 +155,7 @@ GOALS: dict[str, tuple[Goal, ...]] = {
     f"vm.{VmAction.RESET}": (Goal("reset", _has_rebooted),),
     f"vm.{VmAction.PAUSE}": (Goal("pause", _is_paused),),
     f"vm.{VmAction.RESUME}": (Goal("resume", _is_running),),
+    SOFT_SHUTDOWN: (Goal("shut-down", _stays_off),),
     MERGE: (Goal("merge", _is_answered),),
     **{kind: (Goal("disks", _disks_are_made),) for kind in DISK_CHANGES},
     DELETE: (Goal("remove", lambda vm, operation: False),),
@@ -432,6 +438,8 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
     wanted = WANTED.get(operation.kind)
     if wanted is not None and not _agree(vm.spec.power, wanted, operation.kind):
         return _superseded(f"should now be {vm.spec.power.value}")
+    if operation.kind == SOFT_SHUTDOWN:
+        return _soft_shutdown_fault(vm, operation)
     if operation.kind in REQUESTS and _is_stopped(vm, operation) and not _comes_back(vm, operation):
         if _is_answered(vm, operation):
             return vm.status.fault or _superseded(f"should now be {vm.spec.power.value}")
@@ -440,6 +448,18 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
     if operation.kind in REQUESTS and asked != operation.request_number:
         return _superseded("received another reboot or reset request")
     return None
+
+
+def _soft_shutdown_fault(vm: Vm, operation: Operation) -> Problem | None:
+    if vm.request is None or vm.request.number != operation.request_number:
+        return _superseded("received another power request")
+    if not _is_answered(vm, operation):
+        return None
+    return problem(
+        "shutdown_ignored",
+        "the guest did not power off when asked, and was not forced to: shut it down from inside, "
+        "or with `vm shutdown`, which stops it after a minute",
+    )
 
 
 def waits_for_people(vm: Vm) -> bool:
@@ -485,5 +505,8 @@ class ExpireOperation(Struct, frozen=True, kw_only=True):
         )
         end_operation(transaction, operation, OperationEvent.FAILED, fault)
         vm = transaction.find(Vm, operation.target)
+        if operation.kind == SOFT_SHUTDOWN and vm is not None and vm.request is not None:
+            # Withdrawn, or a node that returns the next day would shut the guest down then.
+            put_vm(transaction, replace(vm, request=replace(vm.request, deadline_s=0.0)))
         if operation.kind == CREATE and vm is not None and not (vm.status.node or vm.member):
             put_vm(transaction, replace(vm, spec=replace(vm.spec, power=Power.STOPPED)))

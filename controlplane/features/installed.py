@@ -14,6 +14,7 @@ from controlplane.features.ovn.feature import FEATURE as OVN
 from controlplane.features.rebalance.feature import FEATURE as REBALANCE
 from controlplane.features.recommendations.feature import FEATURE as RECOMMENDATIONS
 from controlplane.features.routers.feature import FEATURE as ROUTERS
+from controlplane.features.schedules.feature import FEATURE as SCHEDULES
 from controlplane.features.security_groups.feature import FEATURE as SECURITY_GROUPS
 from controlplane.features.selftest.feature import FEATURE as SELFTEST
 from controlplane.features.sign_on.feature import FEATURE as SIGN_ON
@@ -39,4 +40,5 @@ FEATURES: tuple[Feature, ...] = (
     SECURITY_GROUPS,
     ROUTERS,
     VM_GROUPS,
+    SCHEDULES,
 )

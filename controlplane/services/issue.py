@@ -36,6 +36,7 @@ _NOUNS = {
     "router": "router",
     "load-balancer": "load balancer",
     "vm-group": "VM group",
+    "schedule": "schedule",
     "tenant": "tenant",
     "api-key": "API key",
     "identity-provider": "identity provider",

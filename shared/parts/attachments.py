@@ -137,6 +137,8 @@ class VmSnapshot(Struct, frozen=True, kw_only=True, gc=False):
     temporary: bool = False
     # The id of the ``SavedFirmware`` that belongs to these disks.
     firmware: str = ""
+    # The id of the schedule that took it, and may delete it.
+    schedule: str = ""
 
 
 class DiskState(Struct, frozen=True, kw_only=True, gc=False):

@@ -11,6 +11,7 @@ class RequestKind(OpenEnum):
     """Kinds of one-shot requests to a guest; the agent answers each once."""
 
     SHUTDOWN = "shutdown"
+    SOFT_SHUTDOWN = "soft-shutdown"
     REBOOT = "reboot"
     RESET = "reset"
     MERGE = "merge"  # files of other tools over its disks
@@ -20,7 +21,8 @@ class RequestKind(OpenEnum):
 class GuestRequest(Struct, frozen=True, kw_only=True, gc=False):
     """A numbered one-shot action for one generation; it is void for any other.
 
-    A shutdown that the guest has not followed within ``deadline_s`` seconds ends in a stop.
+    A shutdown that the guest has not followed within ``deadline_s`` seconds ends in a stop. A soft
+    shutdown is given up then, and the guest keeps running; a deadline of 0 withdraws it.
     """
 
     number: int

@@ -15,6 +15,7 @@ from msgspec import Struct, inspect
 
 from controlplane.api.stream import Place
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
+from controlplane.features.schedules.schemas import SchedulePlan
 from controlplane.features.security_groups.schemas import FirewallPlan
 from controlplane.features.selftest.schemas import SelftestPlanView
 from controlplane.features.vm_groups.schemas import VmGroupPlan
@@ -74,6 +75,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     ),
     "security_group": ("SecurityGroupView", "FirewallPlan"),
     "vm_group": ("VmGroupView", "VmGroupPlan", "GroupLoadView"),
+    "schedule": ("ScheduleView", "SchedulePlan"),
     "pool": ("PoolView", "PoolPlan", "PoolContents"),
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
 }
@@ -131,6 +133,7 @@ def _answers() -> list[type[Struct]]:
         SelftestPlanView,
         FirewallPlan,
         VmGroupPlan,
+        SchedulePlan,
         PoolPlan,
         Place,
         Problem,

@@ -118,6 +118,12 @@ EXAMPLES = {
         "Preview a rolling update": "web --image debian-13-2 --dry-run",
         "Autoscale by CPU use": "web --min 2 --max 10 --target-cpu 60",
     },
+    "schedule create": {
+        "Run test VMs only by day": "office --label env=dev --start 07:00 --shutdown 19:00",
+        "Keep hourly snapshots": "hourly --label db=yes --snapshot --every 1h --keep 24",
+        "Grow a VM group for a peak": "morning --vm-group web --from 07:45 --to 10:00 --min 6",
+    },
+    "schedule skip": {"Keep a VM running tonight": "office web-1"},
     "pool create": {
         "Use a directory on some nodes": "fast --directory /tank/vms --node-label disk=ssd",
         "Use Ceph RBD": "ceph --ceph mon1,mon2,mon3 --ceph-pool vms --key-file novacron.keyring",

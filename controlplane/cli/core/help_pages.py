@@ -24,7 +24,7 @@ _VM_OPTIONS = {
 # By command: the headings of its page, each with its subcommands or options.
 SECTIONS = {
     "novacron": {
-        "VMs": "vm vm-group migration explain",
+        "VMs": "vm vm-group schedule migration explain",
         "Nodes and storage": "node pool volume",
         "Networks": "network security-group router floating-ip load-balancer",
         "Images and templates": "image template flavor ssh-key",

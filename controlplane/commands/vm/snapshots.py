@@ -48,12 +48,14 @@ class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
     """Returns the operation's id. Raises NotFound, NameTaken, StateConflict.
 
     ``quiesced``: only with frozen file systems, which needs qemu-guest-agent in the guest.
+    ``schedule`` is the id of the schedule that takes it.
     """
 
     vm_id: str
     name: str
     quiesced: bool
     by: Author
+    schedule: str = ""
 
     def decide(self, transaction: Transaction) -> str:
         vm = changeable(transaction, self.vm_id)
@@ -77,6 +79,7 @@ class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
             files=now,
             quiesced=self.quiesced,
             firmware=save_for_snapshot(transaction, vm, EncryptedFirmware()),
+            schedule=self.schedule,
         )
         state = replace(vm.disks, snapshots=(*vm.disks.snapshots, snapshot))
         return change_disks(

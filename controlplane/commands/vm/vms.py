@@ -24,6 +24,7 @@ from controlplane.commands.operations import (
     record_done,
     vm_gone_from_node,
 )
+from controlplane.commands.schedule_marks import is_off_by_schedule, with_power_request
 from controlplane.commands.standby_series import delete_standby_of, retire
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -171,7 +172,10 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
     deadline_s: float = 60.0
 
     def decide(self, transaction: Transaction) -> str:
-        vm = transaction.vm(self.vm_id)
+        before = transaction.vm(self.vm_id)
+        vm = with_power_request(transaction, before)
+        if _POWERS.get(self.action) is Power.STOPPED and is_off_by_schedule(transaction, before):
+            return self._keep_off(transaction, vm)
         check_action(self.action, vm)
         request = self._request(vm)
         status = vm.status
@@ -193,6 +197,13 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
         transaction.event(f"vm.{self.action}_requested", vm.id, self.by, tenant=vm.tenant)
         put_vm(transaction, after_power_request(transaction, changed))
         return operation_id
+
+    def _keep_off(self, transaction: Transaction, vm: Vm) -> str:
+        """Stop a VM that a schedule has shut down, so that no schedule starts it."""
+        transaction.audit(f"vm.{self.action}", vm.id, self.by, vm.tenant)
+        transaction.event(f"vm.{self.action}_requested", vm.id, self.by, tenant=vm.tenant)
+        put_vm(transaction, vm)
+        return record_done(transaction, f"vm.{self.action}", vm, self.by)
 
     def _operation(self, transaction: Transaction, vm: Vm, request: GuestRequest | None) -> str:
         kind = f"vm.{self.action}"
@@ -228,7 +239,7 @@ def _replaces(kind: RequestKind, earlier: RequestKind) -> bool:
     may take hours.
     """
     is_ignored = earlier is RequestKind.REBOOT and kind is not RequestKind.REBOOT
-    return is_ignored or earlier is RequestKind.MERGE
+    return is_ignored or earlier in (RequestKind.MERGE, RequestKind.SOFT_SHUTDOWN)
 
 
 class DeleteVm(Struct, frozen=True, kw_only=True, tag="delete_vm"):

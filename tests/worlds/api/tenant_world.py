@@ -84,6 +84,7 @@ from tests.worlds.api.world import BORN, SECRET, SYSTEM, World
 from tests.worlds.core.archived import TARGET, VAULT, archive
 from tests.worlds.features.import_world import add_import
 from tests.worlds.features.routing import OVN, add_routing
+from tests.worlds.features.schedules import add_schedule
 from tests.worlds.features.vm_groups import add_vm_group
 from tests.worlds.samples.imports import COPIED, SOURCE
 
@@ -140,6 +141,7 @@ class Cluster:
             name: self._furnish(name)
             | add_routing(self.world, name, tenant)
             | add_vm_group(self.world, name, tenant)
+            | add_schedule(self.world, name, tenant)
             for name, tenant in self.tenants.items()
         }
         make = {"hand": self._user, "group": self._person, "trust": self._program}[by]

@@ -66,6 +66,7 @@ from shared.records.recommendations import Dismissal, Dismissals
 from shared.records.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
 from tests.worlds.samples.imports import IMPORTS
 from tests.worlds.samples.routers import ROUTING
+from tests.worlds.samples.schedules import VM_SCHEDULE
 from tests.worlds.samples.standbys import SALVAGE, STANDBYS
 from tests.worlds.samples.tpm import TPM_RECORDS
 from tests.worlds.samples.vm_groups import VM_GROUP
@@ -101,6 +102,7 @@ ACCOUNT = {
 LIBRARY: tuple[Struct, ...] = (
     *ROUTING,
     VM_GROUP,
+    VM_SCHEDULE,
     admission.JoinToken(
         id="join-1",
         sha256="5e" * 32,

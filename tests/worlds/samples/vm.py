@@ -30,6 +30,7 @@ from tests.worlds.samples.library import (
     PROBLEM,
     TRACE,
 )
+from tests.worlds.samples.schedules import MARKS
 from tests.worlds.samples.spec import SPEC
 from tests.worlds.samples.standbys import STATUS_FIELDS
 from tests.worlds.samples.tpm import DESIRED_TPM, FIRMWARE, TPM_REPORT
@@ -62,6 +63,7 @@ DISKS = attachments.DiskState(
             quiesced=True,
             replaced=True,
             uefi_variables=b"entries",
+            schedule="schedule-1",
         ),
     ),
     discarded=(attachments.PoolFile(pool="fast", name="a+2.qcow2"),),
@@ -126,6 +128,7 @@ VM = model.Vm(
     adoption=ADOPTION,
     request=REQUEST,
     request_number=3,
+    scheduled=MARKS,
     deleting=True,
     status=model.VmStatus(
         node="node-k3f9q2000000000000000000bb",

@@ -252,6 +252,11 @@ export interface Answers {
   "GET /vm-groups/{}": VmGroupView;
   "DELETE /vm-groups/{}": VmGroupView;
   "PATCH /vm-groups/{}": VmGroupView | VmGroupPlan;
+  "GET /schedules": ScheduleList;
+  "POST /schedules": ScheduleView | SchedulePlan;
+  "GET /schedules/{}": ScheduleView;
+  "DELETE /schedules/{}": ScheduleView;
+  "PATCH /schedules/{}": ScheduleView | SchedulePlan;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
@@ -311,6 +316,8 @@ export interface Answers {
   "POST /vm-groups/{}/actions/release": VmGroupView;
   "GET /vm-groups/{}/addresses": MemberAddresses;
   "GET /vm-groups/{}/load": GroupLoadView;
+  "GET /schedules/{}/plan": SchedulePlan;
+  "POST /schedules/{}/actions/skip": ScheduleView;
 }
 
 /** The bodies of requests, in the same way. */
@@ -405,6 +412,8 @@ export interface Bodies {
   "PATCH /load-balancers/{}": LoadBalancerPatchInput;
   "POST /vm-groups": NewVmGroupInput;
   "PATCH /vm-groups/{}": VmGroupPatchInput;
+  "POST /schedules": NewScheduleInput;
+  "PATCH /schedules/{}": VmSchedulePatchInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
@@ -429,6 +438,7 @@ export interface Bodies {
   "POST /service-accounts/{}/actions/untrust": TrustEndInput;
   "POST /selftests": NewSelftestInput;
   "PUT /cluster/certificate": CertificateRequestInput;
+  "POST /schedules/{}/actions/skip": SkipOrderInput;
 }
 
 /**
@@ -3454,6 +3464,27 @@ export interface NewRouterInput {
   address?: string | null;
 }
 
+/**
+ * A schedule shuts down and starts the VMs with `labels`. With `snapshot` it takes their
+ * snapshots instead. With `vm_group` it keeps at least `peak_min` members during a peak.
+ */
+export interface NewScheduleInput {
+  labels?: Record<string, string>;
+  start?: string | null;
+  shutdown?: string | null;
+  every_s?: number;
+  keep?: number;
+  peak_from?: string;
+  peak_to?: string;
+  peak_min?: number;
+  days?: WeekdayInput[];
+  timezone?: string;
+  except_dates?: string[];
+  name: string;
+  snapshot?: boolean;
+  vm_group?: string | null;
+}
+
 /** `allow` are the inbound rules, and `allow_out` the outbound ones; replies always pass. */
 export interface NewSecurityGroupInput {
   name: string;
@@ -3929,7 +3960,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -5080,12 +5111,88 @@ export interface ScheduleInput {
   window_min?: number;
 }
 
+export interface ScheduleList {
+  items: ScheduleView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
 /** Omitted or null fields are unchanged. */
 export interface SchedulePatchInput {
   at?: string[] | null;
   days?: WeekdayInput[] | null;
   timezone?: string | null;
   window_min?: number | null;
+}
+
+/**
+ * A schedule with its warnings, and some of its `vm_count` VMs: first those that it skips or
+ * waits for.
+ */
+export interface SchedulePlan {
+  schedule: ScheduleView;
+  vm_count: number;
+  vms: ScheduledVm[];
+}
+
+/**
+ * The work for the scheduled time `at`; it leaves out the VMs in `skipped`. `waiting` says by VM
+ * id why some must wait. `swept`: all other VMs are done.
+ */
+export interface ScheduleRun {
+  action: ScheduledAction;
+  at: string;
+  skipped: string[];
+  waiting: Record<string, string>;
+  swept: boolean;
+}
+
+/**
+ * `summary` says in words what it does. `skips` are the VMs that the next run leaves out, and
+ * `run` is the last one. Only the answers to creations and changes have `warnings`.
+ */
+export interface ScheduleView {
+  id: string;
+  name: string;
+  tenant: string;
+  created_at: string;
+  updated_at: string;
+  labels: Record<string, string>;
+  start: string | null;
+  shutdown: string | null;
+  snapshot: boolean;
+  every_s: number | null;
+  keep: number | null;
+  vm_group: string | null;
+  vm_group_name: string | null;
+  peak_from: string | null;
+  peak_to: string | null;
+  peak_min: number | null;
+  days: Weekday[];
+  timezone: string;
+  except_dates: string[];
+  summary: string;
+  skips: string[];
+  run: ScheduleRun | null;
+  next: ScheduledTime[];
+  warnings: string[];
+}
+
+export type ScheduledAction = "begin-peak" | "end-peak" | "shutdown" | "snapshot" | "start" | "unknown";
+
+/** `local` is the time in the schedule's time zone, as text. */
+export interface ScheduledTime {
+  at: string;
+  local: string;
+  action: ScheduledAction;
+}
+
+/** `next` says what the schedule does with the VM at its next time, or why that waits. */
+export interface ScheduledVm {
+  vm: string;
+  vm_name: string;
+  phase: VmPhase;
+  next: string;
 }
 
 /** The secret for an authenticator app; `uri` is the text for its QR code. */
@@ -5424,6 +5531,12 @@ export interface SinkReplayInput {
 }
 
 export type SinkType = "nats" | "syslog" | "unknown";
+
+/** `undo`: include the VMs in the next run again. */
+export interface SkipOrderInput {
+  vms: string[];
+  undo?: boolean;
+}
 
 export interface SnapshotList {
   items: SnapshotView[];
@@ -6295,6 +6408,24 @@ export interface VmRowList {
   items: VmRow[];
   next_cursor: string | null;
   revision: string;
+}
+
+/**
+ * A given field is replaced as a whole. Times are in `timezone`; no `days` means daily. A
+ * `shutdown` before `start`, or a `peak_to` before `peak_from`, is on the next day.
+ */
+export interface VmSchedulePatchInput {
+  labels?: Record<string, string>;
+  start?: string | null;
+  shutdown?: string | null;
+  every_s?: number;
+  keep?: number;
+  peak_from?: string;
+  peak_to?: string;
+  peak_min?: number;
+  days?: WeekdayInput[];
+  timezone?: string;
+  except_dates?: string[];
 }
 
 /**

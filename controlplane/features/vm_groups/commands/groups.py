@@ -18,6 +18,7 @@ from shared.records.cloud_init import SealedSeed
 from shared.records.images import Image
 from shared.records.routers import LoadBalancer
 from shared.records.vm_groups import GroupTimes, GroupVersion, Scaling, VmGroup
+from shared.records.vm_schedules import VmSchedule
 
 # The leader plans every group each second.
 GROUPS_MAX = 500
@@ -149,6 +150,8 @@ class DeleteVmGroup(Struct, frozen=True, kw_only=True, tag="delete_vm_group"):
                     f"load balancer {balancer.name!r} uses {group.name!r}: delete it, or give it "
                     "other backends (novacron load-balancer set)"
                 )
+        for schedule in peak_schedules(transaction, group.id):
+            delete_named(transaction, schedule, self.by)
         if all(vm.deleting for vm in transaction.members_of(group.id)):
             delete_seeds(transaction, group.versions, ())
             return delete_named(transaction, group, self.by)
@@ -186,6 +189,12 @@ class SetPeak(Struct, frozen=True, kw_only=True):
             changed = replace(group, status=replace(group.status, peak=self.peak))
             why = f"schedule {self.schedule}" if self.peak else "the scheduled peak is over"
             _scale(transaction, group, changed, f"{changed.wanted} members, {why}")
+
+
+def peak_schedules(transaction: Transaction, group_id: str) -> list[VmSchedule]:
+    """Return the schedules of a group's peaks, oldest first."""
+    schedules = (found for found in transaction.all_of(VmSchedule) if found.vm_group == group_id)
+    return sorted(schedules, key=lambda schedule: schedule.id)
 
 
 def _scale(transaction: Transaction, group: VmGroup, changed: VmGroup, cause: str) -> None:

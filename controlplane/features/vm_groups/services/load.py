@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from datetime import datetime
+from datetime import datetime, tzinfo
 from functools import partial
 from statistics import fmean
 
 from controlplane.features.vm_groups.commands.states import MemberState
-from controlplane.features.vm_groups.peaks import WORKDAYS, regular_peak
+from controlplane.features.vm_groups.peaks import SLOT, WORKDAYS, Peak, regular_peak
 from controlplane.features.vm_groups.schemas import (
     GroupLoadView,
     LoadQuery,
@@ -30,6 +30,7 @@ from shared.errors import ValidationFailed
 from shared.model import Vm
 from shared.parts.schedules import Schedule, Weekday, known_zone, schedule_faults
 from shared.records.vm_groups import VmGroup
+from shared.records.vm_schedules import VmSchedule
 
 
 @needs(read_permission(VmGroup))
@@ -77,8 +78,22 @@ async def get_load(
             days=tuple(Weekday)[:WORKDAYS] if peak.is_on_workdays else (),
             timezone=query.timezone,
         )
+        schedules = (stored.record for stored in context.state.all_of(VmSchedule))
+        if any(
+            known.vm_group == group.id and _covers(known, peak, zone, now) for known in schedules
+        ):
+            suggestion = None
     mean = round(fmean(percents), 1) if percents else None
     return GroupLoadView(cpu_percent=mean, suggested_peak=suggestion)
+
+
+def _covers(schedule: VmSchedule, peak: Peak, zone: tzinfo, now: datetime) -> bool:
+    """Return whether a schedule has a peak's members ready when the load comes."""
+    rise = datetime.combine(now.astimezone(zone).date(), peak.start, zone) + SLOT
+    at = f"{rise.astimezone(known_zone(schedule.timezone) or zone):%H:%M}"
+    begin, end = schedule.peak_from or "", schedule.peak_to or ""
+    is_within = begin <= at < end if begin < end else not end <= at < begin
+    return is_within and (schedule.peak_min or 0) >= peak.count
 
 
 def ready_members(context: Context, group: VmGroup) -> list[Vm]:

@@ -24,6 +24,7 @@ from tests.worlds.api.tenant_world import ALERT
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
 from tests.worlds.features.routing import OVN, add_routing
+from tests.worlds.features.schedules import add_schedule
 from tests.worlds.features.vm_groups import add_vm_group
 from tests.worlds.samples.backups import BACKUP
 from tests.worlds.samples.imports import COPIED, SOURCE
@@ -186,6 +187,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "api_key": "nightly",
             **add_routing(world, "web", "default"),
             **add_vm_group(world, "web", "default"),
+            **add_schedule(world, "web", "default"),
         }
         for route in ROUTES:
             if route.method != "GET" or route.view is None:

@@ -40,6 +40,7 @@ from shared.records.standbys import Standby, StandbySeries
 from shared.records.templates import Template
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.vm_groups import VmGroup
+from shared.records.vm_schedules import VmSchedule
 from shared.records.volumes import Volume
 from shared.records.webhooks import Backlog, DeadLetters, Positions, Webhook
 
@@ -88,6 +89,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known += [IdentityProvider, Guesses, LogOut, TpmState, SavedFirmware]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Pool, VmGroup]
+    known += [VmSchedule]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

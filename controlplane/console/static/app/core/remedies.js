@@ -29,6 +29,7 @@ const REMEDIES = {
   image_unfit: "Convert or repair the file with qemu-img.",
   disk_full: "Free up space on the replica's disk, or delete images.",
   guest_not_running: "Start the VM.",
+  shutdown_ignored: "Shut down from inside the guest, or stop the VM.",
   reboot_ignored: "Reboot from inside the guest, or reset the VM.",
   reboot_unseen: "Check the VM's screen, and retry if needed.",
   migration_blocked: "Fix the problems that the nodes reported. The migration was not started.",

@@ -9,6 +9,7 @@ const VERBS = {
   "vm.migrate": "Migrate",
   "vm.clone": "Create clone",
   "vm.shutdown": "Shut down",
+  "vm.soft_shutdown": "Scheduled shutdown",
   "vm.reboot": "Reboot",
   "vm.snapshot": "Take a snapshot of",
   "vm.delete_snapshot": "Delete a snapshot of",

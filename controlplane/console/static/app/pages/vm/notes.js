@@ -25,6 +25,7 @@ const WORK = {
   "vm.start": "Starting the VM",
   "vm.shutdown": "Shutting down",
   "vm.stop": "Powering off",
+  "vm.soft_shutdown": "Shutting down by schedule",
   "vm.reboot": "Rebooting",
   "vm.reset": "Resetting",
   "vm.pause": "Pausing",

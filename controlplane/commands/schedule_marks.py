@@ -1,0 +1,47 @@
+"""Records power requests for schedules, which never override one that came after their time."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta
+
+from msgspec.structs import replace
+
+from controlplane.commands.transaction import Transaction
+from controlplane.state import ClusterState
+from shared.derived.states import vm_phase
+from shared.model import Vm, VmPhase
+from shared.parts.schedule_marks import ScheduleMarks
+from shared.records.vm_schedules import VmSchedule
+
+# As in cron: a clock that goes back by more was wrong, and the times that it recorded are void.
+# Otherwise one jump into the future would disable schedules until that day.
+CLOCK_STEP_MAX = timedelta(hours=3)
+
+
+def last_power_request(vm: Vm, now: datetime) -> datetime:
+    """Return when a VM was created or last got a power request, as far as schedules know."""
+    times = (vm.created_at, vm.scheduled and vm.scheduled.power_at)
+    valid = (at for at in times if at is not None and at <= now + CLOCK_STEP_MAX)
+    return max(valid, default=datetime.min.replace(tzinfo=now.tzinfo))
+
+
+def with_power_request(transaction: Transaction, vm: Vm) -> Vm:
+    """Return a VM whose power somebody controls now, so that no schedule starts it."""
+    if not transaction.count(VmSchedule):
+        return vm if vm.scheduled is None else replace(vm, scheduled=None)
+    at = max(transaction.now, last_power_request(vm, transaction.now))
+    marks = replace(vm.scheduled or ScheduleMarks(), power_at=at, shut_down_in=0)
+    return replace(vm, scheduled=marks)
+
+
+def has_shutdown_mark(records: Transaction | ClusterState, vm: Vm) -> bool:
+    """Return whether a VM's last power request was a schedule's shutdown.
+
+    A mark from before a restore of etcd is void: a person may have stopped the VM after the backup.
+    """
+    cluster = None if vm.scheduled is None else records.cluster()
+    return bool(cluster and vm.scheduled and vm.scheduled.shut_down_in == cluster.epoch)
+
+
+def is_off_by_schedule(records: Transaction | ClusterState, vm: Vm) -> bool:
+    return has_shutdown_mark(records, vm) and vm_phase(vm) is VmPhase.STOPPED

@@ -1,0 +1,1 @@
+"""Schedules: shutdowns, starts and snapshots of VMs, and peaks of VM groups, at fixed times."""

@@ -1,0 +1,1 @@
+"""Changes schedules, and acts on VMs for them."""

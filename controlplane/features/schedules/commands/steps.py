@@ -1,0 +1,258 @@
+"""Plans a run's next step for a VM from the records, and takes it after planning again."""
+
+from __future__ import annotations
+
+import enum
+from datetime import datetime, timedelta
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.operations import SOFT_SHUTDOWN, open_operation, put_vm
+from controlplane.commands.restored import is_recovering
+from controlplane.commands.schedule_marks import has_shutdown_mark, last_power_request
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.vm.snapshots import DeleteSnapshot, TakeSnapshot
+from controlplane.commands.vm.vms import ActOnVm
+from controlplane.state import ClusterState
+from shared.derived.states import VmAction, check_action, vm_phase
+from shared.derived.vm_properties import attempt_generation, disks_change, is_watched
+from shared.model import Node, Power, Vm, VmPhase
+from shared.parts.attachments import VmSnapshot
+from shared.parts.guest_requests import GuestRequest, RequestKind
+from shared.parts.schedule_marks import ScheduleMarks
+from shared.parts.schedules import known_zone
+from shared.records.vm_schedules import ScheduledAction, ScheduleRun, VmSchedule
+
+# The agent presses the power button for this long; the operation expires after 15 minutes.
+ASK_S = 600.0
+# For a start or a shutdown whose schedule has no opposite time, as long as a backup window.
+MAKE_UP = timedelta(hours=5)
+# A start or a merge delays those of other VMs for at most this long.
+SLOT_HOLD = timedelta(minutes=1)
+# Files that libvirt refuses to merge would lengthen a disk's backing chain for ever.
+UNMERGED_MAX = 8
+
+
+class Action(enum.Enum):
+    SHUT_DOWN = "shut down"
+    START = "start"
+    UNMARK = "unmark"  # the guest has ignored its shutdown, and needs no start
+    TAKE_SNAPSHOT = "take a snapshot"
+    DELETE_SNAPSHOT = "delete a snapshot"
+
+
+class Step(Struct, frozen=True):
+    """``in_progress``: it was taken, and occupies a slot. ``obstacle`` says why it must wait."""
+
+    action: Action
+    snapshot_id: str = ""
+    in_progress: bool = False
+    obstacle: str = ""
+
+
+def selects(schedule: VmSchedule, vm: Vm) -> bool:
+    """Return whether a schedule acts on a VM. A group would replace a member that is shut down."""
+    is_free = vm.member is None and not vm.deleting and not is_watched(vm)
+    is_for_vms = schedule.vm_group is None and schedule.tenant == vm.tenant
+    return is_for_vms and schedule.labels.items() <= vm.labels.items() and is_free
+
+
+def author_of(schedule: VmSchedule, cause: str = "") -> Author:
+    name = f"schedule {schedule.name}"
+    return Author(name, cause=cause and f"{name}: {cause}")
+
+
+class Planner:
+    """Plans the steps of a schedule's run; valid until the records change."""
+
+    def __init__(
+        self, records: Transaction | ClusterState, schedule: VmSchedule, now: datetime
+    ) -> None:
+        assert schedule.run is not None, "only a run has steps"
+        self._records, self._schedule, self._run, self._now = records, schedule, schedule.run, now
+
+    @property
+    def is_due(self) -> bool:
+        """Whether the run may act now; not while a clock that went back is before its time."""
+        return self._run.at <= self._now and not is_recovering(self._records.cluster())
+
+    @property
+    def has_lapsed(self) -> bool:
+        """Whether it is too late for the run, although no other has begun."""
+        schedule, cluster = self._schedule, self._records.cluster()
+        if not schedule.is_for_power:
+            return False
+        if cluster and cluster.restored and self._run.at < cluster.restored.at:
+            return True  # The backup lacks later requests of people, and maybe this very run.
+        return not (schedule.start and schedule.shutdown) and self._now > self._run.at + MAKE_UP
+
+    def step(self, vm: Vm) -> Step | None:
+        """Return the next step for a VM; None if the run is done with it."""
+        if not selects(self._schedule, vm) or vm.id in self._run.skipped:
+            return None
+        if self._run.action is ScheduledAction.SNAPSHOT:
+            step = self._snapshot_step(vm)
+        elif (requested := last_power_request(vm, self._now)) >= self._run.at:
+            is_starting = vm_phase(vm) in (VmPhase.PENDING, VmPhase.STARTING)
+            holds = self._run.action is ScheduledAction.START and self._is_recent(requested)
+            step = Step(Action.START, in_progress=True) if is_starting and holds else None
+        elif self._run.action is ScheduledAction.START:
+            step = self._start_step(vm)
+        else:
+            step = self._shutdown_step(vm)
+        if step is None or (step.action is Action.START and not step.obstacle):
+            return step  # A VM on shared storage can start without its last node.
+        node = self._records.find(Node, vm.status.node or "")
+        if node is not None and node.unreachable_since is not None:
+            return Step(step.action, obstacle="its node is unreachable")
+        return step
+
+    def _shutdown_step(self, vm: Vm) -> Step | None:
+        if vm.spec.power is not Power.RUNNING:
+            return None
+        if (phase := vm_phase(vm)) is not VmPhase.RUNNING:
+            return Step(Action.SHUT_DOWN, obstacle=f"it is {phase.value}")
+        return Step(Action.SHUT_DOWN, obstacle=_open_request(vm))
+
+    def _start_step(self, vm: Vm) -> Step | None:
+        if not has_shutdown_mark(self._records, vm):
+            return None
+        if vm.spec.power is Power.STOPPED:
+            return Step(Action.START)
+        # Until its node has answered, the guest may be off already.
+        return Step(Action.UNMARK, obstacle=_open_request(vm))
+
+    def _snapshot_step(self, vm: Vm) -> Step | None:
+        schedule, unmerged = self._schedule, _unmerged_files(vm)
+        own = own_snapshots(schedule, vm)
+        is_taken = (vm.scheduled or ScheduleMarks()).snapshots.get(schedule.id) == self._run.at
+        if is_taken and disks_change(vm):
+            is_deletion = vm.disks_before and len(vm.disks_before.state.snapshots) > len(
+                vm.disks.snapshots
+            )
+            action = Action.DELETE_SNAPSHOT if is_deletion else Action.TAKE_SNAPSHOT
+            return Step(action, in_progress=True)
+        if len(own) > (schedule.keep or 0):
+            return Step(Action.DELETE_SNAPSHOT, own[0].id)
+        if is_taken:
+            merges = unmerged > 0 and vm.status.fault is None and self._is_recent(vm.updated_at)
+            return Step(Action.DELETE_SNAPSHOT, in_progress=True) if merges else None
+        if not can_snapshot(vm):
+            return None
+        if unmerged >= UNMERGED_MAX:
+            why = "files of deleted snapshots are not being merged: stop the VM once to merge them"
+            return Step(Action.TAKE_SNAPSHOT, obstacle=why)
+        return Step(Action.TAKE_SNAPSHOT)
+
+    def _is_recent(self, at: datetime) -> bool:
+        return abs(self._now - at) < SLOT_HOLD
+
+
+def own_snapshots(schedule: VmSchedule, vm: Vm) -> list[VmSnapshot]:
+    """Return the snapshots that a schedule has taken of a VM, oldest first."""
+    return [snapshot for snapshot in vm.disks.snapshots if snapshot.schedule == schedule.id]
+
+
+def can_snapshot(vm: Vm) -> bool:
+    """Return whether a VM gets scheduled snapshots: the disks of one that is off do not change."""
+    is_on = vm_phase(vm) in (VmPhase.RUNNING, VmPhase.PAUSED)
+    return is_on and bool(vm.spec.disks) and vm.adoption is None
+
+
+def _unmerged_files(vm: Vm) -> int:
+    longest = max((len(disk.files) for disk in vm.disks.files), default=1)
+    return longest - 1 - len(vm.disks.snapshots)
+
+
+def _open_request(vm: Vm) -> str:
+    request = vm.request
+    is_open = request is not None and request.number > vm.status.answered_request
+    return f"its {request.kind.value} is in progress" if request and is_open else ""
+
+
+class TakeStep(Struct, frozen=True, kw_only=True):
+    """Takes a step, unless it is no longer due. Raises what the VM's command raises.
+
+    The VM's marks are written with the request, so no leader repeats it.
+    """
+
+    schedule_id: str
+    vm_id: str
+    step: Step
+
+    def decide(self, transaction: Transaction) -> None:
+        schedule = transaction.find(VmSchedule, self.schedule_id)
+        vm, action = transaction.find(Vm, self.vm_id), self.step.action
+        if schedule is None or schedule.run is None or vm is None:
+            return
+        planner, run = Planner(transaction, schedule, transaction.now), schedule.run
+        if not planner.is_due or planner.has_lapsed or planner.step(vm) != self.step:
+            return
+        local = run.at.astimezone(known_zone(schedule.timezone) or run.at.tzinfo)
+        by = author_of(schedule, f"{run.action.value} at {local:%H:%M} {schedule.timezone}")
+        marks = vm.scheduled or ScheduleMarks()
+        if action is Action.DELETE_SNAPSHOT:
+            by = author_of(schedule, f"keeps {schedule.keep} snapshots")
+            DeleteSnapshot(vm_id=vm.id, snapshot_id=self.step.snapshot_id, by=by).decide(
+                transaction
+            )
+        elif action is Action.TAKE_SNAPSHOT:
+            _take_snapshot(transaction, schedule, run, vm, by)
+        elif _is_overridden(transaction, run, vm):
+            put_vm(transaction, replace(vm, scheduled=replace(marks, power_at=run.at)))
+        elif action is Action.SHUT_DOWN:
+            _shut_down(transaction, vm, run.at, by)
+        elif action is Action.START:
+            ActOnVm(vm_id=vm.id, action=VmAction.START, by=by).decide(transaction)
+        else:
+            unmarked = replace(marks, power_at=run.at, shut_down_in=0)
+            put_vm(transaction, replace(vm, scheduled=unmarked))
+
+
+def _is_overridden(transaction: Transaction, run: ScheduleRun, vm: Vm) -> bool:
+    """Return whether another schedule has had the opposite action for a VM since.
+
+    At equal times the start counts.
+    """
+
+    def rank(ranked: ScheduleRun) -> tuple[datetime, bool]:
+        return ranked.at, ranked.action is ScheduledAction.START
+
+    return any(
+        other.run.action is not run.action and rank(other.run) > rank(run) and selects(other, vm)
+        for other in transaction.all_of(VmSchedule)
+        if other.run is not None and other.is_for_power and vm.id not in other.run.skipped
+    )
+
+
+def _shut_down(transaction: Transaction, vm: Vm, at: datetime, by: Author) -> None:
+    """Ask a guest to power off. The desired power follows only if it does, so nothing forces it."""
+    check_action(VmAction.SHUTDOWN, vm)
+    cluster, number = transaction.cluster(), vm.request_number + 1
+    assert cluster is not None, "a VM has a cluster"
+    request = GuestRequest(
+        number=number,
+        kind=RequestKind.SOFT_SHUTDOWN,
+        generation=attempt_generation(vm),
+        deadline_s=ASK_S,
+    )
+    open_operation(transaction, SOFT_SHUTDOWN, vm, by, number)
+    transaction.audit("vm.shutdown", vm.id, by, vm.tenant)
+    transaction.event("vm.shutdown_requested", vm.id, by, tenant=vm.tenant)
+    marks = replace(vm.scheduled or ScheduleMarks(), power_at=at, shut_down_in=cluster.epoch)
+    put_vm(transaction, replace(vm, request=request, request_number=number, scheduled=marks))
+
+
+def _take_snapshot(
+    transaction: Transaction, schedule: VmSchedule, run: ScheduleRun, vm: Vm, by: Author
+) -> None:
+    name = f"{schedule.name[:48].rstrip('-')}-{run.at:%Y%m%d-%H%M}z"
+    take = TakeSnapshot(vm_id=vm.id, name=name, quiesced=False, by=by, schedule=schedule.id)
+    # The time may have come before, on a clock that was far ahead.
+    if all(snapshot.name != name for snapshot in own_snapshots(schedule, vm)):
+        take.decide(transaction)
+    marks = vm.scheduled or ScheduleMarks()
+    taken = {key: at for key, at in marks.snapshots.items() if transaction.find(VmSchedule, key)}
+    marks = replace(marks, snapshots={**taken, schedule.id: run.at})
+    put_vm(transaction, replace(transaction.vm(vm.id), scheduled=marks))

@@ -1,0 +1,21 @@
+"""Registers schedules."""
+
+from __future__ import annotations
+
+from controlplane.feature import Feature
+from controlplane.features.schedules.checks import check_schedules
+from controlplane.features.schedules.reconcilers import RunSchedules
+from controlplane.features.schedules.routes import ROUTES
+from controlplane.features.schedules.services.schedules import SCHEDULE_KIND
+from controlplane.features.schedules.services.views import upcoming_of
+from controlplane.services.extensions import Checks
+
+FEATURE = Feature(
+    name="schedules",
+    requires=("vm_groups",),
+    kinds=(SCHEDULE_KIND,),
+    routes=ROUTES,
+    checks=Checks(tenant=check_schedules),
+    upcoming=upcoming_of,
+    on_term=lambda setup: setup.run_periodically(RunSchedules(setup.term)),
+)

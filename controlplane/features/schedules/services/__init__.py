@@ -1,0 +1,1 @@
+"""Serves schedules and their plans."""
