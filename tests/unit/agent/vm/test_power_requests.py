@@ -155,3 +155,18 @@ async def test_a_guest_that_does_not_reboot_can_be_reset() -> None:
 
 def _deaf(outcome: str) -> None:
     """Ignore the power button, as a guest without ACPI does."""
+
+
+async def test_a_guest_that_ignores_a_soft_shutdown_is_never_forced() -> None:
+    async with node() as it:
+        # Its guest agent would shut it down, if that were asked.
+        boot = BootSpec(kernel="tiny-kernel", cmdline="nova.agent")
+        await it.wants(spec=spec(boot=boot))
+        it.state.domains[VM].press_power_button = _deaf  # type: ignore[method-assign]
+        await it.wants(
+            revision=11, spec=spec(boot=boot), request=request(RequestKind.SOFT_SHUTDOWN)
+        )
+        await asyncio.sleep(60)
+        report = await it.later()
+        assert (report.power, report.answered_request) == (ObservedPower.RUNNING, 1)
+        assert it.hooks.acts == ["define", "start", "shutdown", "shutdown"]

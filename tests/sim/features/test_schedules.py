@@ -1,0 +1,246 @@
+"""Tests schedules in a whole cluster, with changes of the leader and clocks that jump."""
+
+import asyncio
+import contextlib
+import random
+from collections import Counter
+from datetime import timedelta
+from unittest.mock import patch
+
+import pytest
+
+from controlplane.commands.vm import vms as vm_commands
+from controlplane.features.schedules.commands import steps
+from controlplane.features.schedules.schemas import NewSchedule
+from controlplane.features.schedules.services.schedules import create_schedule
+from controlplane.services.history.operations import list_operations
+from controlplane.services.schemas.requests import NewSnapshot, NewVm, OperationQuery
+from controlplane.services.vm.disks import take_snapshot
+from controlplane.services.vm.vms import act_on_vm, create_vm
+from shared.derived.states import VmAction
+from shared.errors import StateConflict
+from shared.model import BootSpec, DiskSpec, VmSpec
+from tests.sim.bench import ADMIN, run
+from tests.sim.disaster import Disaster
+
+DEV = {"env": "dev"}
+OFFICE = NewSchedule(name="office", labels=DEV, start="07:00", shutdown="19:00")
+BOOT = BootSpec(kernel="tiny-kernel")
+
+
+async def call(bench, use_case, *arguments):
+    return await use_case(bench.cluster.context(), ADMIN, *arguments)
+
+
+async def start(bench, schedule, *names, **spec):
+    """Start a cluster with VMs and their schedule; it is just after midnight."""
+    await bench.cluster.start()
+    await bench.cluster.until_ready()
+    for name in names:
+        new = NewVm(name=name, labels=DEV, spec=VmSpec(vcpus=1, memory_mib=256, boot=BOOT, **spec))
+        await bench.ended(await call(bench, create_vm, new))
+    await call(bench, create_schedule, schedule)
+
+
+def jump(bench, hour):
+    """Put all clocks forward to the next such hour."""
+    now = bench.cluster.clock.now()
+    then = now.replace(hour=hour, minute=0, second=0, microsecond=0)
+    bench.cluster.skip(((then - now) % timedelta(days=1)).total_seconds())
+
+
+async def change_leader(bench, off_s=0.0):
+    """Kill the leader; the clock of the next one is off by ``off_s``."""
+    (replica,) = bench.cluster.replicas.values()
+    replica.crash()
+    bench.cluster.skip(off_s)
+    replica.start()
+    await asyncio.wait_for(bench.cluster.until_ready(), 60)
+
+
+def vm(bench, name):
+    return next(found for found in bench.judge.replay.vms.values() if found.name == name)
+
+
+def running(bench):
+    ids = {vm_id for node in bench.cluster.nodes.values() for vm_id in node.found().running}
+    return {found.name for found in bench.judge.replay.vms.values() if found.id in ids}
+
+
+def node_of(bench, name):
+    return bench.cluster.nodes[bench.places()[name]]
+
+
+def ignore_power_button(bench, name):
+    node_of(bench, name).state.domains[vm(bench, name).id].press_power_button = lambda _: None
+
+
+async def scheduled_operations(bench):
+    listed = await call(bench, list_operations, OperationQuery(limit=500))
+    return [op for op in listed.items if op.by.startswith("schedule ")]
+
+
+def days(seed):
+    """Play two days in which a person interferes, and the leader dies around each time."""
+
+    async def story(bench):
+        rng, names = random.Random(seed), ("a", "b", "c", "d")
+        await start(bench, OFFICE, "deaf", *names)
+        ignore_power_button(bench, "deaf")
+        wanted, expected = {*names}, Counter()
+
+        async def act(name, action):
+            # A refusal would leave the VM as the person wants it for now.
+            with contextlib.suppress(StateConflict):
+                await bench.ended(await call(bench, act_on_vm, name, action))
+
+        async def pass_time(hour):
+            jump(bench, hour)
+            await asyncio.sleep(rng.choice((0, rng.uniform(0, 1.2), 3)))
+            await change_leader(bench)
+            await asyncio.sleep(5)
+            back_s = rng.choice((0, 300, 3600))
+            await change_leader(bench, -back_s)
+            await asyncio.sleep(2)
+            bench.cluster.skip(back_s)
+            await asyncio.sleep(5)
+
+        for _ in range(2):
+            expected.update((name, "vm.soft_shutdown") for name in (*wanted, "deaf"))
+            await pass_time(19)
+            assert running(bench) == {"deaf"}, "a shutdown was skipped, or a guest was forced"
+            stopped, started = rng.sample(sorted(wanted), 2)
+            await act(stopped, VmAction.STOP)
+            await act(started, VmAction.START)
+            await act("deaf", VmAction.PAUSE)
+            await act("deaf", VmAction.RESUME)
+            wanted.remove(stopped)
+            expected.update((name, "vm.start") for name in wanted - {started})
+            await pass_time(7)
+            assert stopped not in running(bench), "a VM was started that a person had stopped"
+            assert running(bench) == {*wanted, "deaf"}, "a start was skipped"
+        done = Counter((op.target_name, op.kind) for op in await scheduled_operations(bench))
+        assert done == expected, "an action was repeated"
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 40))]
+)
+def test_each_time_acts_once_across_leaders_and_clock_jumps(seed):
+    days(seed)
+
+
+def test_planted_bug_of_a_start_after_a_persons_stop_is_found():
+    with (
+        patch.object(vm_commands, "with_power_request", lambda _, vm: vm),
+        pytest.raises(AssertionError, match="that a person had stopped"),
+    ):
+        days(0)
+
+
+def hours(seed):
+    """Take hourly snapshots; each leader dies in the middle of a run."""
+
+    async def story(bench):
+        rng, names = random.Random(seed), ("a", "b", "c")
+        hourly = NewSchedule(name="hourly", labels=DEV, snapshot=True, every_s=3600, keep=2)
+        await start(bench, hourly, *names, disks=(DiskSpec(name="root", size_gib=1),))
+        lookalike = NewSnapshot(name="hourly-20291231-2300z")
+        await bench.ended(await call(bench, take_snapshot, "a", lookalike))
+        for hour in range(1, 5):
+            jump(bench, hour)
+            await asyncio.sleep(rng.uniform(1, 2.5))
+            await change_leader(bench)
+            await asyncio.sleep(20)
+        kept = ["hourly-20300101-0300z", "hourly-20300101-0400z"]
+        snapshots = [[s.name for s in vm(bench, name).disks.snapshots] for name in names]
+        assert snapshots == [[lookalike.name, *kept], kept, kept], "wrong snapshots are left"
+        done = Counter(f"{op.kind} {op.state}" for op in await scheduled_operations(bench))
+        assert done == {"vm.snapshot succeeded": 12, "vm.delete_snapshot succeeded": 6}
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 20))]
+)
+def test_snapshots_are_taken_once_and_only_own_ones_are_deleted(seed):
+    hours(seed)
+
+
+def test_planted_bug_of_a_deletion_by_name_is_found():
+    def by_name(schedule, vm):
+        return [found for found in vm.disks.snapshots if found.name.startswith(schedule.name)]
+
+    with (
+        patch.object(steps, "own_snapshots", by_name),
+        pytest.raises(AssertionError, match="wrong snapshots"),
+    ):
+        hours(0)
+
+
+def evening_with_an_open_run():
+    """A person starts a VM again before the run is closed, and the leader dies."""
+
+    async def story(bench):
+        await start(bench, OFFICE, "a", "b")
+        jump(bench, 19)
+        # The leader dies between a step and its note of the run's progress.
+        with patch("controlplane.features.schedules.reconcilers.NoteProgress.decide"):
+            await bench.until(lambda: not running(bench), 20)
+            await asyncio.sleep(1)
+            await bench.ended(await call(bench, act_on_vm, "a", VmAction.START))
+            await change_leader(bench)
+        await asyncio.sleep(15)
+        assert len(await scheduled_operations(bench)) == 2, "an action was repeated"
+        assert running(bench) == {"a"}
+
+    run(story)
+
+
+def test_new_leader_continues_a_run_without_repeating_its_steps():
+    evening_with_an_open_run()
+
+
+def test_planted_bug_of_an_action_repeated_after_a_leader_change_is_found():
+    with (
+        patch.object(steps, "last_power_request", lambda vm, now: vm.created_at),
+        pytest.raises(AssertionError, match="an action was repeated"),
+    ):
+        evening_with_an_open_run()
+
+
+def test_request_that_a_dead_agent_missed_is_not_delivered_the_next_day():
+    async def story(bench):
+        await start(bench, OFFICE, "web")
+        node = node_of(bench, "web")
+        node.crash_agent()
+        jump(bench, 19)
+        await bench.until(lambda: vm(bench, "web").request is not None, 3)
+        jump(bench, 10)
+        await asyncio.sleep(30)
+        node.start_agent()
+        await asyncio.sleep(30)
+        assert [op.kind for op in await scheduled_operations(bench)] == ["vm.soft_shutdown"]
+        assert running(bench) == {"web"}
+
+    run(story)
+
+
+def test_vm_that_a_person_stopped_after_the_backup_stays_off_after_a_restore():
+    async def story(bench):
+        await start(bench, OFFICE, "web")
+        jump(bench, 19)
+        await asyncio.sleep(5)
+        disaster = Disaster(bench)
+        backup = await disaster.back_up()
+        await call(bench, act_on_vm, "web", VmAction.STOP)
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        jump(bench, 7)
+        await asyncio.sleep(10)
+        assert not running(bench)
+
+    run(story)
