@@ -139,7 +139,7 @@ AUDIT_ACTIONS = _kinds(
         console_screenshot console_serial console_vnc create delete delete_snapshot
         detach_volume dismiss_recommendation eject_cd grow_disk import insert_cd limit_disk locate
         manage merge migrate move_disk pause reboot release remove_disk remove_nic reset
-        restore resume revert set_nic shutdown snapshot standby_start start stop
+        restore resume revert set_nic shutdown snapshot soft_shutdown standby_start start stop
         undismiss_recommendation""",
     "vm_group: change create delete rollback scale",
     """volume:

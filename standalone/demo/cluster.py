@@ -15,6 +15,7 @@ from standalone.demo.topics import (
     nodes,
     notifications,
     replication,
+    schedules,
     storage,
     tenants,
     vms,
@@ -42,6 +43,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *replication.STEPS,
         *imports.STEPS,
         *notifications.STEPS,
+        *schedules.STEPS,
     )
 
     async def populate(cluster: SimulatedCluster) -> None:

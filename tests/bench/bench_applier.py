@@ -34,7 +34,7 @@ from controlplane.store.etcd_pool import EtcdStore, connect
 from controlplane.store.history import History
 from controlplane.store.informer import Informer
 from shared.model import Term
-from shared.runtime.clock import SystemClock
+from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.executor import ThreadOffload
 from shared.runtime.ids import IdSource, new_cell
 from tests.bench.bootstrap import lower_bound
@@ -73,8 +73,8 @@ class Writer:
         rng = random.Random(7)
         self._store = store
         self._term = term
-        self._clock = SystemClock()
-        self._ids = IdSource(new_cell(rng), self._clock, rng)
+        self.clock: Clock = SystemClock()
+        self._ids = IdSource(new_cell(rng), self.clock, rng)
         self._numbers = itertools.count()
         self.state = ClusterState()
         self.informer = Informer(store, self.state)
@@ -109,7 +109,7 @@ class Writer:
             self._term,
             mark,
             self._ids,
-            self._clock,
+            self.clock,
             _at_once,
             group_writes_max,
         )

@@ -447,7 +447,7 @@ class EventQuery(PageQuery, frozen=True, kw_only=True):
     kind: Kinds = ()
     progress: bool = False
     # As many as the console follows: raise it with a kind that its pages list.
-    objects: Annotated[tuple[ObjectKind, ...], Meta(max_length=20)] = ()
+    objects: Annotated[tuple[ObjectKind, ...], Meta(max_length=21)] = ()
 
 
 class AuditQuery(PageQuery, frozen=True, kw_only=True):

@@ -25,6 +25,7 @@ PAGES = (
     "/vms",
     "/vms/web-2",
     "/automation",
+    "/automation?tab=schedule",
     "/automation/vm-groups/mail",
     "/nodes",
     "/nodes/n1",

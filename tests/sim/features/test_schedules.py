@@ -19,7 +19,7 @@ from controlplane.services.vm.disks import take_snapshot
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
-from shared.model import BootSpec, DiskSpec, VmSpec
+from shared.model import BootSpec, DiskSpec, Power, VmSpec
 from tests.sim.bench import ADMIN, run
 from tests.sim.disaster import Disaster
 
@@ -126,7 +126,7 @@ def days(seed):
 
 
 @pytest.mark.parametrize(
-    "seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 40))]
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(1, 40))]
 )
 def test_each_time_acts_once_across_leaders_and_clock_jumps(seed):
     days(seed)
@@ -233,7 +233,7 @@ def test_vm_that_a_person_stopped_after_the_backup_stays_off_after_a_restore():
     async def story(bench):
         await start(bench, OFFICE, "web")
         jump(bench, 19)
-        await asyncio.sleep(5)
+        await bench.until(lambda: vm(bench, "web").spec.power is Power.STOPPED, 20)
         disaster = Disaster(bench)
         backup = await disaster.back_up()
         await call(bench, act_on_vm, "web", VmAction.STOP)

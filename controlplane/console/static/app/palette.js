@@ -49,6 +49,7 @@ const NAMED = /** @type {const} */ ([
   "load-balancer",
   "pool",
   "vm-group",
+  "schedule",
 ]);
 /** @type {import("./core/store.js").Kind[]} */
 const SEARCHED = ["vm", "node", ...NAMED, ...LIBRARY];
@@ -97,6 +98,12 @@ const TABS = [
     "VM groups",
     "vm-groups:read",
     "autoscaling,auto scaling groups,asg,scale sets,instance groups,rolling updates,self-healing",
+  ],
+  [
+    "/automation?tab=schedule",
+    "Schedules",
+    "schedules:read",
+    "cron,office hours,working hours,auto shutdown,periodic snapshots,scheduled scaling",
   ],
   ["/cluster", "Control plane", "cluster:read", "replicas,etcd,leader,quorum"],
   ["/cluster?tab=joining", "Node enrolment", "cluster:read", "join tokens,approve,add node"],

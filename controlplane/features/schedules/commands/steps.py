@@ -238,7 +238,7 @@ def _shut_down(transaction: Transaction, vm: Vm, at: datetime, by: Author) -> No
         deadline_s=ASK_S,
     )
     open_operation(transaction, SOFT_SHUTDOWN, vm, by, number)
-    transaction.audit("vm.shutdown", vm.id, by, vm.tenant)
+    transaction.audit(SOFT_SHUTDOWN, vm.id, by, vm.tenant)
     transaction.event("vm.shutdown_requested", vm.id, by, tenant=vm.tenant)
     marks = replace(vm.scheduled or ScheduleMarks(), power_at=at, shut_down_in=cluster.epoch)
     put_vm(transaction, replace(vm, request=request, request_number=number, scheduled=marks))

@@ -66,7 +66,7 @@ class Office(Person):
             self.api.loop.run_until_complete(self.loop.reconcile())
         entries = (entry for key, entry in self.world.state.history.items() if key > seq)
         audited = (entry for entry in entries if getattr(entry, "action", "").startswith("vm."))
-        return [f"{entry.action[3:]} {entry.name}" for entry in audited]
+        return [f"{entry.action[3:].removeprefix('soft_')} {entry.name}" for entry in audited]
 
     def report(self, name, power=ObservedPower.RUNNING):
         vm = self.vm(name)

@@ -13,7 +13,7 @@ import { may } from "./session.js";
 /** @typedef {import("./api.js").Answers} Answers */
 /** @typedef {"image" | "volume" | "network" | "flavor" | "template" | "ssh-key"} LibraryKind */
 /** @typedef {"security-group" | "router" | "floating-ip" | "load-balancer"} NetworkKind */
-/** @typedef {"vm-group"} AutomationKind */
+/** @typedef {"vm-group" | "schedule"} AutomationKind */
 /**
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
@@ -275,7 +275,8 @@ export const tables = {
   "backup-plan": plain("backup-plan"),
   standby: plain("standby"),
   "vm-group": plain("vm-group"),
-  // A stream takes at most 20 kinds, and the phase of an import changes without its record.
+  schedule: plain("schedule"),
+  // A stream takes at most 21 kinds, and the phase of an import changes without its record.
   "import-source": plain("import-source", true),
   import: plain("import", true),
   "identity-provider": plain("identity-provider", true),

@@ -4,11 +4,12 @@ import { h } from "../../vendor/ui.js";
 import { place } from "../core/router.js";
 import { may } from "../core/session.js";
 import { Tabs } from "../parts/page.js";
+import { SCHEDULE } from "./automation/schedules.js";
 import { VM_GROUP } from "./automation/vm_groups.js";
 import { KindPage } from "./library/kind_page.js";
 
 const TITLE = "Automation";
-const KINDS = [VM_GROUP];
+const KINDS = [VM_GROUP, SCHEDULE];
 
 export default function Automation() {
   const kinds = KINDS.filter(({ id }) => may(`${id}s:read`));

@@ -310,6 +310,7 @@ const PAGES = [
   [/^vm_not_(connected|filtered)/, "Open VMs", "/vms", "vms:read"],
   [/^(vm_backup|backup|vault)_/, "Open backups", "/backups", "vms:read"],
   [/^vm_group_/, "Open VM groups", "/automation?tab=vm-group", "vm-groups:read"],
+  [/^(schedule_|shutdown_ignored)/, "Open schedules", "/automation?tab=schedule", "schedules:read"],
   [/^standby_/, "Open replication", "/standbys", "standbys:read"],
   [/^rebalance_(recommended|failed|cannot)/, "Review plan", "/balance", "nodes:read"],
   [/^(rebalance_time|cpu_model_|proxy_)/, "Open settings", "/cluster?tab=settings", "cluster:read"],

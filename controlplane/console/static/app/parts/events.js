@@ -363,6 +363,7 @@ const PATHS = {
   node: (name) => `/nodes/${segment(name)}`,
   pool: (name, id) => `/storage/pools/${segment(name || id)}`,
   "vm-group": (name) => vmGroupPath(name),
+  schedule: (name) => `/automation?tab=schedule&q=${segment(name)}`,
   cluster: () => "/cluster",
   standby: () => "/standbys",
   webhook: (name, id) => (may("webhooks:read") ? `/webhooks?webhook=${segment(id || name)}` : ""),
