@@ -18,6 +18,7 @@ from standalone.demo.topics import (
     schedules,
     storage,
     tenants,
+    vm_groups,
     vms,
 )
 from standalone.demo.usage import Usage
@@ -38,6 +39,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *costs.STEPS,
         *certificate.STEPS,
         *vms.STEPS,
+        *vm_groups.STEPS,
         *storage.STEPS,
         *backups.steps(present),
         *replication.STEPS,
