@@ -25,10 +25,11 @@ async def check_schedules(context: Context, principal: Principal, _: bool) -> li
             by_tenant.setdefault(stored.record.tenant, []).append(stored.record)
     for tenant, schedules in by_tenant.items():
         unmatched = [schedule for schedule in schedules if schedule.vm_group is None]
-        async for vm in vms_of_tenant(state, tenant):
+        async for vm in vms_of_tenant(state, tenant, len(schedules)):
             unmatched = [schedule for schedule in unmatched if not selects(schedule, vm)]
-            if has_shutdown_mark(state, vm) and _runs_on(vm):
-                issues += [_ignored(vm)] * any(selects(schedule, vm) for schedule in schedules)
+            has_ignored = has_shutdown_mark(state, vm) and _runs_on(vm)
+            if has_ignored and any(selects(schedule, vm) for schedule in schedules):
+                issues.append(_ignored(vm))
         for schedule in schedules:
             issues += _issues_of(context, schedule, is_unmatched=schedule in unmatched)
     return issues

@@ -128,9 +128,8 @@ class Planner:
         own = own_snapshots(schedule, vm)
         is_taken = (vm.scheduled or ScheduleMarks()).snapshots.get(schedule.id) == self._run.at
         if is_taken and disks_change(vm):
-            is_deletion = vm.disks_before and len(vm.disks_before.state.snapshots) > len(
-                vm.disks.snapshots
-            )
+            before = vm.disks if vm.disks_before is None else vm.disks_before.state
+            is_deletion = len(before.snapshots) > len(vm.disks.snapshots)
             action = Action.DELETE_SNAPSHOT if is_deletion else Action.TAKE_SNAPSHOT
             return Step(action, in_progress=True)
         if len(own) > (schedule.keep or 0):

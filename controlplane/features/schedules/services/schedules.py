@@ -151,11 +151,9 @@ def _given(patch: VmSchedulePatch) -> dict[str, Any]:
 
 async def _view_after(context: Context, schedule_id: str) -> ScheduleView:
     """Return a schedule with its warnings after a change. Raises DeletedSince."""
-    view, schedule = (
-        item_after(context, SCHEDULE_KIND, schedule_id),
-        context.state.find(VmSchedule, schedule_id),
-    )
-    return view if schedule is None else (await plan_of(context, schedule)).schedule
+    if (schedule := context.state.find(VmSchedule, schedule_id)) is None:
+        return item_after(context, SCHEDULE_KIND, schedule_id)
+    return (await plan_of(context, schedule)).schedule
 
 
 def _deletion(schedule_id: str, by: Author) -> Command[str]:

@@ -14,10 +14,11 @@ from shared.records.vm_schedules import VmSchedule
 VMS_PER_SLICE = 200
 
 
-async def vms_of_tenant(state: ClusterState, tenant: str) -> AsyncIterator[Vm]:
-    """Yield a tenant's VMs, oldest first."""
+async def vms_of_tenant(state: ClusterState, tenant: str, schedules: int = 1) -> AsyncIterator[Vm]:
+    """Yield a tenant's VMs, oldest first, to a caller that matches them against some schedules."""
+    per_slice = VMS_PER_SLICE // (1 + schedules // 10)
     for position, vm_id in enumerate(sorted(state.vm_ids_of(tenant))):
-        if position % VMS_PER_SLICE == 0:
+        if position % per_slice == 0:
             await asyncio.sleep(0)
         if (vm := state.find(Vm, vm_id)) is not None:
             yield vm

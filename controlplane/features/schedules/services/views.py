@@ -82,7 +82,7 @@ async def plan_of(context: Context, schedule: VmSchedule) -> SchedulePlan:
     notable = {*schedule.skips, *(schedule.run.waiting if schedule.run else ())}
     shown, labels = list[Vm](), set[tuple[str, str]]()
     count, members, overlaps = 0, 0, Counter[str]()
-    async for vm in vms_of_tenant(state, "" if schedule.vm_group else schedule.tenant):
+    async for vm in vms_of_tenant(state, "" if schedule.vm_group else schedule.tenant, len(others)):
         if len(labels) < _LABELS_MAX:
             labels.update(vm.labels.items())
         if selects(schedule, vm):

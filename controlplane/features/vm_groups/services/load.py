@@ -93,7 +93,9 @@ def _covers(schedule: VmSchedule, peak: Peak, zone: tzinfo, now: datetime) -> bo
     at = f"{rise.astimezone(known_zone(schedule.timezone) or zone):%H:%M}"
     begin, end = schedule.peak_from or "", schedule.peak_to or ""
     is_within = begin <= at < end if begin < end else not end <= at < begin
-    return is_within and (schedule.peak_min or 0) >= peak.count
+    days = tuple(Weekday)[: WORKDAYS if peak.is_on_workdays else 7]
+    is_on_its_days = not schedule.days or {*days} <= {*schedule.days}
+    return is_within and is_on_its_days and (schedule.peak_min or 0) >= peak.count
 
 
 def ready_members(context: Context, group: VmGroup) -> list[Vm]:

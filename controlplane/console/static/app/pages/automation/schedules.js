@@ -119,7 +119,7 @@ function Plan({ plan: { schedule, vm_count, vms }, button }) {
     h(
       "tr",
       { key: vm.vm },
-      h("td", null, h("a", { href: vmPath(vm.vm) }, vm.vm_name)),
+      h("td", null, h("a", { href: vmPath({ name: vm.vm }) }, vm.vm_name)),
       h("td", null, vm.phase),
       h("td", null, vm.next),
       button && h("td", null, button(vm)),
@@ -139,7 +139,11 @@ function Plan({ plan: { schedule, vm_count, vms }, button }) {
       ],
     }),
     rows.length > 0 &&
-      h("div", { class: "table" }, h("table", null, h("thead", null, h("tr", null, head)), h("tbody", null, rows))),
+      h(
+        "div",
+        { class: "table" },
+        h("table", null, h("thead", null, h("tr", null, head)), h("tbody", null, rows)),
+      ),
   ];
 }
 
