@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import UTC, datetime, timedelta
 
 from msgspec.structs import replace
 
@@ -20,9 +20,9 @@ CLOCK_STEP_MAX = timedelta(hours=3)
 
 def last_power_request(vm: Vm, now: datetime) -> datetime:
     """Return when a VM was created or last got a power request, as far as schedules know."""
-    times = (vm.created_at, vm.scheduled and vm.scheduled.power_at)
+    times = (vm.created_at, None if vm.scheduled is None else vm.scheduled.power_at)
     valid = (at for at in times if at is not None and at <= now + CLOCK_STEP_MAX)
-    return max(valid, default=datetime.min.replace(tzinfo=now.tzinfo))
+    return max(valid, default=datetime.min.replace(tzinfo=UTC))
 
 
 def with_power_request(transaction: Transaction, vm: Vm) -> Vm:

@@ -46,7 +46,6 @@ def test_a_schedule_shows_its_plan_is_added_skips_a_vm_and_is_edited(
     press(dialog, f"Skip once: {vm.name}")
     expect(dialog).to_contain_text("skipped once")
     assert not barriers(page)
-    page.screenshot(path="/tmp/sched_shot.png")
     press(dialog, "Edit")
     submit(page, "Save", {"Start at": ""})
     expect(dialog).to_contain_text("Save office?")

@@ -1,7 +1,7 @@
 """Tests schedules through the command and the API, with the leader's loop and scripted guests."""
 
 import json
-from datetime import datetime, timedelta
+from datetime import datetime, time, timedelta
 from types import SimpleNamespace
 
 import pytest
@@ -13,13 +13,14 @@ from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.schedules.reconcilers import RunSchedules
 from controlplane.features.vm_groups.commands.groups import CreateVmGroup
+from controlplane.features.vm_groups.peaks import Peak
 from shared.derived.states import vm_phase
 from shared.messages.protocol import VmReport
 from shared.model import Cluster, DiskSpec, NodeState, ObservedPower, Vm, VmPhase
 from shared.parts.attachments import DiskFiles
 from shared.parts.restores import Restored
 from shared.parts.spec_parts import HaSpec
-from shared.records.vm_groups import VmGroup
+from shared.records.vm_groups import Scaling, VmGroup
 from tests.worlds.api.world import SYSTEM
 from tests.worlds.cli.fake_api import served
 from tests.worlds.cli.fixtures import cell
@@ -58,10 +59,10 @@ class Office(Person):
     def put(self, record):
         self.world.state.put(record, self.world.state.revision)
 
-    def at(self, time, day=1):
+    def at(self, clock, day=1):
         """Set the clock, run the loop, and return the requests that it has made."""
         seq = self.world.state.last_seq
-        self.world.clock.at = datetime.fromisoformat(f"2026-11-{day:02}T{time}Z")
+        self.world.clock.at = datetime.fromisoformat(f"2026-11-{day:02}T{clock}Z")
         for _ in range(2):
             self.api.loop.run_until_complete(self.loop.reconcile())
         entries = (entry for key, entry in self.world.state.history.items() if key > seq)
@@ -294,8 +295,8 @@ def test_snapshots_go_one_by_one_on_a_node_and_stop_when_files_are_not_merged(of
 def test_group_gets_the_highest_minimum_of_its_peaks(office):
     group_id = office.world.apply(CreateVmGroup(group=vm_group(count=2), by=SYSTEM))
 
-    def wanted(time, day=1):
-        office.at(time, day)
+    def wanted(clock, day=1):
+        office.at(clock, day)
         return office.world.state.find(VmGroup, group_id).wanted
 
     office.does(PEAK.format("day", "08:00", "23:00", 4))
@@ -308,6 +309,21 @@ def test_group_gets_the_highest_minimum_of_its_peaks(office):
     assert wanted("22:02", 2) == 2
     office.does("vm-group rm web")
     assert json.loads(office.does("schedule ls -o json"))["items"] == []
+
+
+def test_regular_peak_is_suggested_until_a_schedule_covers_it(office, monkeypatch):
+    peak = Peak(start=time(7, 45), end=time(10), count=6, is_on_workdays=True)
+    monkeypatch.setattr(
+        "controlplane.features.vm_groups.services.load.regular_peak", lambda *_: peak
+    )
+    group = vm_group(count=1, scaling=Scaling(min=1, max=10, target_cpu=60))
+    office.world.apply(CreateVmGroup(group=group, by=SYSTEM))
+    command = office.does("vm-group show web").partition("before it: novacron ")[2]
+    office.does(command.splitlines()[0])
+    assert "Regular peak" not in office.does("vm-group show web")
+    for change in ("--min 5", "--min 6 --from 08:30", "--from 07:45 --day monday"):
+        office.does(f"schedule set web-peak {change}")
+        assert "Regular peak" in office.does("vm-group show web")
 
 
 def test_selector_that_matches_nothing_gets_a_warning_and_a_finding(office):
