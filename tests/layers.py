@@ -64,8 +64,6 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/features/routers": ("controlplane.features.alerts.lookups", "shared"),
     # Pure: the count follows from the load, and a suggested schedule from past counts.
     "controlplane/features/vm_groups": ("shared.records.vm_groups",),
-    # Pure: the times of a schedule.
-    "controlplane/features/schedules": ("shared.parts.schedules", "shared.records.vm_schedules"),
     "controlplane/features/ovn": (
         "controlplane.commands.network",
         "controlplane.commands.resources.ovn_networks",

@@ -86,7 +86,7 @@ async def _play(writer: Writer, world: World, count: int) -> float:
                 followed += len(targets)
             (stored,) = state.all_of(VmSchedule)
             assert (await plan_of(context, stored.record)).vm_count == count
-            await check_schedules(context, ADMIN, True)
+            await check_schedules(context, ADMIN.scope)
 
         await applier.submit(_Put(Cluster(id="cluster-1", cell="abc123", created_at=clock.at)))
         await put([running_vm(f"vm-{n:05}", n, "node-1", "boot", clock.at) for n in range(count)])

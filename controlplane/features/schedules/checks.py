@@ -7,9 +7,9 @@ from functools import partial
 
 from controlplane.commands.schedule_marks import has_shutdown_mark
 from controlplane.features.schedules.commands.steps import selects
+from controlplane.features.schedules.commands.times import next_times
 from controlplane.features.schedules.services.selection import vms_of_tenant
-from controlplane.features.schedules.times import next_times
-from controlplane.services.context import Context, Principal
+from controlplane.services.context import Context, Scope
 from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.derived.states import vm_phase
@@ -17,11 +17,11 @@ from shared.model import Vm, VmPhase
 from shared.records.vm_schedules import VmSchedule
 
 
-async def check_schedules(context: Context, principal: Principal, _: bool) -> list[Issue]:
+async def check_schedules(context: Context, scope: Scope) -> list[Issue]:
     state, issues = context.state, list[Issue]()
     by_tenant: dict[str, list[VmSchedule]] = {}
     for stored in state.all_of(VmSchedule):
-        if principal.scope.shows(stored.record.tenant):
+        if scope.shows(stored.record.tenant):
             by_tenant.setdefault(stored.record.tenant, []).append(stored.record)
     for tenant, schedules in by_tenant.items():
         unmatched = [schedule for schedule in schedules if schedule.vm_group is None]

@@ -15,7 +15,7 @@ FEATURE = Feature(
     requires=("vm_groups",),
     kinds=(SCHEDULE_KIND,),
     routes=ROUTES,
-    checks=Checks(tenant=check_schedules),
+    checks=Checks(tenant=lambda context, principal, _: check_schedules(context, principal.scope)),
     upcoming=upcoming_of,
     on_term=lambda setup: setup.run_periodically(RunSchedules(setup.term)),
 )

@@ -18,8 +18,8 @@ from controlplane.features.schedules.commands.schedules import (
     NoteProgress,
 )
 from controlplane.features.schedules.commands.steps import Action, Planner, Step, TakeStep
+from controlplane.features.schedules.commands.times import next_times
 from controlplane.features.schedules.services.selection import VMS_PER_SLICE, selected_vms
-from controlplane.features.schedules.times import next_times
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import Conflict, NotFound, ValidationFailed
 from shared.model import Vm

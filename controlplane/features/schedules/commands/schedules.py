@@ -13,7 +13,7 @@ from controlplane.commands.restored import RECOVERING, is_recovering
 from controlplane.commands.schedule_marks import CLOCK_STEP_MAX
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
-from controlplane.features.schedules.times import last_time
+from controlplane.features.schedules.commands.times import last_time
 from controlplane.features.vm_groups.commands.groups import SetPeak, peak_schedules
 from shared.errors import StateConflict
 from shared.model import Vm

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import date, datetime
 
-from controlplane.features.schedules.times import next_times
+from controlplane.features.schedules.commands.times import next_times
 from shared.errors import FieldError
 from shared.parts.schedules import Schedule, Weekday, schedule_faults
 from shared.records.vm_schedules import VmSchedule

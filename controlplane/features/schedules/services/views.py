@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from controlplane.commands.schedule_marks import has_shutdown_mark, is_off_by_schedule
 from controlplane.features.schedules.commands.schedules import LISTED_VMS_MAX
 from controlplane.features.schedules.commands.steps import author_of, can_snapshot, selects
+from controlplane.features.schedules.commands.times import Time, next_times
 from controlplane.features.schedules.schemas import (
     ScheduledTime,
     ScheduledVm,
@@ -20,7 +21,6 @@ from controlplane.features.schedules.schemas import (
     ScheduleView,
 )
 from controlplane.features.schedules.services.selection import vms_of_tenant
-from controlplane.features.schedules.times import Time, next_times
 from controlplane.services.context import Context
 from controlplane.services.issue import counted
 from controlplane.services.schemas.record_views import view_from

@@ -5,7 +5,7 @@ from itertools import islice, pairwise
 
 import pytest
 
-from controlplane.features.schedules.times import last_time, next_times
+from controlplane.features.schedules.commands.times import last_time, next_times
 from shared.parts.schedules import Weekday
 from tests.worlds.features.schedules import schedule
 
