@@ -47,7 +47,7 @@ INSIDE_OTHERS = frozenset(
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
     | {"Holding", "PoolRoom", "NodeCapacity", "Line", "Gap", "Day", "Closing"}
     | {"Seen", "Dismissal", "Premise", "AddedNic"}
-    | {"Position", "Subscription", "ReceiverOutage", "FailedDelivery"}
+    | {"Position", "Subscription", "ReceiverOutage", "FailedDelivery", "ScheduleRun"}
 )
 MODULES = (
     history_entries,

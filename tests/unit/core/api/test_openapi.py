@@ -174,6 +174,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             names[kind] = (await client.post(f"/api/v1/{kind}s", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"network": "lan", "ssh_key": "ada", "pool": "default"}
+        names |= {"template": "web", "tenant": "default"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
             "placement_rule": "dmz",
             "vault": "cellar",
@@ -182,8 +183,6 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "standby": "web",
             "backup": BACKUP.id,
             "alert": "alert-1",
-            "template": "web",
-            "tenant": "default",
             "api_key": "nightly",
             **add_routing(world, "web", "default"),
             **add_vm_group(world, "web", "default"),
