@@ -153,17 +153,16 @@ class SimulatedDomain:
         self._due: list[tuple[float, str]] = []
         self._reboots = 0
         # A reboot ends its guest; one has; it has powered off while a reboot would have ended it.
-        self.armed = False
-        self.rebooted = False
-        self.off_while_armed = False
+        self.armed = self.rebooted = self.off_while_armed = False
+        # Its power button was pressed since it booted; it was seen to power off without that.
+        self.was_asked = self.powered_off = False
+        self.is_job = False
         self._timer: asyncio.TimerHandle | None = None
         # State of a migration: the job; whether the domain is still incoming; whether its guest has
         # not run here yet; whether the domain is already persistent; why it is paused; and whether
         # libvirt resumed it after its switchover.
         self.migration: DomainMigration | None = None
-        self.incoming = False
-        self.never_ran = False
-        self.stays = False
+        self.incoming = self.never_ran = self.stays = False
         self.pause_reason = PauseReason.NONE
         self.resumed_by_libvirt = False
         self.arrived = False
@@ -181,6 +180,7 @@ class SimulatedDomain:
             load=self._load() if self.vm_id is None and self.is_active() else None,
             reboots=self._reboots,
             rebooted=self.rebooted,
+            powered_off=self.powered_off and self.power is ObservedPower.SHUT_OFF,
             io_error=self.io_error,
             migrated=self.migrated or self.end_state() is EndState.AWAY,
             size=None if self.spec is None else (self.spec.vcpus, self.spec.memory_mib),
@@ -218,7 +218,7 @@ class SimulatedDomain:
     def agent_answers(self) -> bool:
         """Return whether a guest agent would answer now."""
         runs = self.executes and self._resumed_at is not None
-        return runs and not self.is_hung and _AGENT in self._words()
+        return runs and not (self.is_hung or self.is_job) and _AGENT in self._words()
 
     @property
     def serves(self) -> bool:
@@ -256,6 +256,7 @@ class SimulatedDomain:
         self.copies.clear()
         self.captured_until = None
         self.off_while_armed = self.armed and power is ObservedPower.SHUT_OFF
+        self.powered_off = power is ObservedPower.SHUT_OFF and not self.was_asked
         self.armed = self.io_error = False
         self.power = power
         self.pause_reason = PauseReason.NONE
@@ -326,6 +327,7 @@ class SimulatedDomain:
         self.needs_pause_ms = origin.needs_pause_ms
         self._due = list(origin._due)
         self.armed = origin.armed
+        self.is_job = origin.is_job
         self.incoming = False
         self.arrived = True
         if paused:
@@ -337,6 +339,7 @@ class SimulatedDomain:
 
     def miss_end(self) -> None:
         """Lose the event that told a power-off from a reboot, as when nobody listened."""
+        self.powered_off = self.was_asked = False
         if self.off_while_armed:
             self.power, self.rebooted, self.off_while_armed = ObservedPower.STOPPED, True, False
 
@@ -380,6 +383,7 @@ class SimulatedDomain:
     def press_power_button(self, outcome: str) -> None:
         """Make the guest do ``outcome`` soon; a guest that is still booting ignores the button."""
         self.catch_up()
+        self.was_asked = True
         if self._booted:
             self._end_soon(outcome)
 
@@ -434,7 +438,7 @@ class SimulatedDomain:
         self._guest_s = 0.0
         self._halted_at = None
         self.behind_s = 0.0
-        self._booted = self.is_hung = False
+        self._booted = self.is_hung = self.was_asked = False
         self._counted = 0
         self.test_blocks = set()
         self._due = []

@@ -38,7 +38,10 @@ def has_shutdown_mark(records: Transaction | ClusterState, vm: Vm) -> bool:
     """Return whether a VM's last power request was a schedule's shutdown.
 
     A mark from before a restore of etcd is void: a person may have stopped the VM after the backup.
+    So is that of an expired VM, whose start would cancel its expiry.
     """
+    if vm.expiry is not None and vm.expiry.expired_at is not None:
+        return False
     cluster = None if vm.scheduled is None else records.cluster()
     return bool(cluster and vm.scheduled and vm.scheduled.shut_down_in == cluster.epoch)
 

@@ -18,6 +18,7 @@ from shared.derived.states import vm_phase
 from shared.messages.protocol import VmReport
 from shared.model import Cluster, DiskSpec, NodeState, ObservedPower, Vm, VmPhase
 from shared.parts.attachments import DiskFiles
+from shared.parts.expiry import Expiry
 from shared.parts.restores import Restored
 from shared.parts.spec_parts import HaSpec
 from shared.records.vm_groups import Scaling, VmGroup
@@ -163,6 +164,14 @@ def test_person_can_shut_down_a_guest_that_is_being_asked(office):
     office.at("19:00")
     office.does("vm shutdown web --no-wait")
     office.power_off("web")
+    assert office.at("07:00", 2) == []
+
+
+def test_vm_that_expires_at_night_stays_off(office):
+    office.does(OFFICE)
+    office.at("19:00")
+    office.power_off("web")
+    office.put(replace(office.vm("web"), expiry=Expiry(expired_at=office.world.clock.at)))
     assert office.at("07:00", 2) == []
 
 
