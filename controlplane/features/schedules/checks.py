@@ -47,7 +47,7 @@ def _ignored(vm: Vm) -> Issue:
         name=vm.name,
         detail="did not follow its scheduled shutdown, and is still running",
         remedy=f"let its guest react to the ACPI power button, or run novacron vm shutdown {NAME}",
-        since=vm.scheduled and vm.scheduled.power_at,
+        since=None if vm.scheduled is None else vm.scheduled.power_at,
     )
 
 
