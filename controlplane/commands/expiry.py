@@ -160,7 +160,8 @@ def with_finished_job(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
         return vm
     # An agent that has restarted since does not know that its predecessor pressed the button.
     request = vm.request
-    if request and request.generation == generation and request.kind is RequestKind.SHUTDOWN:
+    shutdowns = (RequestKind.SHUTDOWN, RequestKind.SOFT_SHUTDOWN)
+    if request and request.generation == generation and request.kind in shutdowns:
         return vm
     by = Author(PRINCIPAL, cause="the job has finished: its guest powered itself off")
     return mark_expired(transaction, vm, replace(expiry, until=None), by)

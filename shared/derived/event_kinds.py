@@ -26,6 +26,7 @@ TENANT_EVENTS = _kinds(
     "image: created deleted failed ready shared updated",
     "load_balancer: backend_failing backend_healthy changed created deleted",
     "router: changed created deleted gateway_moved",
+    "schedule: changed created deleted",
     "security_group: changed created deleted",
     "service_account: changed created deleted role_granted role_revoked trusted untrusted",
     "ssh_key: created deleted",
@@ -118,6 +119,7 @@ AUDIT_ACTIONS = _kinds(
     "pool: change create delete share",
     "price_list: backdate create delete",
     "router: change create delete",
+    "schedule: change create delete",
     "security_group: change create delete",
     "service_account: change create delete grant_role revoke_role trust untrust",
     "session: end end_copied open",
@@ -137,7 +139,7 @@ AUDIT_ACTIONS = _kinds(
         console_screenshot console_serial console_vnc create delete delete_snapshot
         detach_volume dismiss_recommendation eject_cd grow_disk import insert_cd limit_disk locate
         manage merge migrate move_disk pause reboot release remove_disk remove_nic reset
-        restore resume revert set_nic shutdown snapshot standby_start start stop
+        restore resume revert set_nic shutdown snapshot soft_shutdown standby_start start stop
         undismiss_recommendation""",
     "vm_group: change create delete rollback scale",
     """volume:

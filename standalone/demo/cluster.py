@@ -15,6 +15,7 @@ from standalone.demo.topics import (
     nodes,
     notifications,
     replication,
+    schedules,
     storage,
     tenants,
     vm_groups,
@@ -44,6 +45,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *replication.STEPS,
         *imports.STEPS,
         *notifications.STEPS,
+        *schedules.STEPS,
     )
 
     async def populate(cluster: SimulatedCluster) -> None:

@@ -24,6 +24,7 @@ from tests.worlds.api.tenant_world import ALERT
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
 from tests.worlds.features.routing import OVN, add_routing
+from tests.worlds.features.schedules import add_schedule
 from tests.worlds.features.vm_groups import add_vm_group
 from tests.worlds.samples.backups import BACKUP
 from tests.worlds.samples.imports import COPIED, SOURCE
@@ -173,6 +174,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             names[kind] = (await client.post(f"/api/v1/{kind}s", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"network": "lan", "ssh_key": "ada", "pool": "default"}
+        names |= {"template": "web", "tenant": "default"}
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {
             "placement_rule": "dmz",
             "vault": "cellar",
@@ -181,11 +183,10 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             "standby": "web",
             "backup": BACKUP.id,
             "alert": "alert-1",
-            "template": "web",
-            "tenant": "default",
             "api_key": "nightly",
             **add_routing(world, "web", "default"),
             **add_vm_group(world, "web", "default"),
+            **add_schedule(world, "web", "default"),
         }
         for route in ROUTES:
             if route.method != "GET" or route.view is None:
