@@ -42,7 +42,7 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     shared_pools: tuple[str, ...] = ()
     pool_dirs: Mapping[str, Path] = {}
     pool_roots: tuple[Path, ...] = ()
-    # Debian's own Python, which has python3-rbd.
+    # Debian's own Python, which has python3-rados and python3-rbd.
     ceph_python: tuple[str, ...] = ("/usr/bin/python3",)
     disk_leases: bool = False
     pools_file: Path | None = None

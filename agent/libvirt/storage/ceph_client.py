@@ -200,7 +200,7 @@ class CephClient:
         source = self.source
         if code == errno.EPIPE:
             pointer = "/ceph"
-            why = "the node lacks python3-rbd: set agent_ceph in the inventory, or install it"
+            why = "the node lacks python3-rados or python3-rbd: set agent_ceph in the inventory"
         elif code in _DENIED:
             pointer, why = "/key", f"Ceph rejects the key of client.{source.user} (ceph auth get)"
         elif step == "open_pool":

@@ -44,7 +44,7 @@ agent_ovn_replicas: >-
   {{ found }}
 agent_mount_types: "{{ agent_pool_mounts | map(attribute='type', default='nfs') | list }}"
 agent_storage_packages: >-
-  {{ (['qemu-block-extra', 'python3-rbd'] if agent_ceph | bool else [])
+  {{ (['qemu-block-extra', 'python3-rados', 'python3-rbd'] if agent_ceph | bool else [])
   + (['lvm2', 'thin-provisioning-tools'] if agent_lvm_thin | bool else [])
   + (['nfs-common'] if 'nfs' in agent_mount_types else []) + (['ceph-common'] if 'ceph' in agent_mount_types else []) }}
 # The name of the units for `agent_mount`, as systemd-escape derives it from the path.
