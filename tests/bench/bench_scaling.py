@@ -7,12 +7,13 @@ from collections.abc import Iterator
 from controlplane.features.vm_groups.services.groups import DEFAULT_TARGET_CPU
 from tests.bench.result import BenchResult, at_least, at_most, figure
 from tests.bench.rigs import scaling_replay
+from tests.bench.rigs.schedule_stalls import schedule_stalls
 
 HOURS_RATIO_MAX = 0.6
 
 
 def run() -> list[BenchResult]:
-    return [*_replays()]
+    return [*_replays(), *schedule_stalls()]
 
 
 def _replays() -> Iterator[BenchResult]:
