@@ -5,6 +5,8 @@ FAILING is recorded only on evidence, because a member that stays so is deleted.
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
@@ -15,6 +17,8 @@ from shared.model import ObservedPower, Power, Vm
 from shared.parts.membership import Health
 
 _FAILURE_CHARS_MAX = 200
+# A guest that has run this long since its last crash has had the time to answer its check.
+_CRASH_LOOP = timedelta(minutes=5)
 _CRASHED = "the guest has crashed"
 
 
@@ -53,16 +57,25 @@ def with_reported_health(transaction: Transaction, vm: Vm, report: VmReport, by:
         return with_health(transaction, vm, health, by, result.failure)
     # No result, as after a migration or a restart of the agent. A ready member keeps its traffic.
     # A failure must be seen again, but a guest that keeps crashing may never get to its check.
-    if member.health is Health.FAILING and not vm.status.crashes and probe_of(vm) is not None:
+    is_stale = member.health is Health.FAILING and not _keeps_crashing(transaction, vm)
+    if is_stale and probe_of(vm) is not None:
         return with_health(transaction, vm, Health.UNKNOWN, by)
     return vm
 
 
 def for_new_guest(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     """Return a VM that is about to boot, without the health of its last guest."""
-    if vm.member is None or (vm.member.health is Health.FAILING and vm.status.crashes):
+    if vm.member is None or (
+        vm.member.health is Health.FAILING and _keeps_crashing(transaction, vm)
+    ):
         return vm
     return with_health(transaction, vm, Health.UNKNOWN, by)
+
+
+def _keeps_crashing(transaction: Transaction, vm: Vm) -> bool:
+    """``crashes`` also counts those of long ago, until the next start by a person."""
+    restarted_at = vm.status.not_before if vm.status.crashes else None
+    return restarted_at is not None and transaction.now - restarted_at < _CRASH_LOOP
 
 
 def after_power_request(transaction: Transaction, vm: Vm) -> Vm:

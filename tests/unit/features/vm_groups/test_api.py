@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -220,6 +221,19 @@ async def test_crashing_member_is_replaced_at_most_once_an_hour(world: GroupWorl
     world.report("web-2", failure="no answer")
 
     assert [step.action for step in world.steps()] == [Action.DELETE]
+
+
+async def test_crash_of_long_ago_is_no_evidence_of_a_failure(world: GroupWorld) -> None:
+    await world.create_group()
+    world.add_ready("web-1")
+    world.report("web-1", failure="no answer")
+    vm = world.vm("web-1")
+    status = replace(vm.status, crashes=1, not_before=world.clock.now() - timedelta(hours=1))
+    world.state.put(replace(vm, status=status), world.state.revision)
+
+    world.report("web-1", has_result=False)
+
+    assert world.vm("web-1").member.health is Health.UNKNOWN
 
 
 async def test_new_check_applies_in_place_and_never_condemns_a_member(world: GroupWorld) -> None:
