@@ -19,7 +19,8 @@ _VM_OPTIONS = {
     "Network and devices": "--nic --group --device --tpm --hardware --hot-plug-ports --no-display",
     "Guest setup (cloud-init)": "--ssh-key --hostname --user-data --vendor-data --network-config",
     "Placement": f"{_PLACEMENT} --rebalance",
-    "High availability (HA)": "--on-node-loss --watchdog",
+    "High availability (HA)": "--on-node-loss --ha-priority --watchdog",
+    "Expiry and batch jobs": "--until --for --keep-for --once",
 }
 # By command: the headings of its page, each with its subcommands or options.
 SECTIONS = {
@@ -64,6 +65,7 @@ SECTIONS = {
         "--no-affinity --no-anti-affinity",
         "High availability (HA)": "--on-node-loss --ha-priority --restart-on-crash",
         "Live migration": "--max-downtime-ms --strict-migration",
+        "Expiry": "--until --for --keep-for --no-expiry",
     },
 }
 # The description of a longer command or option begins on the next line.

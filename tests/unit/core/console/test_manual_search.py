@@ -17,6 +17,8 @@ FIRST_RESULTS = {
     "fencing": "node-loss",
     "replication": "standbys",
     "DRS": "balance",
+    "autoscaling": "vm-groups",
+    "office hours": "schedules",
     "SSO": "sign-on",
     "Active Directory": "sign-on",
     "two-factor": "teams",
