@@ -154,6 +154,8 @@ async def fail(bench: RouterBench, name: str) -> None:
 def test_leaving_member_gets_no_new_connection(backends: dict[str, object]) -> None:
     async def story(bench: RouterBench) -> None:
         await begin_group(bench)
+        # A ready member goes only once those that remain have settled.
+        await bench.until(lambda: all(bench.vm(name).member.has_settled for name in MEMBERS), 70)
         await change_balancer(bench.cluster.context(), ADMIN, "web", LoadBalancerPatch(**backends))
         await change_group(bench.cluster.context(), ADMIN, "web", VmGroupPatch(count=2))
         await serves(bench, "web-1", "web-2")
