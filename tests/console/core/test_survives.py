@@ -32,6 +32,15 @@ def listed(page: Page) -> str:
     return str(page.locator(ROWS).inner_text())
 
 
+def open_loaded_list(cell: ServedWorld, open_page: Open) -> Page:
+    """A polled column whose first read fails stays unknown until the next poll, 15 s later."""
+    page = open_page(cell, "/vms")
+    first = page.get_by_role("row").filter(has_text="build-1").first
+    expect(first).to_contain_text("%")
+    expect(first).not_to_contain_text("unknown")
+    return page
+
+
 def equals_a_fresh_list(cell: ServedWorld, open_page: Open, page: Page) -> None:
     settle(page)
     fresh = open_page(cell, "/vms")
@@ -51,8 +60,7 @@ def test_changes_arrive_by_themselves(cell: ServedWorld, open_page: Open) -> Non
 
 
 def test_page_is_updated_after_its_replica_restarted(cell: ServedWorld, open_page: Open) -> None:
-    page = open_page(cell, "/vms")
-    expect(page.get_by_text("build-1", exact=True)).to_be_visible()
+    page = open_loaded_list(cell, open_page)
 
     cell.stop()
     page.wait_for_timeout(1500)
@@ -67,8 +75,7 @@ def test_page_is_updated_after_its_replica_restarted(cell: ServedWorld, open_pag
 
 def test_page_is_updated_after_the_cluster_was_restored(cell: ServedWorld, open_page: Open) -> None:
     """The stream cannot go on from where it was, and says so with ``resync``."""
-    page = open_page(cell, "/vms")
-    expect(page.get_by_text("build-1", exact=True)).to_be_visible()
+    page = open_loaded_list(cell, open_page)
 
     cell.stop()
     cluster = cell.world.state.cluster()

@@ -27,6 +27,7 @@ def add_mail_group(world: World) -> None:
         since=world.clock.now(),
         health=Health.READY,
         was_ready=True,
+        has_settled=True,
     )
     members = {
         "mail-1": ready,
