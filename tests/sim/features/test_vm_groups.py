@@ -235,7 +235,7 @@ def test_autoscaling_doubles_at_once_and_waits_to_scale_in() -> None:
             await bench.begin_ready(count=1, scaling=ScalingPatch(max=3))
             load[0] = 9.0
             await bench.until(lambda: len(bench.ready()) == 3, 500)
-            scaled = [each.cause for each in bench.actions if each.action == "vm_group.scale"]
+            scaled = [entry.cause for entry in bench.actions if entry.action == "vm_group.scale"]
             assert [cause.partition(", CPU")[0] for cause in scaled] == [
                 "group web: 2 members",
                 "group web: 3 members",
