@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
-
 import pytest
 
 from agent.hypervisor.port import Hypervisor
@@ -11,38 +9,25 @@ from shared.errors import GenerationMismatch, HypervisorError
 from shared.model import ObservedPower
 from shared.parts.spec_parts import Watchdog
 from tests.contract.hypervisor_worlds import (
-    LibvirtWorld,
-    SimulatedWorld,
     World,
-    libvirt_driver,
-    libvirt_settings,
 )
 from tests.worlds.contract.hypervisor import (
     NAME,
     boots,
     definition,
-    libvirtd,  # noqa: F401 (a fixture)
-    remove_all,
+    libvirtd,
     run_guest,
     until,
     until_counts,
+    world,
 )
+
+__all__ = ["libvirtd", "world"]
 
 pytestmark = pytest.mark.long
 
 REBOOTED = (ObservedPower.STOPPED, True)
 OFF = (ObservedPower.SHUT_OFF, False)
-
-
-@pytest.fixture(params=["simulated", pytest.param("libvirt", marks=pytest.mark.libvirt)])
-async def world(request: pytest.FixtureRequest) -> AsyncIterator[World]:
-    if request.param == "simulated":
-        yield SimulatedWorld()
-        return
-    process = request.getfixturevalue("libvirtd")
-    async with libvirt_driver(libvirt_settings(process)) as driver:
-        yield LibvirtWorld(process, driver)
-        await remove_all(driver)
 
 
 async def end_of(driver: Hypervisor, name: str = NAME) -> tuple[ObservedPower, bool]:
