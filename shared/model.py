@@ -538,6 +538,7 @@ class ApiKey(Record, frozen=True, kw_only=True):
     roles of the account ``owner``, in ``tenant`` only; ``scopes`` are the permissions that they are
     limited to, None for all of them. ``addresses``: the subnets from which the key can be used; by
     default from anywhere. ``used_at`` is up to an hour old. ``announced_end`` has had its event.
+    ``plan_only``: the key can write nothing but dry runs.
     """
 
     sha256: str
@@ -552,6 +553,7 @@ class ApiKey(Record, frozen=True, kw_only=True):
     addresses: tuple[str, ...] = ()
     used_at: datetime | None = None
     announced_end: datetime | None = None
+    plan_only: bool = False
 
 
 class Cluster(Record, frozen=True, kw_only=True):

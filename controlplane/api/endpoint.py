@@ -16,6 +16,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 from starlette.types import Receive, Scope, Send
 
+from controlplane.api import plan_only
 from controlplane.api.answer import (
     EXCHANGE,
     ONE_WRITE,
@@ -289,6 +290,10 @@ class Endpoint:
     async def _write(self, request: _Request, raw: bytes, body: object) -> Response:
         context, principal = self._context, request.principal
         key = self._key(request, _without_secrets(request.route, raw, body))
+        if principal.plan_only:
+            plan_only.check_write(request.route, request.query, body)
+            # Not even a faulty batch or computation can commit.
+            context = replace(context, execute=DryRun(context.state, context.clock))
         if request.is_dry_run:
             dry_run = DryRun(context.state, context.clock, self._expected(request))
             call = self._call(replace(context, execute=dry_run), request, body)
@@ -390,6 +395,8 @@ class Endpoint:
         _identify(exchange, principal)
         if FROM_UNTRUSTED_PROXY in scope:
             self._context.untrusted_proxies.note(address, self._context.clock.now())
+        if principal.plan_only:
+            plan_only.check_route(route)
         authorize(principal, route.permission, route.or_permission)
         return principal
 

@@ -52,6 +52,9 @@ NOT_CURRENT = (
 )
 # What everybody may do with their own account, also without naming one of their tenants.
 OWN = frozenset({Permission.ME_READ, Permission.ME_WRITE})
+# What a plan-only key never has: a guest's console takes input, and a backup of the control plane
+# contains its secrets.
+NOT_FOR_PLANS = frozenset({Permission.VMS_CONSOLE, Permission.CLUSTER_BACKUP})
 # A thousand clients with ten tenants each, or with ten access tokens in their ten minutes.
 REMEMBERED_MAX = 10_000
 
@@ -84,6 +87,7 @@ class Rights(Struct, frozen=True):
     is_root: bool = False
     choices: tuple[str, ...] = ()
     stops_at: datetime | None = None
+    plan_only: bool = False
 
     def check(self, now: datetime, address: str) -> None:
         """Raise Unauthenticated for a credential that has expired, or is for other addresses."""
@@ -159,6 +163,7 @@ class Authenticator:
             credential=known.credential,
             account=rights.account,
             address=address,
+            plan_only=rights.plan_only,
         )
 
     def _find(self, shown: Shown, now: datetime) -> _Known:
@@ -258,8 +263,11 @@ def rights_of(state: ClusterState, credential: str, tenant: str = "") -> Rights:
     if stops_at == owner.created_at:
         # No sign-on counts, as after a provider's deletion: a clock that is behind revives no key.
         stops_at = datetime.min.replace(tzinfo=UTC)
+    rights = _limited(state, owner, key, tenant)
     return replace(
-        _limited(state, owner, key, tenant),
+        rights,
+        permissions=rights.permissions - NOT_FOR_PLANS if key.plan_only else rights.permissions,
+        plan_only=key.plan_only,
         expires_at=key.expires_at,
         addresses=key.addresses,
         stops_at=stops_at,

@@ -113,6 +113,7 @@ class Principal(Struct, frozen=True):
 
     ``credential`` is the id of the API key or session that was used, ``account`` that of the user
     or service account, empty for a key of ``novacron init``. ``address`` is the client's.
+    ``plan_only``: the credential's permissions to write count only for dry runs.
     """
 
     name: str
@@ -122,6 +123,7 @@ class Principal(Struct, frozen=True):
     credential: str = ""
     account: str = ""
     address: str = ""
+    plan_only: bool = False
 
     @property
     def sees_cell(self) -> bool:

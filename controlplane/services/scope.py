@@ -39,7 +39,9 @@ def authorize(
     """Raise Forbidden unless the principal holds the permission, or the ``other`` one."""
     if permission not in principal.permissions and other not in principal.permissions:
         either = permission.value if other is None else f"{permission.value} or {other.value}"
-        if principal.scope.limit:
+        if principal.plan_only:
+            either += " with this plan-only API key"
+        elif principal.scope.limit:
             either += " with this API key or trust, which is limited to one tenant"
         raise Forbidden(f"{principal.name} does not have the permission {either}")
 

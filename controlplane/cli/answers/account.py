@@ -26,6 +26,7 @@ class ApiKeyView(Struct, frozen=True):
     expires_at: datetime | None = None
     used_at: datetime | None = None
     stops_at: datetime | None = None
+    plan_only: bool = False
 
 
 class NewApiKeyView(Struct, frozen=True):
@@ -41,6 +42,7 @@ class NewApiKeyView(Struct, frozen=True):
     expires_at: datetime | None = None
     used_at: datetime | None = None
     stops_at: datetime | None = None
+    plan_only: bool = False
     token: str = ""
 
     def __repr__(self) -> str:

@@ -45,6 +45,7 @@ class MeView(Struct, frozen=True):
     has_password: bool = False
     provider: str | None = None
     logins: tuple[ProviderLoginView, ...] = ()
+    plan_only: bool = False
 
 
 class SessionTokens(Struct, frozen=True):

@@ -50,6 +50,7 @@ def api_key() -> None:
     help="Accept the key only from this subnet, such as 10.0.4.0/24; repeatable.",
 )
 @click.option("--ttl", type=Duration(), help="Lifetime, such as 90d.  [default: no expiry]")
+@click.option("--plan-only", is_flag=True, help="Allow only reads and dry runs, as for CI plans.")
 @output_option
 @pass_invocation
 def create_key(
@@ -60,6 +61,7 @@ def create_key(
     scopes: tuple[str, ...],
     addresses: tuple[str, ...],
     ttl: float | None,
+    plan_only: bool,
     form: str | None,
 ) -> None:
     """Create an API key and print its token. The token is shown only once.
@@ -73,6 +75,7 @@ def create_key(
         "tenant": tenant,
         "scopes": scopes or None,
         "lifetime_s": None if ttl is None else int(ttl),
+        "plan_only": plan_only or None,
     }
     body |= {key: value for key, value in optional.items() if value is not None}
     answer = invocation.client.post(path_of("api-keys"), body)
@@ -81,8 +84,9 @@ def create_key(
         return
     created = answer.decode(NewApiKeyView)
     output.line(created.token)
+    verb = "reads and plans" if created.plan_only else "acts"
     invocation.terminal.tell(
-        f"{created.id} acts as {created.owner_name} in {_tenant(created)}, {_until(created)}; "
+        f"{created.id} {verb} as {created.owner_name} in {_tenant(created)}, {_until(created)}; "
         "save the token: it is not shown again"
     )
     if created.stops_at is not None:
@@ -117,7 +121,7 @@ def _table(keys: Sequence[ApiKeyView], now: datetime) -> Table:
             key.id,
             key.name,
             _owner(key),
-            _tenant(key),
+            _tenant(key) + (" (plan-only)" if key.plan_only else ""),
             out.age(key.used_at, now),
             "never" if key.expires_at is None else out.stamp(key.expires_at),
         )
@@ -139,6 +143,7 @@ def _fields(seen: ApiKeyView) -> list[tuple[str, str]]:
         ("Owner", _owner(seen)),
         ("Valid in", _tenant(seen)),
         ("Permissions", "same as its owner" if seen.scopes is None else "\n".join(seen.scopes)),
+        *([("Plan-only", "yes: only reads and dry runs")] if seen.plan_only else []),
         ("Allowed from", "\n".join(seen.addresses) or "anywhere"),
         ("Created", out.stamp(seen.created_at)),
         ("Last used", out.stamp(seen.used_at)),

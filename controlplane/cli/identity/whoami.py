@@ -35,6 +35,7 @@ def _fields(me: MeView) -> list[tuple[str, str]]:
         ("Kind", _KINDS.get(me.kind, me.kind)),
         ("Tenant", me.tenant_name or me.tenant or out.NOTHING),
         ("Roles", "\n".join(roles) or "none: ask an administrator for one"),
+        *([("Plan-only", "yes: only reads and dry runs")] if me.plan_only else []),
         *([("Logged in with", me.provider)] if me.provider else []),
         *describe_logins(me.logins),
         *([("Password", "yes" if me.has_password else "no")] if me.logins else []),

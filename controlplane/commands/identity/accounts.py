@@ -227,7 +227,7 @@ def administrators(users: Iterable[User], keys: Iterable[ApiKey], now: datetime)
                 yield True
     for key in keys:
         lasts = key.expires_at is None or key.expires_at > now
-        is_unlimited = key.scopes is None and not key.tenant
+        is_unlimited = key.scopes is None and not key.tenant and not key.plan_only
         if lasts and (key.role if not key.owner else key.owner in admins and is_unlimited):
             yield True
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.accounts import find_account, keeping_administrator
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from shared.errors import Conflict, NameTaken, NotFound
 from shared.model import DEFAULT_TENANT, ApiKey
 
@@ -31,6 +31,9 @@ class CreateApiKey(Struct, frozen=True, kw_only=True, tag="create_api_key"):
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, "account API keys")
+        if self.key.plan_only:
+            # A replica of release 0.6 would ignore the field, and let the key write.
+            require_level(transaction, TOPOLOGY_LEVEL, "plan-only API keys")
         owner = find_account(transaction, self.key.owner)
         others = [each for each in transaction.all_of(ApiKey) if each.owner == owner.id]
         if any(each.name == self.key.name for each in others):

@@ -15,7 +15,7 @@ from controlplane.commands.identity.api_keys import CreateApiKey, DeleteApiKey
 from controlplane.commands.identity.held_roles import keys_stop_at, roles_of
 from controlplane.commands.identity.logins import sign_on_settings
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
-from controlplane.services.authentication import account_of, tenant_name
+from controlplane.services.authentication import NOT_FOR_PLANS, account_of, tenant_name
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.identity.accounts import SERVICE_ACCOUNTS
 from controlplane.services.pages import cut, records, walk
@@ -60,6 +60,11 @@ async def create_api_key(context: Context, principal: Principal, new: NewApiKey)
     check_name(new.name)
     account = _account(context, principal, new.service_account)
     addresses, faults = _subnets(new.addresses)
+    faults += (
+        FieldError(f"/scopes/{place}", "not_allowed", "is not available to a plan-only key")
+        for place, scope in enumerate(new.scopes or ())
+        if new.plan_only and scope in NOT_FOR_PLANS
+    )
     tenant = checked_tenant(context, principal, account, new.tenant, new.scopes, faults)
     token = new_token(context.new_id("key"))
     now = context.clock.now()
@@ -76,6 +81,7 @@ async def create_api_key(context: Context, principal: Principal, new: NewApiKey)
         tenant=tenant,
         scopes=new.scopes,
         addresses=addresses,
+        plan_only=new.plan_only,
     )
     await context.execute(CreateApiKey(key=key, by=principal.author))
     stored = context.state.api_keys.get(key.id)

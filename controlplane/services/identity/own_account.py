@@ -68,6 +68,7 @@ async def show_me(context: Context, principal: Principal) -> MeView:
         has_password=user is not None and bool(user.password),
         provider=_provider_of(state, principal.credential),
         logins=() if user is None or principal.scope.limit else tuple(login_views(state, user)),
+        plan_only=principal.plan_only,
     )
 
 

@@ -43,7 +43,7 @@ async def create_pool(context: Context, principal: Principal, new: NewPool) -> P
     plan = PoolPlan()
     if context.state.named(Pool, new.name) is None:
         await dry_run(context, command)
-        if (plan := await _test(context, command.pool)).errors:
+        if (plan := await _test(context, principal, command.pool)).errors:
             raise ValidationFailed(plan.errors)
     view = item_after(context, POOLS, await context.execute(command))
     untested = (f"the pool was not tested: {plan.untested}",) if plan.untested else ()
@@ -55,7 +55,7 @@ async def plan_pool(context: Context, principal: Principal, new: NewPool) -> Poo
     """Have a node test a new pool. Raises like ``create_pool``, but not for the node's errors."""
     pool = _new_pool(context, new, needs_key=False)
     await dry_run(context, CreatePool(pool=pool, by=principal.author))
-    return await _test(context, pool)
+    return await _test(context, principal, pool)
 
 
 @needs(write_permission(Pool))
@@ -69,7 +69,7 @@ async def change_pool(
     pool = views.find_pool(context, principal, reference)
     command = _change(context, principal, pool, patch)
     if command.ceph is not None:
-        plan = await _test(context, command.applied_to(pool))
+        plan = await _test(context, principal, command.applied_to(pool))
         if plan.errors:
             raise ValidationFailed(plan.errors)
         if plan.untested and views.pool_nodes(pool, views.all_nodes(context.state)):
@@ -87,7 +87,9 @@ async def plan_pool_change(
     pool = views.find_pool(context, principal, reference)
     command = _change(context, principal, pool, patch)
     await dry_run(context, command)
-    return await _test(context, command.applied_to(pool)) if is_managed(pool) else PoolPlan()
+    if not is_managed(pool):
+        return PoolPlan()
+    return await _test(context, principal, command.applied_to(pool))
 
 
 @needs(write_permission(Pool))
@@ -174,7 +176,7 @@ def _change(context: Context, principal: Principal, pool: Pool, patch: PoolPatch
     return ChangePool(name=pool.name, pool_id=record_id, by=principal.author, **fields)
 
 
-async def _test(context: Context, pool: Pool) -> PoolPlan:
+async def _test(context: Context, principal: Principal, pool: Pool) -> PoolPlan:
     """Have one of a pool's nodes try it, preferably one on which it works now."""
     nodes = views.all_nodes(context.state)
     plan = PoolPlan(
@@ -183,6 +185,9 @@ async def _test(context: Context, pool: Pool) -> PoolPlan:
     )
     if pool.ceph is not None and not pool.secret:
         return replace(plan, untested="no key was given")
+    if pool.ceph is not None and principal.plan_only:
+        # The test also presents the pool's stored key to the monitors that the request names.
+        return replace(plan, untested="the test writes to Ceph, and this API key is plan-only")
     nodes = [node for node in views.pool_nodes(pool, nodes) if not any(node_errors(pool, node))]
     nodes.sort(key=lambda n: (not selects(pool, n), views.node_state(pool, n)[0] != "ready"))
     question = TryPool(pool=desired_pool(pool, pool_key(context.encryptor, pool)))

@@ -145,7 +145,8 @@ class ProviderLoginView(Struct, frozen=True, kw_only=True):
 class MeView(Struct, frozen=True, kw_only=True):
     """The caller. ``kind`` is user, service-account or token; a token of ``novacron init`` has no
     ``id``. ``permissions`` are those in ``tenant``. ``provider`` is the name of the identity
-    provider at which this session began.
+    provider at which this session began. With a ``plan_only`` API key, permissions to write count
+    only for dry runs.
     """
 
     id: str | None
@@ -161,6 +162,7 @@ class MeView(Struct, frozen=True, kw_only=True):
     has_password: bool
     provider: str | None
     logins: tuple[ProviderLoginView, ...]
+    plan_only: bool
 
 
 class PasswordChange(Struct, frozen=True, kw_only=True):
@@ -216,7 +218,7 @@ class NewApiKey(Struct, frozen=True, kw_only=True):
     It is valid in one ``tenant``, by default the request's; the key of an account with a
     cluster-wide role is valid in all tenants. ``scopes`` are the permissions that it is limited to,
     ``addresses`` where it can be used from, and ``lifetime_s`` how long. Without them it has no
-    such limit.
+    such limit. A ``plan_only`` key can write nothing but dry runs.
     """
 
     name: Name
@@ -225,6 +227,7 @@ class NewApiKey(Struct, frozen=True, kw_only=True):
     scopes: Annotated[tuple[str, ...], Meta(max_length=len(Permission))] | None = None
     addresses: Annotated[tuple[Subnet, ...], Meta(max_length=ADDRESSES_MAX)] = ()
     lifetime_s: Lifetime | None = None
+    plan_only: bool = False
 
 
 class ApiKeyView(Struct, frozen=True, kw_only=True):
@@ -245,6 +248,7 @@ class ApiKeyView(Struct, frozen=True, kw_only=True):
     expires_at: datetime | None
     used_at: datetime | None
     stops_at: datetime | None
+    plan_only: bool
 
 
 class NewApiKeyView(ApiKeyView, frozen=True, kw_only=True):

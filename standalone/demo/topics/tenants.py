@@ -11,7 +11,7 @@ MEMBER = "analyst"
 
 
 def steps(password: str) -> tuple[Step, ...]:
-    return (Step(HISTORY_DAYS, partial(_create, password)), Step(6, _create_key))
+    return (Step(HISTORY_DAYS, partial(_create, password)), Step(6, _create_keys))
 
 
 async def _create(password: str, builder: Builder) -> None:
@@ -25,5 +25,7 @@ async def _create(password: str, builder: Builder) -> None:
     await builder.post("/service-accounts/deploy/actions/grant", role="operator", tenant="default")
 
 
-async def _create_key(builder: Builder) -> None:
-    await builder.post("/api-keys", name="pipeline", service_account="deploy", tenant="default")
+async def _create_keys(builder: Builder) -> None:
+    owner = {"service_account": "deploy", "tenant": "default"}
+    await builder.post("/api-keys", name="pipeline", **owner)
+    await builder.post("/api-keys", name="merge-requests", plan_only=True, **owner)

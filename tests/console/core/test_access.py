@@ -46,8 +46,9 @@ def test_a_key_is_shown_once(cell: ServedWorld, open_page: Open) -> None:
     page.get_by_role("button", name="Add API key").click()
     form = page.get_by_role("dialog")
     form.get_by_label("Name").fill("backup-job")
+    form.get_by_label("Plan-only").check()
     form.get_by_role("button", name="Add").click()
 
     expect(form.locator(".secret")).to_contain_text("nck_")
     form.get_by_role("button", name="Done").click()
-    expect(page.get_by_role("row").filter(has_text="backup-job")).to_be_visible()
+    expect(page.get_by_role("row").filter(has_text="backup-job")).to_contain_text("plan-only")

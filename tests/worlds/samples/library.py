@@ -284,6 +284,7 @@ LIBRARY: tuple[Struct, ...] = (
         addresses=("10.0.0.0/8",),
         used_at=AT,
         announced_end=AT + timedelta(days=1),
+        plan_only=True,
     ),
     FilesToDelete(files=(PoolFile(pool="fast", name="a.qcow2"),)),
     RetainedFiles(kept=("volume 'a.qcow2' in pool 'fast' stays: domain 'other' has it",)),

@@ -637,6 +637,7 @@ export interface ApiKeyView {
   expires_at: string | null;
   used_at: string | null;
   stops_at: string | null;
+  plan_only: boolean;
 }
 
 /** `detail` says what happens next; `operation` shuts an idle VM down. */
@@ -2881,7 +2882,7 @@ export interface MachineSize {
 /**
  * The caller. `kind` is user, service-account or token; a token of `novacron init` has no `id`.
  * `permissions` are those in `tenant`. `provider` is the name of the identity provider at which
- * this session began.
+ * this session began. With a `plan_only` API key, permissions to write count only for dry runs.
  */
 export interface MeView {
   id: string | null;
@@ -2897,6 +2898,7 @@ export interface MeView {
   has_password: boolean;
   provider: string | null;
   logins: ProviderLoginView[];
+  plan_only: boolean;
 }
 
 export interface MemberAddress {
@@ -3166,7 +3168,8 @@ export interface NewAlertRouteInput {
  * A key of the caller's own account, or of a `service_account`. It is valid in one `tenant`, by
  * default the request's; the key of an account with a cluster-wide role is valid in all tenants.
  * `scopes` are the permissions that it is limited to, `addresses` where it can be used from, and
- * `lifetime_s` how long. Without them it has no such limit.
+ * `lifetime_s` how long. Without them it has no such limit. A `plan_only` key can write nothing
+ * but dry runs.
  */
 export interface NewApiKeyInput {
   name: string;
@@ -3175,6 +3178,7 @@ export interface NewApiKeyInput {
   scopes?: string[] | null;
   addresses?: string[];
   lifetime_s?: number | null;
+  plan_only?: boolean;
 }
 
 /** A new key with its `token`, which is shown only here. */
@@ -3191,6 +3195,7 @@ export interface NewApiKeyView {
   expires_at: string | null;
   used_at: string | null;
   stops_at: string | null;
+  plan_only: boolean;
   token: string;
 }
 

@@ -135,6 +135,19 @@ def test_a_keys_token_is_printed_alone_and_once(cli: Cli, api: FakeApi) -> None:
     assert cli.run("api-key", "create", "own", "--ttl", "soon") == 2
 
 
+def test_plan_only_key_is_created_and_shown_as_such(cli: Cli, api: FakeApi) -> None:
+    key = a_key(plan_only=True)
+    api.on("POST", "api-keys", Reply(key | {"token": "nck_key-1_secret"}, 201))
+    api.on("GET", "api-keys", listing(key))
+    api.on("GET", "api-keys/ci", Reply(key))
+    api.on("GET", "me", Reply({"name": "ada", "kind": "user", "plan_only": True}))
+    assert cli.run("api-key", "create", "ci", "--plan-only") == 0
+    assert api.sent("POST")[0].json()["plan_only"] is True
+    for command in ("api-key ls", "api-key show ci", "whoami"):
+        assert cli.run(*command.split()) == 0
+        assert "plan-only" in cli.stdout.lower()
+
+
 def test_keys_are_listed_with_their_owner(cli: Cli, api: FakeApi) -> None:
     api.on("GET", "api-keys", listing(a_key(), a_key(id="key-0", owner=None, owner_name="admin")))
     assert cli.run("api-key", "ls") == 0

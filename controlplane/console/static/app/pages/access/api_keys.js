@@ -43,7 +43,10 @@ export function ApiKeys() {
         key.name,
         key.owner_name || "novacron init",
         key.tenant_name ?? "all",
-        key.scopes ? key.scopes.join(", ") : "same as account",
+        [
+          key.scopes ? key.scopes.join(", ") : "same as account",
+          key.plan_only && h("div", { class: "quiet" }, "plan-only: reads and dry runs"),
+        ],
         endOf(key),
         key.used_at ? h(Ago, { at: key.used_at }) : "never",
         h(Button, { look: "danger", not, onClick: () => remove(key, answer.reload) }, "Delete"),
@@ -96,6 +99,7 @@ function create(reload) {
         options: scopes,
         hint: "Leave empty for all of the account's permissions.",
       },
+      { name: "plan_only", label: "Plan-only: allow only reads and dry runs", type: "check" },
       {
         name: "days",
         label: "Lifetime in days",
@@ -104,7 +108,7 @@ function create(reload) {
         hint: "Leave empty for no expiry.",
       },
     ],
-    send: ({ name, account, scopes: chosen, days }, key) =>
+    send: ({ name, account, scopes: chosen, days, plan_only: planOnly }, key) =>
       send(
         "POST",
         "/api-keys",
@@ -113,6 +117,8 @@ function create(reload) {
           service_account: account || null,
           scopes: chosen?.length ? chosen : null,
           lifetime_s: days ? Number(days) * DAY_S : null,
+          // A replica of the previous release refuses the field.
+          ...(planOnly ? { plan_only: true } : {}),
         },
         { key },
       ),
