@@ -11,7 +11,9 @@ from pathlib import Path
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("agent", "controlplane", "shared", "standalone", "vault")
 # Made by protoc; its own test regenerates it.
-GENERATED = frozenset({"controlplane/store/etcd_pb2.py"})
+GENERATED = frozenset(
+    {"controlplane/store/etcd_pb2.py", "controlplane/cli/terraform/plugin_pb2.py"}
+)
 FEATURES = "controlplane.features"
 # The fixed names of a feature's modules and packages, and the layer whose rules each one follows.
 ROLES = {

@@ -1,0 +1,1 @@
+"""The provider for Terraform and OpenTofu, and the command that installs it."""
