@@ -6,7 +6,10 @@ from __future__ import annotations
 # commands, services and other ``ROLES`` follow the rules of that layer; its own entry is for the
 # rest of it.
 LAYERS: dict[str, tuple[str, ...]] = {
-    "shared": (),
+    # Also installed alone, as ``novacron_client``.
+    "sdk": (),
+    # Nodes and vaults join over the SDK's connection.
+    "shared": ("sdk.connection",),
     "agent": ("shared",),
     # Pure: what is placed where follows from records alone.
     "controlplane/scheduler": (
@@ -324,6 +327,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.cell_files",
         "controlplane.new_admin_token",
         "controlplane.restore",
+        "sdk",
         "shared",
         # Where it is installed, ``up`` runs a whole cell.
         "standalone",

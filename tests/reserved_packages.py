@@ -14,6 +14,7 @@ RESERVED: dict[str, dict[str, str]] = {
     "libvirt": {"agent/libvirt/": "the one driver of libvirt"},
     "cel_expr_python": {"controlplane/rules/expression.py": "the language of placement rules"},
     "time": {
+        "sdk/retries.py": "the SDK's own clock",
         "shared/runtime/clock.py": "the port's adapter",
         "controlplane/cli/core/terminal.py": "the command line's own clock, a port of its client",
         "agent/libvirt/probe.py": "runs in a thread of the driver, beside any loop",
@@ -44,6 +45,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/simulated": "the incarnations of what shares this process",
     },
     "threading": {
+        "sdk/": "the threads of a program share one client",
         "agent/libvirt/storage/ceph_worker.py": "a process without a loop; librbd's calls block",
         "controlplane/cli/core/name_lookup.py": "limits the time of a whole lookup, including DNS",
         "controlplane/features/alerts/lookups.py": "a slow lookup must not block others",
@@ -69,12 +71,12 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/tokens.py": "what must not be guessed comes from the system, never a seed",
         "shared/runtime/durable_files.py": "names a draft file that nobody may foresee",
         "vault/": "passphrases and tokens must not be guessed, whatever the seed",
-        "controlplane/cli/core/client.py": "a request's idempotency key must meet no other's",
+        "sdk/transport.py": "a request's idempotency key must meet no other's",
         "agent/relay/listener.py": "a one-time token must not be guessed, whatever the seed",
         "controlplane/api/app.py": "the prefix of a process's request ids; no decision reads them",
     },
     "socket": {
-        "shared/transport/api_connection.py": "repeats a handshake without SNI",
+        "sdk/connection.py": "repeats a handshake without SNI",
         "controlplane/features/alerts/lookups.py": "asks the system's resolver",
         "controlplane/api/server.py": "uvicorn hands its sockets over",
         "agent/relay/": "a relay is two sockets, and a connection is handed to its process",
@@ -95,7 +97,7 @@ RESERVED: dict[str, dict[str, str]] = {
     },
     "ssl": {
         "controlplane/features/certificate/": "serves the public certificate, and verifies its CA",
-        "shared/transport/api_connection.py": "repeats a handshake without SNI",
+        "sdk/connection.py": "repeats a handshake without SNI",
         "controlplane/features/webhooks/": "webhooks and sinks have certificates",
         "shared/transport/client_tls.py": "makes the contexts of all who connect to others",
         "agent/relay/": "relay processes speak TLS without gRPC, which takes long to load",
@@ -107,7 +109,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/http_connection.py": "hands the context to httpx",
         "controlplane/images/download.py": "says which certificate is not trusted",
         "controlplane/features/sign_on/network.py": "the same",
-        "controlplane/cli/core/client.py": "the command checks the API's certificate",
+        "sdk/replicas.py": "says which certificate is not trusted",
         "agent/enrolment/tls_diagnosis.py": "hears what gRPC keeps to itself",
         "shared/transport/joining.py": "trusts the CA that a token names, and nobody before",
     },

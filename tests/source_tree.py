@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
-PACKAGES = ("agent", "controlplane", "shared", "standalone", "vault")
+PACKAGES = ("agent", "controlplane", "sdk", "shared", "standalone", "vault")
 # Made by protoc; its own test regenerates it.
 GENERATED = frozenset(
     {"controlplane/store/etcd_pb2.py", "controlplane/cli/terraform/plugin_pb2.py"}
@@ -140,8 +140,11 @@ def _imports(file: str) -> Iterator[str]:
         if isinstance(found, ast.Import):
             yield from (alias.name for alias in found.names)
         elif isinstance(found, ast.ImportFrom):
-            assert found.module is not None, f"{file} imports relatively"
+            # The SDK is installed under two names.
+            assert not found.level or file.startswith("sdk/"), f"{file} imports relatively"
+            package = Path(file).parts[: -found.level] if found.level else ()
+            module = ".".join(filter(None, (*package, found.module)))
             for alias in found.names:
-                full = f"{found.module}.{alias.name}"
+                full = f"{module}.{alias.name}"
                 # ``from a import b`` is the module a.b, or a name within a.
-                yield full if full in modules() else found.module
+                yield full if full in modules() else module

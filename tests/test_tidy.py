@@ -59,6 +59,9 @@ CLIENT_CONTEXTS = {
     "PROTOCOL_TLS_CLIENT",
 }
 
+# The SDK imports nothing of the rest.
+TLS_CONTEXT_MODULES = ("sdk/connection.py", "shared/transport/client_tls.py")
+
 # Modules that nothing imports: a process begins there, or a test reaches them by name.
 ENTRY_POINTS = {
     "agent.__main__",
@@ -188,7 +191,7 @@ def test_only_the_command_line_prints(file: str) -> None:
     assert printing == []
 
 
-@for_every([file for file in CODE if file != "shared/transport/client_tls.py"])
+@for_every([file for file in CODE if file not in TLS_CONTEXT_MODULES])
 def test_client_tls_contexts_are_made_in_one_module(file: str) -> None:
     """Python's own ones refuse home-made CAs from 3.13 on."""
     used = {found.attr for found in nodes(file) if isinstance(found, ast.Attribute)}

@@ -27,6 +27,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, printable
 from controlplane.cli.core.terminal import Terminal
+from sdk.errors import ClientError
 from shared.errors import FieldErrors, NovacronError
 from shared.runtime import timeouts
 from shared.version import VERSION
@@ -179,6 +180,8 @@ def run(
         return _report(invocation, _usage_error(error))
     except CliError as error:
         return _report(invocation, error)
+    except ClientError as error:
+        return _report(invocation, invocation.explain(error))
     except NovacronError as error:
         return _report(invocation, CliError(_describe(error)))
     except (KeyboardInterrupt, click.Abort):
@@ -194,6 +197,7 @@ def run(
 
 
 def _run_command(arguments: Sequence[str], invocation: Invocation) -> int:
+    _run_if_plugin(arguments, invocation)
     _check_encoding(arguments)
     if arguments and arguments[0] == COMPLETE:
         from controlplane.cli.completion.candidates import print_candidates
@@ -214,6 +218,22 @@ def _run_command(arguments: Sequence[str], invocation: Invocation) -> int:
         raise
     # click returns the status of an Exit instead of raising it.
     return status if isinstance(status, int) else Exit.OK
+
+
+def _run_if_plugin(arguments: Sequence[str], invocation: Invocation) -> None:
+    """Run the plugin that a command line names; return only if it names none."""
+    top = next(walk(novacron, arguments))
+    asks_for_help = any(option.is_eager for option in top.given)
+    if not top.rest or top.rest[0] in (*COMMANDS, COMPLETE) or asks_for_help:
+        return
+    from controlplane.cli.core.plugins import find_plugins, run_plugin
+
+    name, *rest = top.rest
+    if program := find_plugins(invocation.environ, COMMANDS).get(name):
+        refuse_repeats(top.context, top.given)
+        # This applies the options before the name.
+        novacron.make_context(PROGRAM, [*arguments[: len(arguments) - len(rest)]], obj=invocation)
+        run_plugin(program, rest, invocation)
 
 
 def _scan(arguments: Sequence[str], invocation: Invocation) -> list[str]:

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 import msgspec
 from msgspec import Struct
 
+from sdk.connection import ApiConnection, read_body
 from shared.derived.problems import error_of
 from shared.errors import (
     FieldError,
@@ -33,8 +34,7 @@ from shared.model import Problem
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.join_token import JoinTokenText, parse_join_token
 from shared.text.text_files import read_given
-from shared.transport import client_tls, http_answer
-from shared.transport.api_connection import ApiConnection
+from shared.transport import client_tls
 from shared.transport.tls import clock_remedy
 
 # A running replica answers at once; a write waits up to 6 s for a leader.
@@ -182,7 +182,7 @@ def _request(endpoint: str, ca: str | None, method: str, path: str, body: bytes 
     try:
         connection.request(method, path, body, {"Content-Type": "application/json"})
         response = connection.getresponse()
-        data = http_answer.read(response, ANSWER_BYTES_MAX)
+        data = read_body(response, ANSWER_BYTES_MAX)
     except ssl.SSLCertVerificationError as error:
         reason = clock_remedy(error.verify_code) or error.verify_message
         raise Unauthenticated(f"{endpoint} is not trusted: {reason}") from error

@@ -36,7 +36,7 @@ from tests.release.parts import (
 
 DIST_DIR = REPOSITORY / "dist"
 # What the wheel of the whole project is made of.
-WHOLE = ("agent", "controlplane", "shared", "standalone", "vault")
+WHOLE = ("agent", "controlplane", "sdk", "shared", "standalone", "vault")
 HELPER_UNITS = {"novacron-agent": ("novacron-bridge-firewall",)}
 
 

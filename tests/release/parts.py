@@ -68,13 +68,15 @@ def write_projects(directory: Path, source: Path = REPOSITORY) -> tuple[Path, ..
     project = tomllib.loads((source / "pyproject.toml").read_text())
     project["project"]["version"] = version_of(source)
     shared = _metadata(project, SHARED, (), ())
+    # Releases up to 0.6 have no SDK.
+    common = [path for path in (source / "shared", source / "sdk") if path.is_dir()]
     return (
-        _write(directory, SHARED, source / "shared", shared, project),
+        _write(directory, SHARED, common, shared, project),
         *(
             _write(
                 directory,
                 part.distribution,
-                source / part.name,
+                [source / part.name],
                 _part_metadata(project, part),
                 project,
             )
@@ -108,15 +110,16 @@ def _metadata(
 
 
 def _write(
-    directory: Path, name: str, source: Path, metadata: list[str], project: dict[str, Any]
+    directory: Path, name: str, sources: list[Path], metadata: list[str], project: dict[str, Any]
 ) -> Path:
-    place, package = directory / name, source.name
-    shutil.copytree(source, place / package, ignore=shutil.ignore_patterns("__pycache__"))
+    place, packages = directory / name, [source.name for source in sources]
+    for source in sources:
+        shutil.copytree(source, place / source.name, ignore=shutil.ignore_patterns("__pycache__"))
     setuptools = project["tool"]["setuptools"]
     data = {
         owner: files
         for owner, files in setuptools["package-data"].items()
-        if owner.split(".")[0] == package
+        if owner.split(".")[0] in packages
     }
     lines = [
         "[build-system]",
@@ -124,7 +127,7 @@ def _write(
         f'build-backend = "{project["build-system"]["build-backend"]}"',
         *metadata,
         "[tool.setuptools.packages.find]",
-        f'include = ["{package}*"]',
+        f"include = {[f'{package}*' for package in packages]}",
         "[tool.setuptools.package-data]",
         *(f'"{owner}" = {files}' for owner, files in data.items()),
     ]

@@ -7,22 +7,8 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-
-class FieldError(Struct, frozen=True):
-    pointer: str = ""
-    code: str = ""
-    message: str = ""
-
-
-class Problem(Struct, frozen=True):
-    type: str = ""
-    title: str = ""
-    status: int = 0
-    code: str = ""
-    detail: str = ""
-    request_id: str = ""
-    retryable: bool = False
-    errors: tuple[FieldError, ...] = ()
+from sdk.errors import FieldError as FieldError
+from sdk.errors import Problem as Problem
 
 
 class ReasonView(Struct, frozen=True):

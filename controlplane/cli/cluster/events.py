@@ -14,7 +14,8 @@ from controlplane.cli.core.client import BASE, Query, decode, path_of
 from controlplane.cli.core.follow import follow as follow_events
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format, Output
-from controlplane.cli.core.views import Page, Reference
+from controlplane.cli.core.views import Reference
+from sdk.transport import Page
 from shared.derived import event_kinds
 
 EVENTS = f"{BASE}/events"

@@ -13,13 +13,15 @@ import fcntl
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.cli.core.errors import CliError, NotLoggedIn
+from controlplane.cli.core.errors import CliError, NotLoggedIn, from_sdk
+from sdk import connection
+from sdk.connection import Endpoint
+from sdk.errors import InvalidArgument
 from shared.errors import TextUnreadable
 from shared.runtime import durable_files
 from shared.text.documents import parse_toml
@@ -27,7 +29,6 @@ from shared.text.pem import certificates
 from shared.text.text_files import read_bytes, read_text
 
 DEFAULT_CONTEXT = "default"
-DEFAULT_PORT = 8443
 # A token is about a hundred characters; anything much longer is the wrong file.
 TOKEN_LENGTH_MAX = 1000
 # As long as a tenant's name or id can be.
@@ -36,18 +37,6 @@ TENANT_LENGTH_MAX = 63
 EVERY_TENANT = "*"
 LOGIN = "novacron login --endpoint URL --ca FILE --user NAME, --provider NAME, or --token-file FILE"
 LOGIN_THERE = "novacron login --user NAME, --provider NAME, or --token-file FILE"
-
-
-class Endpoint(Struct, frozen=True):
-    """The address of one replica, parsed from ``https://name[:port]``."""
-
-    host: str
-    port: int
-
-    @property
-    def url(self) -> str:
-        host = f"[{self.host}]" if ":" in self.host else self.host
-        return f"https://{host}:{self.port}"
 
 
 class SavedLogin(Struct, frozen=True, forbid_unknown_fields=True):
@@ -216,17 +205,6 @@ def check_tenant(text: str) -> str:
 def parse_endpoint(url: str) -> Endpoint:
     """Parse ``https://name[:port]``. Raises CliError for anything else."""
     try:
-        parts = urlsplit(url.strip())
-        port = parts.port or DEFAULT_PORT
-    except ValueError as error:
-        raise CliError(f"{url!r} is not a URL: {error}") from error
-    if parts.scheme != "https" or not parts.hostname:
-        raise CliError(
-            f"{url!r} is not an HTTPS endpoint",
-            "write https://NAME:8443; tokens are sent only over HTTPS",
-        )
-    if parts.path.strip("/") or parts.query or parts.fragment or parts.username:
-        raise CliError(
-            f"{url!r} contains more than an address", f"write https://{parts.hostname}:{port}"
-        )
-    return Endpoint(parts.hostname, port)
+        return connection.parse_endpoint(url)
+    except InvalidArgument as error:
+        raise from_sdk(error) from error

@@ -13,7 +13,8 @@ from typing import ClassVar
 
 import msgspec
 
-from controlplane.cli.answers.problem import Problem
+from sdk import errors as sdk_errors
+from sdk.errors import Problem
 from shared.errors import NovacronError
 
 
@@ -191,6 +192,36 @@ class Several(CliError):
     def document(self) -> dict[str, object]:
         failures = [{"target": name, **failure.document()} for name, failure in self.failures]
         return {**super().document(), "detail": str(self), "failures": failures}
+
+
+def from_sdk(error: sdk_errors.ClientError) -> CliError:
+    """Return an error of the SDK as the CLI reports it."""
+    match error:
+        case sdk_errors.RateLimited():
+            return OverLimit(error.problem, error.after_s, error.trace)
+        case sdk_errors.ApiError():
+            return ApiProblem(error.problem, trace=error.trace)
+        case sdk_errors.OperationFailed():
+            return OperationFailed(error.problem, error.operation_id, error.trace)
+        case sdk_errors.OutcomeUnknown():
+            cause = error.__cause__
+            if isinstance(cause, sdk_errors.ApiError) and cause.problem.code == "outcome_unknown":
+                return from_sdk(cause)
+            return Interrupted(error.message, error.hint)
+        case sdk_errors.Untrusted():
+            from shared.transport.tls import clock_remedy
+
+            hint = "check the address, and log in with this cluster's CA (--ca FILE)"
+            return Untrusted(
+                error.message, next(filter(None, map(clock_remedy, error.verify_codes)), hint)
+            )
+        case sdk_errors.Unreachable():
+            return Unreachable(error.message, error.hint)
+        case sdk_errors.WaitTimeout():
+            return WaitTimedOut(error.message, f"novacron op wait {error.operation_id}")
+        case sdk_errors.UnexpectedResponse():
+            return UnexpectedAnswer(error.message, error.hint)
+    return CliError(error.message, error.hint)
 
 
 def _failure_lines(failures: Sequence[tuple[str, CliError]]) -> list[str]:

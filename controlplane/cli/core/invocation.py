@@ -13,7 +13,7 @@ from typing import Any, TypeVar
 import click
 import msgspec
 
-from controlplane.cli.core.client import Client, new_traceparent
+from controlplane.cli.core.client import Client
 from controlplane.cli.core.context import (
     EVERY_TENANT,
     ClientContext,
@@ -22,10 +22,12 @@ from controlplane.cli.core.context import (
     effective_context,
     load_config,
 )
-from controlplane.cli.core.errors import ApiProblem, CliError, Several
+from controlplane.cli.core.errors import ApiProblem, CliError, Several, from_sdk
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.renewed_login import RenewedLogin
 from controlplane.cli.core.terminal import Terminal
+from sdk.errors import ClientError
+from sdk.transport import Transport, new_traceparent
 from shared.errors import NotFound
 
 DEFAULT_INTERVAL_S = 2.0
@@ -61,6 +63,17 @@ class Invocation:
             context = effective_context(self.environ, self.context_name, tenant)
             self._client = self.client_of(context)
         return self._client
+
+    @property
+    def transport(self) -> Transport:
+        """The SDK's transport for the current login."""
+        return self.client.transport
+
+    def explain(self, error: ClientError) -> CliError:
+        """Return an error of the SDK as the CLI reports it."""
+        explained = from_sdk(error) if self._client is None else self._client.explain(error)
+        self.add_tenant_hint(explained)
+        return explained
 
     def show_every_tenant(self) -> None:
         """Go on as with ``--all-tenants``."""

@@ -20,7 +20,7 @@ from controlplane.cli.core.context import ClientContext, config_path, load_confi
 from controlplane.cli.core.errors import CliError, Unreachable
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.terminal import Terminal
-from controlplane.cli.core.views import Page
+from sdk.transport import Page
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 LIMIT_S = 2.0 * TIMEOUT_FACTOR

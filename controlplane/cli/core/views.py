@@ -2,20 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 import msgspec
 from msgspec import Struct
-
-Item = TypeVar("Item")
-
-
-class Page(Struct, Generic[Item], frozen=True):
-    """One page of a list; ``Page[msgspec.Raw]`` leaves the items undecoded."""
-
-    items: tuple[Item, ...]
-    next_cursor: str | None = None
-    revision: str = ""
 
 
 class Listing(Struct, frozen=True):

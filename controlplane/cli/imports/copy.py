@@ -23,7 +23,6 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.listing import DEFAULT_TENANT
 from controlplane.cli.core.output import Format, Output, printable
-from controlplane.cli.core.views import Page
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.imports.options import (
     AddedNicOption,
@@ -37,6 +36,7 @@ from controlplane.cli.imports.plans import duration, print_plans
 from controlplane.cli.imports.refusals import Refused, post_order
 from controlplane.cli.imports.source import fetch_vms
 from controlplane.cli.vm.hardware import HardwareOption
+from sdk.transport import Page
 from shared.parts.hardware import DiskBus, NicModel
 
 _IMPORTED = "imported"

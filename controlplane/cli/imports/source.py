@@ -24,7 +24,6 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_list_commands
 from controlplane.cli.core.output import Format, Table, printable
-from controlplane.cli.core.views import Page
 from controlplane.cli.imports.options import (
     SOURCE_TIMEOUT_S,
     Pairs,
@@ -35,6 +34,7 @@ from controlplane.cli.imports.options import (
     tenant_option,
 )
 from controlplane.cli.vm.options import option_hint
+from sdk.transport import Page
 
 SOURCES = "import-sources"
 _OPTION_OF_POINTER = {

@@ -22,9 +22,9 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format, Output, Table
-from controlplane.cli.core.views import Page
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.vm.actions import change, distinct
+from sdk.transport import Page
 
 
 class DomainMissing(CliError):

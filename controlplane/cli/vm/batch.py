@@ -14,10 +14,13 @@ from msgspec import Struct
 
 from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.answers.problem import Problem
-from controlplane.cli.core.client import ATTEMPTS, BACKOFF, BASE, Response, new_key
+from controlplane.cli.core.client import BASE, Response
 from controlplane.cli.core.errors import ApiProblem, CliError, Detached
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.wait import resume, undo
+from sdk import retries
+from sdk.retries import ATTEMPTS
+from sdk.transport import new_key
 
 # The API's limit for one request.
 VMS_MAX = 100
@@ -111,7 +114,7 @@ def _answers(
 
     The key makes sure that no VM is changed twice.
     """
-    key, delays = new_key(), BACKOFF.delays(invocation.rng)
+    key, delays = new_key(), retries.delays(invocation.rng)
     for attempt in range(1, ATTEMPTS + 1):
         answer = invocation.client.post(f"{BASE}/batches", {**order, "vms": names}, key=key)
         items = answer.decode(BatchView).items

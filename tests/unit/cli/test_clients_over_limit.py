@@ -13,9 +13,10 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.cell_files import CellFiles
-from controlplane.cli.core.client import ATTEMPTS, OVER_LIMIT_S, Client
+from controlplane.cli.core.client import Client
 from controlplane.cli.core.context import ClientContext
 from controlplane.cli.core.errors import ApiProblem, Exit
+from sdk.retries import ATTEMPTS, OVER_LIMIT_S
 from tests.source_tree import ROOT
 from tests.worlds.cli.fake_api import Cli, FakeApi, FakeTerminal, Reply, problem
 from tests.worlds.cli.fixtures import api, cell, cli

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from controlplane.cli.core import client
-from controlplane.cli.core.context import Endpoint
 from controlplane.cli.core.errors import place_of
 from controlplane.commands.node.nodes import SetNodeState
+from sdk.connection import Endpoint
+from sdk.replicas import Replicas
 from shared.model import NodeState
 from shared.parts.node_faults import NodeFault, NodeFaultKind
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
@@ -107,12 +107,12 @@ async def test_a_weak_etag_is_named() -> None:
 def test_a_clock_that_is_wrong_is_what_is_told(
     cli: Cli, monkeypatch: pytest.MonkeyPatch, code: int, hint: str
 ) -> None:
-    def refuse(self: client.Client, endpoint: Endpoint) -> None:
+    def refuse(self: Replicas, endpoint: Endpoint) -> None:
         error = ssl.SSLCertVerificationError("no")
         error.verify_code, error.verify_message = code, "certificate is not yet valid"
         raise error
 
-    monkeypatch.setattr(client.Client, "_connect", refuse)
+    monkeypatch.setattr(Replicas, "_connect", refuse)
     assert cli.run("vm", "ls") == 5
     assert hint in cli.stderr
 

@@ -9,9 +9,11 @@ import pytest
 
 from controlplane.cell_files import CellFiles
 from controlplane.cli.answers.vm import VmView
-from controlplane.cli.core.client import ANSWER_BYTES_MAX, ATTEMPTS, Client, path_of
+from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.context import ClientContext
 from controlplane.cli.core.errors import ApiProblem, UnexpectedAnswer, Unreachable, Untrusted
+from sdk.replicas import RESPONSE_BYTES_MAX
+from sdk.retries import ATTEMPTS
 from tests.closed_port import closed_port
 from tests.worlds.cli.fake_api import (
     Cli,
@@ -230,7 +232,7 @@ def test_a_proxys_error_page_is_a_problem(api: FakeApi, cell: CellFiles) -> None
 
 
 def test_an_endless_answer_is_cut_off(api: FakeApi, cell: CellFiles) -> None:
-    api.on("GET", "vms", Reply(b" " * (ANSWER_BYTES_MAX + 1)))
+    api.on("GET", "vms", Reply(b" " * (RESPONSE_BYTES_MAX + 1)))
     client = client_of(cell, api.url)
 
     with pytest.raises(UnexpectedAnswer, match="larger"):
