@@ -8,13 +8,14 @@ from pathlib import Path
 
 from tests.reference import (
     alert_rules,
-    answers,
     api_types,
     cli,
     configuration,
     event_kinds,
     metrics,
+    object_kinds,
     runbooks,
+    sdk_views,
 )
 from tests.source_tree import ROOT
 
@@ -22,16 +23,14 @@ COMMAND = ".cache/venv/bin/python -m tests.reference"
 PAGES: dict[str, Callable[[], str]] = {
     "ansible/roles/monitoring/files/inhibit_rules.yml": alert_rules.render_inhibition,
     "ansible/roles/monitoring/files/novacron.rules.yml": alert_rules.render_rules,
-    **{
-        f"controlplane/cli/answers/{module}.py": partial(answers.render, module)
-        for module in answers.MODULES
-    },
+    **{f"sdk/views/{module}.py": partial(sdk_views.render, module) for module in sdk_views.MODULES},
     "controlplane/console/static/app/api.d.ts": api_types.render,
     "docs/cli.md": cli.render,
     "docs/configuration.md": configuration.render,
     "docs/event-kinds.md": event_kinds.render,
     "docs/metrics.md": metrics.render,
     "docs/runbooks/README.md": runbooks.render,
+    "sdk/objects/kinds.json": object_kinds.render,
 }
 
 

@@ -1,0 +1,233 @@
+"""Creates, updates and deletes objects. Each function can be interrupted and repeated."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from http import HTTPStatus
+
+import msgspec
+from msgspec import Struct
+
+from ..errors import ApiError, ClientError, OperationFailed, WaitTimeout
+from .differences import Difference, Effect
+from .inventory import Inventory
+from .kind import Kind, Request
+from .shapes import Fields
+from .vms import POWER, RESTART_LABEL
+
+# More than a VM needs for all its disks, NICs and CDs together.
+REQUESTS_MAX = 150
+# Another caller, a backup or a migration may hold the object: wait for it so often.
+CONFLICTS_MAX = 5
+_OPEN = tuple(("state", state) for state in ("pending", "running", "cancelling"))
+
+
+class ChangeRefused(ClientError):
+    """A change is not allowed, or did not have its effect."""
+
+
+class Created(Struct, frozen=True):
+    """A new object. ``operation`` is the id of its creation, if that takes time.
+
+    ``secrets`` has what the API returns only this once.
+    """
+
+    id: str
+    operation: str = ""
+    secrets: dict[str, str] = {}
+
+    def __repr__(self) -> str:
+        return f"Created(id={self.id!r}, operation={self.operation!r})"
+
+
+def create(inventory: Inventory, kind: Kind, fields: Fields, key: str = "") -> Created:
+    """Send the create request, and return as soon as the API has accepted it.
+
+    ``finish`` must follow. ``key`` is the idempotency key. Raises ClientError.
+    """
+    if obstacle := kind.creation_obstacle(fields):
+        raise ChangeRefused(obstacle)
+    answer = inventory.send("POST", f"/{kind.name}s", kind.creation(fields), key=key)
+    if "target_kind" in answer:
+        return Created(answer["target"], answer["id"])
+    return Created(answer["id"], "", {n: answer[n] for n in kind.shown_once if answer.get(n)})
+
+
+def finish(
+    inventory: Inventory,
+    kind: Kind,
+    fields: Fields,
+    created: Created,
+    timeout_s: float | None = None,
+) -> Fields:
+    """Wait for a creation, set the fields that its request lacks, and return the view."""
+    if created.operation:
+        inventory.transport.wait(created.operation, timeout_s, tenant=inventory.tenant)
+    view = _present(inventory, kind, created.id)
+    body = kind.creation(fields)
+    later = {name: value for name, value in fields.items() if body.get(name) != value}
+    pending = kind.compare(inventory, later, view) if later else []
+    return update(inventory, kind, later, view, pending, timeout_s) if pending else view
+
+
+def update(
+    inventory: Inventory,
+    kind: Kind,
+    fields: Fields,
+    view: Fields,
+    approved: Sequence[Difference],
+    timeout_s: float | None = None,
+) -> Fields:
+    """Remove the approved differences, and return the new view. Raises ClientError.
+
+    The object is read and compared again before each request. What has begun to differ since the
+    plan is left alone, and an effect that the plan did not have is refused.
+    """
+    if refused := [change for change in approved if change.effect is Effect.REPLACE]:
+        raise ChangeRefused(f"{refused[0].pointer}: {refused[0].reason}")
+    run = _Update(inventory, kind, fields, view["id"], approved, timeout_s)
+    try:
+        return run.converge()
+    except (ApiError, OperationFailed, ChangeRefused):
+        with suppress(ClientError):
+            run.restart()
+        raise
+
+
+def delete(
+    inventory: Inventory, kind: Kind, object_id: str, timeout_s: float | None = None
+) -> None:
+    """Delete an object unless it is protected, and wait until it is gone. Raises ClientError."""
+    view, deadline = inventory.get(kind.name, object_id), _Deadline(timeout_s)
+    if view is not None and view.get("protected"):
+        raise ChangeRefused(f"{kind.name} {view['name']} is protected from deletion")
+    for request in () if view is None else kind.deletion(view):
+        try:
+            _perform(inventory, request, deadline)
+        except ApiError:
+            now = inventory.get(kind.name, object_id)
+            if now is not None and not now.get("deleting"):
+                raise
+    while inventory.get(kind.name, object_id) is not None:
+        deadline.sleep(f"{kind.name} {object_id} is still being deleted")
+
+
+def open_operations(inventory: Inventory, target: str = "") -> list[Fields]:
+    """Return the unfinished operations of the tenant, or of one object."""
+    query = (*_OPEN, *([("target", target)] if target else []))
+    items = inventory.transport.items("/operations", query, tenant=inventory.tenant)
+    return [msgspec.json.decode(item) for item in items]
+
+
+class _Deadline:
+    POLL_S = 0.25
+
+    def __init__(self, timeout_s: float | None) -> None:
+        self._end_s = None if timeout_s is None else time.monotonic() + timeout_s
+
+    @property
+    def left_s(self) -> float | None:
+        return None if self._end_s is None else max(self._end_s - time.monotonic(), 0)
+
+    def sleep(self, message: str) -> None:
+        if self.left_s == 0:
+            raise WaitTimeout(message)
+        time.sleep(self.POLL_S)
+
+
+class _Update:
+    """Sends one request after the other until an object has the approved values."""
+
+    def __init__(
+        self,
+        inventory: Inventory,
+        kind: Kind,
+        fields: Fields,
+        object_id: str,
+        approved: Sequence[Difference],
+        timeout_s: float | None,
+    ) -> None:
+        self._inventory = inventory
+        self._kind = kind
+        self._fields = fields
+        self._id = object_id
+        self._approved = approved
+        self._effects = {Effect.IN_PLACE, *(change.effect for change in approved)}
+        self._deadline = _Deadline(timeout_s)
+
+    def converge(self) -> Fields:
+        view = _present(self._inventory, self._kind, self._id)
+        hidden = self._kind.uncompared(self._inventory, self._fields, view)
+        # These were compared with the caller's own record, so each is sent once.
+        unseen = [change for change in self._approved if change.path[0] in hidden]
+        last, conflicts = None, 0
+        for _ in range(REQUESTS_MAX):
+            pending = self._pending(view)
+            if not (pending or unseen):
+                return view
+            request = self._kind.next_request(self._fields, view, unseen or pending)
+            if (request, pending) == last:
+                break
+            try:
+                _perform(self._inventory, request, self._deadline)
+                last, unseen = (request, pending), []
+            except (ApiError, OperationFailed) as error:
+                conflicts += 1
+                if conflicts > CONFLICTS_MAX or not self._awaited_others(error, view):
+                    raise
+            view = _present(self._inventory, self._kind, self._id)
+        pointers = ", ".join(change.pointer for change in pending)
+        raise ChangeRefused(f"the API accepted the change, but {pointers} still differs")
+
+    def restart(self) -> None:
+        """Start a VM again that was stopped for a change which then failed."""
+        view = _present(self._inventory, self._kind, self._id)
+        if RESTART_LABEL in view.get("labels", ()):
+            self._fields, self._approved = {}, ()
+            self.converge()
+
+    def _pending(self, view: Fields) -> list[Difference]:
+        paths = {change.path for change in self._approved}
+        if RESTART_LABEL in view.get("labels", ()):
+            paths.add(POWER)
+        # Changing the list of NICs moves the remaining ones to other indexes.
+        pending = [
+            change
+            for change in self._kind.compare(self._inventory, self._fields, view)
+            if change.path in paths or change.path[:2] in paths
+        ]
+        for change in pending:
+            if change.effect not in self._effects:
+                reason = f"{change.pointer}: {change.reason}"
+                raise ChangeRefused(f"has changed since the plan: plan again ({reason})")
+        return pending
+
+    def _awaited_others(self, error: ApiError | OperationFailed, before: Fields) -> bool:
+        """Return whether someone else has changed or held the object, after waiting for them."""
+        statuses = (HTTPStatus.NOT_FOUND, HTTPStatus.CONFLICT, HTTPStatus.PRECONDITION_FAILED)
+        if error.problem.status not in statuses and error.problem.code != "superseded":
+            return False
+        operations = open_operations(self._inventory, before.get("vm") or self._id)
+        for operation in operations:
+            with suppress(OperationFailed):
+                left_s = self._deadline.left_s
+                self._inventory.transport.wait(
+                    operation["id"], left_s, tenant=self._inventory.tenant
+                )
+        return bool(operations) or self._inventory.get(self._kind.name, self._id) != before
+
+
+def _perform(inventory: Inventory, request: Request, deadline: _Deadline) -> None:
+    if_match = f'"{request.if_match}"' if request.if_match else ""
+    answer = inventory.send(request.method, request.path, request.body, if_match=if_match)
+    if "target_kind" in answer:
+        inventory.transport.wait(answer["id"], deadline.left_s, tenant=inventory.tenant)
+
+
+def _present(inventory: Inventory, kind: Kind, object_id: str) -> Fields:
+    view = inventory.get(kind.name, object_id)
+    if view is None:
+        raise ChangeRefused(f"{kind.name} {object_id} has been deleted meanwhile")
+    return view

@@ -1,0 +1,320 @@
+"""Compares and changes VMs, whose disks, NICs, CDs and power change by actions.
+
+A VM that is shut down for a change carries RESTART_LABEL until it runs again. So if the caller dies
+in between, the next comparison finds that the VM is to be started.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from .differences import Difference, Effect, differences, is_same
+from .inventory import Inventory, path_of
+from .kind import Kind, Request
+from .shapes import FieldPath, Fields, Shape, value_at, without
+
+RESTART_LABEL = "novacron.restart"
+POWER: FieldPath = ("spec", "power")
+# A database may need minutes to shut down; after this time the VM is powered off.
+SHUTDOWN_DEADLINE_S = 300
+_SIZES = ("vcpus", "memory_mib")
+_NEEDS_STOP = frozenset({*_SIZES, "sockets", "hardware", "boot"})
+_BY_ACTION = ("disks", "nics", "cdroms", "power")
+_NIC_IDENTITY = ("network", "mac", "address", "slot")
+_STOP_REASON = "changes only while the VM is stopped"
+
+
+class Vm(Kind):
+    holds_data = True
+    more_secrets = ("cloud_init",)
+
+    def is_declarable(self, view: Fields) -> bool:
+        return not view.get("vm_group")
+
+    def obstacle(self, view: Fields) -> str:
+        if view.get("vm_group"):
+            return f"is a member of the VM group {view['vm_group']}: declare the group instead"
+        return super().obstacle({"deleting": view["status"]["phase"] == "Deleting"})
+
+    def describe(self, inventory: Inventory, view: Fields) -> Fields:
+        fields = super().describe(inventory, view)
+        spec = fields["spec"]
+        spec["disks"] = [disk for disk in spec["disks"] if not disk.get("volume")]
+        spec["cdroms"] = [without(drive, "pinned") for drive in spec["cdroms"]]
+        return fields
+
+    def uncompared(self, inventory: Inventory, fields: Fields, view: Fields) -> list[str]:
+        names = super().uncompared(inventory, fields, view)
+        is_relative = "for_s" in (fields.get("expiry") or ())
+        return [*names, "expiry"] if is_relative and "expiry" not in names else names
+
+    def _live(self, inventory: Inventory, view: Fields) -> Fields:
+        live = dict(view)
+        if RESTART_LABEL in view["labels"]:
+            live["labels"] = without(view["labels"], RESTART_LABEL)
+        if view.get("next_size") and _is_stopped(view):
+            size = view["next_size"]
+            live["spec"] = view["spec"] | {name: size[name] for name in _SIZES}
+            live["flavor"] = size["flavor"]
+        # An expiry ends in a deletion, so none is added: a restore or a person has cancelled it.
+        return live if view.get("expiry") else without(live, "expiry")
+
+    def _compare(
+        self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
+    ) -> Iterator[Difference]:
+        spec = fields.get("spec") or {}
+        plain = without(fields, "flavor") | {"spec": without(spec, *_BY_ACTION)}
+        if fields.get("labels") not in (None, live["labels"]):
+            plain["labels"] = _with_template_labels(inventory, fields, live["labels"])
+        for difference in super()._compare(inventory, plain, live, view):
+            if difference.path == ("spec", "hardware", "tpm") and difference.old:
+                reason = "would destroy the TPM's keys: use novacron vm set"
+                yield replace(difference, effect=Effect.REPLACE, reason=reason)
+            elif difference.effect is Effect.IN_PLACE and _needs_stop(difference):
+                yield _stopping(difference, view)
+            else:
+                yield difference
+        yield from _compare_flavor(inventory, fields, live, view)
+        yield from self._compare_disks(inventory, spec.get("disks"), view["spec"]["disks"])
+        yield from self._compare_nics(inventory, spec.get("nics"), view)
+        yield from self._compare_cds(inventory, spec.get("cdroms"), view["spec"]["cdroms"])
+        yield from _compare_power(inventory, spec.get("power"), view)
+
+    def _compare_disks(
+        self, inventory: Inventory, wanted: list[Fields] | None, attached: list[Fields]
+    ) -> Iterator[Difference]:
+        """Compare the VM's own disks by name; volumes say themselves where they are attached."""
+        if wanted is None:
+            return
+        disks = {disk["name"]: disk for disk in attached if not disk["volume"]}
+        names = [disk["name"] for disk in wanted]
+        if set(names) != disks.keys():
+            reason = "cannot be added or removed: attach a volume, or use novacron vm rm-disk"
+            yield Difference(("spec", "disks"), list(disks), names, Effect.REPLACE, reason)
+            return
+        shape = self._shape_at("spec", "disks", 0)
+        for index, disk in enumerate(wanted):
+            # The disk of a clone, an import or a restored VM has no source.
+            live = {name: value for name, value in disks[disk["name"]].items() if value is not None}
+            declared = {name: value for name, value in disk.items() if value is not None}
+            for found in differences(declared, live, shape, inventory, ("spec", "disks", index)):
+                if found.path[3] == "size_gib" and found.new < found.old:
+                    yield replace(found, effect=Effect.REPLACE, reason="a disk cannot shrink")
+                elif found.path[3] in ("size_gib", "pool", "limits"):
+                    yield found
+                else:
+                    yield replace(found, effect=Effect.REPLACE, reason="cannot change in place")
+
+    def _compare_nics(
+        self, inventory: Inventory, wanted: list[Fields] | None, view: Fields
+    ) -> Iterator[Difference]:
+        if wanted is None:
+            return
+        nics, shape = _nics_of(view), self._shape_at("spec", "nics", 0)
+        retained = self._retained_nics(inventory, wanted, nics)
+        if not len(wanted) == len(nics) == len(retained):
+            removed = [nic["mac"] for nic in nics if nic not in retained]
+            change = NicChange(wanted, removed, wanted[len(retained) :])
+            shown = [{"network": nic["network"]} for nic in nics]
+            yield _stopping(Difference(("spec", "nics"), shown, change), view)
+        for index, (declared, nic) in enumerate(zip(wanted, retained, strict=False)):
+            # An overlay NIC that names no group gets the group "default".
+            is_default = nic.get("groups") == ["default"] and not declared.get("unfiltered")
+            ignored = (
+                (*_NIC_IDENTITY, "groups") if is_default and not declared.get("groups") else ()
+            )
+            filters = without(declared, *_NIC_IDENTITY, *ignored)
+            yield from differences(filters, nic, shape, inventory, ("spec", "nics", index))
+
+    def _retained_nics(
+        self, inventory: Inventory, wanted: list[Fields], nics: list[Fields]
+    ) -> list[Fields]:
+        """Return the NICs that are the first declared ones. New NICs can only be appended."""
+        shape = self._shape_at("spec", "nics", 0)
+        retained: list[Fields] = []
+        for nic in nics:
+            if len(retained) < len(wanted):
+                declared = wanted[len(retained)]
+                identity = {name: declared[name] for name in _NIC_IDENTITY if declared.get(name)}
+                if not any(differences(identity, nic, shape, inventory)):
+                    retained.append(nic)
+        return retained
+
+    def _compare_cds(
+        self, inventory: Inventory, wanted: list[Fields] | None, drives: list[Fields]
+    ) -> Iterator[Difference]:
+        """Compare the inserted images; empty drives cannot be removed."""
+        if wanted is None:
+            return
+        new, old = ([cd["image"] for cd in cds if cd.get("image")] for cds in (wanted, drives))
+        images = Shape(type="array", item=Shape(type="string"))
+        if not is_same(new, old, images, inventory, ("image",)):
+            yield Difference(("spec", "cdroms"), old, new)
+
+    def _shape_at(self, *path: str | int) -> Shape:
+        shape = self.shape.at(*path)
+        assert shape is not None, "the create request has this field"
+        return shape
+
+    def next_request(self, fields: Fields, view: Fields, pending: Sequence[Difference]) -> Request:
+        """Change all that can change now, then stop for the rest, and set the power last."""
+        settings = [change for change in pending if change.path != POWER]
+        possible = [change for change in settings if change.effect is not Effect.STOP]
+        patched = [change for change in possible if not _is_by_action(change)]
+        path = path_of(self.name, view["id"])
+        if patched:
+            return Request("PATCH", path, self._vm_patch(fields, view, patched))
+        if possible:
+            return self._device_request(fields, view, possible[0])
+        power = next((change.new for change in pending if change.path == POWER), None)
+        is_marked = RESTART_LABEL in view["labels"]
+        if settings and view["spec"]["power"] != "stopped" and not is_marked:
+            return Request("PATCH", path, {"labels": {RESTART_LABEL: "pending"}})
+        if settings or (power == "stopped" and view["spec"]["power"] == "running"):
+            # Another caller must not have removed the label since.
+            return replace(self._power_off(view), if_match=view["revision"])
+        if power in (None, view["spec"]["power"]):
+            return Request("PATCH", path, {"labels": {RESTART_LABEL: None}}, view["revision"])
+        actions = {"running": "pause", "paused": "resume", "stopped": "start"}
+        return self._action(view, actions[view["spec"]["power"]])
+
+    def dry_run_request(
+        self, fields: Fields, view: Fields, pending: Sequence[Difference]
+    ) -> Request | None:
+        """Test a new size as the next one, which a running VM accepts: before it is stopped."""
+        later = [change for change in pending if change.effect is Effect.STOP]
+        patched = [c for c in pending if c not in later and not _is_by_action(c)]
+        body = self._vm_patch(fields, view, patched)
+        if sizes := {c.path[-1]: c.new for c in later if c.path[-1] in (*_SIZES, "flavor")}:
+            if sockets := value_at(fields, ("spec", "sockets")):
+                sizes = sizes if sockets == view["spec"]["sockets"] else {}
+            body |= {"next_size": sizes} if sizes else {}
+        return Request("PATCH", path_of(self.name, view["id"]), body) if body else None
+
+    def _power_off(self, view: Fields) -> Request:
+        if view["spec"]["power"] == "paused":
+            return self._action(view, "resume")  # A paused guest cannot shut down.
+        if view["status"]["phase"] in ("Pending", "Crashed"):
+            return self._action(view, "stop")  # No guest runs.
+        return self._action(view, "shutdown", {"deadline_s": SHUTDOWN_DEADLINE_S})
+
+    def _vm_patch(self, fields: Fields, view: Fields, pending: Sequence[Difference]) -> Fields:
+        body = self._patch(fields, view, [c for c in pending if c.path != ("flavor",)])
+        if "labels" in body and RESTART_LABEL in body["labels"]:
+            del body["labels"][RESTART_LABEL]
+        if any(change.path == ("flavor",) for change in pending):
+            spec = fields.get("spec") or {}
+            sizes = {name: spec[name] for name in _SIZES if spec.get(name)}
+            body["next_size"] = {"flavor": fields["flavor"], **sizes}
+            body["spec"] = without(body.get("spec", {}), *_SIZES)
+        return body
+
+    def _device_request(self, fields: Fields, view: Fields, change: Difference) -> Request:
+        vm, part = path_of(self.name, view["id"]), change.path[1]
+        if part == "cdroms":
+            if extra := [image for image in change.old if image not in change.new]:
+                return Request("POST", f"{vm}/cdroms/actions/eject", {"image": extra[0]})
+            image = next(image for image in change.new if image not in change.old)
+            return Request("POST", f"{vm}/cdroms/actions/insert", {"image": image})
+        if isinstance(change.new, NicChange):
+            if change.new.removed:
+                return Request("DELETE", f"{vm}/nics/{change.new.removed[0]}")
+            # Two callers at once must not both add it.
+            return Request("POST", f"{vm}/nics", change.new.added[0], view["revision"])
+        declared = value_at(fields, change.path[:3])
+        if part == "nics":
+            mac = _nics_of(view)[int(change.path[2])]["mac"]
+            return Request("PATCH", f"{vm}/nics/{mac}", without(declared, *_NIC_IDENTITY))
+        field = str(change.path[3])
+        action = {"size_gib": "grow", "pool": "move", "limits": "limit"}[field]
+        body = declared["limits"] if field == "limits" else {field: change.new}
+        return Request("POST", f"{vm}/disks/{declared['name']}/actions/{action}", body)
+
+
+class NicChange(list[Fields]):
+    """The declared NICs, with the MAC addresses to remove and the NICs to append."""
+
+    def __init__(self, wanted: list[Fields], removed: list[str], added: list[Fields]) -> None:
+        super().__init__(wanted)
+        self.removed = removed
+        self.added = added
+
+
+def _is_stopped(view: Fields) -> bool:
+    return bool(view["status"]["phase"] == "Stopped")
+
+
+def _needs_stop(difference: Difference) -> bool:
+    return difference.path[0] == "spec" and difference.path[1] in _NEEDS_STOP
+
+
+def _is_by_action(difference: Difference) -> bool:
+    return difference.path[0] == "spec" and difference.path[1] in _BY_ACTION
+
+
+def _stopping(difference: Difference, view: Fields) -> Difference:
+    if _is_stopped(view):
+        return difference
+    return replace(difference, effect=Effect.STOP, reason=_STOP_REASON)
+
+
+def _nics_of(view: Fields) -> list[Fields]:
+    """Return the NICs with the MAC and the IP address that they were given."""
+    return [
+        nic | {"mac": port["mac"], "address": (port["address"] or "").partition("/")[0] or None}
+        for nic, port in zip(view["spec"]["nics"], view["status"]["nics"], strict=True)
+    ]
+
+
+def _with_template_labels(inventory: Inventory, fields: Fields, live: Fields) -> Fields:
+    """Return the declared labels, and those that the VM has from its template."""
+    inherited: Any = ()
+    if fields.get("template"):
+        templates = inventory.named("template", fields["template"])
+        # Of a deleted template it is unknown which labels it had, so all stay.
+        inherited = [key for found in templates for key in found["labels"]] if templates else live
+    labels = {key: live[key] for key in inherited if key in live} | fields["labels"]
+    return {key: value for key, value in labels.items() if value is not None}
+
+
+def _compare_flavor(
+    inventory: Inventory, fields: Fields, live: Fields, view: Fields
+) -> Iterator[Difference]:
+    """Compare by size: a VM loses the name of its flavor when it is resized."""
+    wanted = fields.get("flavor")
+    if not wanted or wanted == live["flavor"]:
+        return
+    found = inventory.named("flavor", wanted)
+    flavor = inventory.expected.get(("flavor", wanted)) or (found[0] if found else {})
+    sizes = [name for name in _SIZES if not value_at(fields, ("spec", name))]
+    if any(flavor.get(name) != live["spec"][name] for name in sizes):
+        yield _stopping(Difference(("flavor",), live["flavor"], wanted), view)
+
+
+def _compare_power(inventory: Inventory, wanted: str | None, view: Fields) -> Iterator[Difference]:
+    power = view["spec"]["power"]
+    if RESTART_LABEL in view["labels"]:
+        reason = "finishes a change that had stopped the VM"
+        wanted = wanted or "running"
+    elif wanted in (None, power) or _is_power_automated(inventory, view):
+        return
+    else:
+        reason = ""
+    is_disruptive = power == "running" and wanted != "running"
+    yield Difference(
+        POWER, power, wanted, Effect.STOP if is_disruptive else Effect.IN_PLACE, reason
+    )
+
+
+def _is_power_automated(inventory: Inventory, view: Fields) -> bool:
+    """Return whether a schedule or an expiry decides when a VM runs."""
+    if value_at(view, ("expiry", "expired_at")):
+        return True
+    return any(
+        (schedule["start"] or schedule["shutdown"])
+        and schedule["labels"].items() <= view["labels"].items()
+        for schedule in inventory.readable("schedule")
+    )
