@@ -63,6 +63,25 @@ The Tab key then completes commands, options, and the names of VMs, nodes and ot
 come from your current login, or from a `--context` and `--tenant` earlier on the line. If the
 cluster does not respond within two seconds, no names are offered.
 
+## Plugins
+
+An unknown command `novacron NAME` runs the program `novacron-NAME` from `PATH`, in any language:
+
+```sh
+#!/bin/sh
+# ~/.local/bin/novacron-names, which `novacron --tenant web names` runs
+exec novacron vm ls -o name "$@"
+```
+
+- The plugin gets all arguments after its name unchanged, and replaces the `novacron` process: it
+  receives the signals and sets the exit code.
+- `NOVACRON_CONTEXT` and `NOVACRON_TENANT` name the saved login and the tenant, including
+  `--context`, `--tenant` and `--all-tenants` (`*`) before the name. No token is added: call
+  `novacron api`. A plugin runs with your rights, so install only plugins that you trust.
+- Built-in commands and aliases win. `novacron-agent`, `novacron-controlplane` and `novacron-vault`
+  are not plugins, and relative or empty entries of `PATH` are ignored.
+- `novacron --help` and completion list the plugins, without running them.
+
 ## Aliases
 
 An alias works in every group that has the command, as in `novacron vm list`.

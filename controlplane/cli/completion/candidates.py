@@ -15,7 +15,7 @@ import click
 from click.shell_completion import split_arg_string
 
 from controlplane.cli.core.aliases import aliases_in
-from controlplane.cli.core.command_tree import Level, summaries_of, walk
+from controlplane.cli.core.command_tree import Level, plugin_summaries, summaries_of, walk
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.name_lookup import KINDS, find_names
 
@@ -77,11 +77,13 @@ def _candidates(
     levels = list(walk(top, [*words, prefix + _CURSOR]))
     level = levels[-1]
     command = level.context.command
+    if level.rest[1:] and level.rest[0] in plugin_summaries(command, invocation.environ):
+        return None  # a plugin's arguments are unknown
     parameter = next((p for p in command.params if _CURSOR in _texts(level, p.name)), None)
     if typed.startswith("-") and not (prefix and isinstance(parameter, click.Option)):
         return _options(level.context)
     if parameter is None:
-        return _commands(command, typed) if level.rest == [_CURSOR] else {}
+        return _commands(command, typed, invocation) if level.rest == [_CURSOR] else {}
     if isinstance(parameter.type, click.Choice):
         return {f"{prefix}{choice}": "" for choice in parameter.type.choices}
     if parameter.type.name.lower() in {"file", "path", "directory"} or _label(parameter) == "file":
@@ -111,9 +113,9 @@ def _label(parameter: click.Parameter) -> str:
     return name if word == "name" and isinstance(parameter, click.Option) else word
 
 
-def _commands(group: click.Command, typed: str) -> Mapping[str, str]:
+def _commands(group: click.Command, typed: str, invocation: Invocation) -> Mapping[str, str]:
     """Return a group's commands; aliases only if no command matches, to keep the list short."""
-    summaries = summaries_of(group)
+    summaries = summaries_of(group) | plugin_summaries(group, invocation.environ)
     if any(name.startswith(typed) for name in summaries):
         return summaries
     return {alias: summaries[name] for alias, name in aliases_in(summaries).items()}

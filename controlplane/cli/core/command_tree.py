@@ -22,7 +22,8 @@ class HelpContext(click.Context):
     def get_help(self) -> str:
         from controlplane.cli.core.help_pages import render_help
 
-        return render_help(self, summaries_of(self.command))
+        plugins = {} if self.obj is None else plugin_summaries(self.command, self.obj.environ)
+        return render_help(self, summaries_of(self.command), plugins)
 
 
 class LazyGroup(click.Group):
@@ -64,7 +65,17 @@ def summaries_of(group: click.Command) -> dict[str, str]:
     return {
         name: re.split(r"(?<=\.) ", " ".join((command.help or "").split()))[0]
         for name, command in sorted(commands.items())
+        if not command.hidden
     }
+
+
+def plugin_summaries(group: click.Command, environ: Mapping[str, str]) -> dict[str, str]:
+    """Return each plugin's path, without running it; only the top group has plugins."""
+    if not isinstance(group, LazyGroup):
+        return {}
+    from controlplane.cli.core.plugins import find_plugins
+
+    return {name: str(program) for name, program in find_plugins(environ, group.table).items()}
 
 
 class Level(Struct, frozen=True):

@@ -32,8 +32,8 @@ SECTIONS = {
         "Protect": "backup standby",
         "Monitor": "status top doctor alert events op",
         "Plan": "capacity placement-rule forecast recommendation cost price-list",
-        "Manage": "cluster import webhook sink api",
-        "Set up": "demo up init completion version",
+        "Manage": "cluster import webhook sink apply api",
+        "Set up": "demo up init terraform completion version",
         "Your login": "login logout web whoami context me",
         "Accounts": "user tenant service-account api-key identity-provider audit",
     },
@@ -72,7 +72,9 @@ SECTIONS = {
 _TERM_COLUMNS_MAX = 24
 
 
-def render_help(context: click.Context, summaries: Mapping[str, str]) -> str:
+def render_help(
+    context: click.Context, summaries: Mapping[str, str], plugins: Mapping[str, str]
+) -> str:
     """Return the help page of a command; ``summaries`` are those of its subcommands."""
     command, page = context.command, context.make_formatter()
     command.format_usage(context, page)
@@ -89,6 +91,7 @@ def render_help(context: click.Context, summaries: Mapping[str, str]) -> str:
     }
     sections = SECTIONS.get(context.command_path, {})
     _write_sections(page, "Commands", commands, sections)
+    _write_sections(page, "Plugins", {name: (name, path) for name, path in plugins.items()}, {})
     _write_sections(page, "Options", options, sections)
     command.format_epilog(context, page)
     return page.getvalue().rstrip("\n")
