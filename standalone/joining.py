@@ -8,9 +8,9 @@ from pathlib import Path
 
 from agent.config import AgentConfig
 from agent.enrolment.identity_files import IdentityFiles
-from controlplane.cli.answers.node import NewJoinTokenView
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
+from sdk.views.node import NewJoinTokenView
 from shared.errors import ConfigInvalid
 from shared.runtime.clock import SystemClock
 from shared.runtime.config import load_config

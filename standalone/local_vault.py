@@ -14,10 +14,10 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from controlplane.cli.answers.backup import BackupTargetView, VaultView
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import Client, decode, path_of
 from controlplane.cli.core.errors import CliError
+from sdk.views.backup import BackupTargetView, VaultView
+from sdk.views.operation import OperationView
 from shared.derived.findings import Finding, failed, lines
 from shared.errors import NovacronError
 from shared.messages.vault import VAULT_PORT

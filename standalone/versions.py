@@ -7,10 +7,10 @@ import shutil
 import subprocess
 from pathlib import Path
 
-from controlplane.cli.answers.cluster import ClusterView
 from controlplane.cli.core.backup_file import write_backup
 from controlplane.cli.core.client import BASE, Client, path_of
 from controlplane.cli.core.errors import CliError
+from sdk.views.cluster import ClusterView
 from shared.version import VERSION, release_of
 from standalone import systemd_units as units
 from standalone.layout import SYSTEM

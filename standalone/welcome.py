@@ -13,13 +13,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from controlplane.cli.answers.backup import BackupTargetView
-from controlplane.cli.answers.node import NodeView
 from controlplane.cli.core.client import Client, decode, path_of
 from controlplane.cli.core.context import ClientContext
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.login_link import browser_step
 from controlplane.cli.core.terminal import Terminal
+from sdk.views.backup import BackupTargetView
+from sdk.views.node import NodeView
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from standalone.cell import Record
 from standalone.layout import SYSTEM, Layout

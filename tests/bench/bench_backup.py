@@ -17,8 +17,8 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
+from sdk.views.operation import OperationView
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import MIB

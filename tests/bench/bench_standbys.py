@@ -15,9 +15,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from controlplane.cli.answers.standby import StandbyCopyView, VmCopiesView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
+from sdk.views.standby import StandbyCopyView, VmCopiesView
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import GIB, MIB

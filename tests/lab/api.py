@@ -12,15 +12,15 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct
 
-from controlplane.cli.answers.migration import MigrationView
-from controlplane.cli.answers.node import NodeView
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.plan import PlacementView, PlanView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.context import ClientContext
 from controlplane.cli.core.terminal import Terminal
 from controlplane.cli.core.wait import has_ended
+from sdk.views.migration import MigrationView
+from sdk.views.node import NodeView
+from sdk.views.operation import OperationView
+from sdk.views.plan import PlacementView, PlanView
+from sdk.views.vm import VmView
 from tests.lab.layout import LabError
 from tests.lab.state import LabState
 

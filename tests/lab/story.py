@@ -17,11 +17,11 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from controlplane.cli.answers.node import NodeView
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.plan import CandidateView, PlacementView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
+from sdk.views.node import NodeView
+from sdk.views.operation import OperationView
+from sdk.views.plan import CandidateView, PlacementView
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
 from shared.parts.spec_parts import GroupRule, PlacementSpec
 from shared.text.names import Labels

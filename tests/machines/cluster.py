@@ -12,10 +12,10 @@ import subprocess
 import time
 from pathlib import Path
 
-from controlplane.cli.answers.node import Inventory, NodeView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.context import ClientContext
+from sdk.views.node import Inventory, NodeView
+from sdk.views.vm import VmView
 from shared.text.units import MIB
 from tests.lab.api import LabApi
 from tests.lab.commands import run

@@ -9,7 +9,7 @@ import shlex
 import time
 from typing import Any
 
-from controlplane.cli.answers.vm import VmView
+from sdk.views.vm import VmView
 from tests.contract.agent_guest import AGENT_CMDLINE
 from tests.lab.containers.full_node import FullNode
 from tests.lab.guests.guest_image import INITRD_NAME, KERNEL_NAME, QUICK_BOOT

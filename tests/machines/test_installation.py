@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from controlplane.cli.answers.vm import VmView
+from sdk.views.vm import VmView
 from tests.lab.guests.tpm_guest import read_secret, state_file, store_secret
 from tests.machines.cluster import COMMAND_LIMIT_S, Cluster
 from tests.machines.debian_root import ensure_debian

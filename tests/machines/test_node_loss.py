@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from controlplane.cli.answers.standby import StandbyCopyView, VmCopiesView
 from controlplane.cli.core.client import path_of
+from sdk.views.standby import StandbyCopyView, VmCopiesView
 from tests.machines.cluster import TWO_DISKS, Cluster
 from tests.machines.emulator import M1, M2, wait_for
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from controlplane.cli.answers.selftest import CheckView, SelftestView
+from sdk.views.selftest import CheckView, SelftestView
 from tests.machines.cluster import Cluster
 from tests.machines.emulator import M1, M2, NODES, SUBNET
 from tests.machines.snapshots import EXPORT, NFS_SERVER

@@ -14,10 +14,10 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.wait import has_ended
 from controlplane.commands.clone.clones import CLONE
+from sdk.views.operation import OperationView
 from shared.model import Operation
 from shared.text.units import MIB
 from tests.lab import network

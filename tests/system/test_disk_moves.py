@@ -15,9 +15,9 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from controlplane.commands.vm.disk_moves import MOVE_DISK
+from sdk.views.operation import OperationView
 from shared.derived.vm_properties import change_of_file
 from shared.model import DiskSpec, Operation
 from shared.parts.spec_parts import DiskSource

@@ -15,9 +15,9 @@ from contextlib import closing
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.wait import has_ended
+from sdk.views.operation import OperationView
+from sdk.views.vm import VmView
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.link import wait_until
 from tests.lab.observers.witness import Witness, counts_up

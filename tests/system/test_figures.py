@@ -22,8 +22,8 @@ from pathlib import Path
 import pytest
 from msgspec import Struct
 
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
+from sdk.views.vm import VmView
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab, LabPlan

@@ -18,9 +18,9 @@ import pytest
 
 from agent.storage.image_cache import PROGRESS_PERIOD_S
 from agent.storage.image_state import DownloadState
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
+from sdk.views.operation import OperationView
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.runtime.codec import unpack

@@ -16,8 +16,8 @@ import pytest
 from msgspec.structs import replace
 
 from agent.guest.uefi_variables import PERIOD_S
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.vm.state import node_of
+from sdk.views.vm import VmView
 from shared.parts.spec_parts import Firmware
 from tests.lab import network
 from tests.lab.cluster import LabPlan

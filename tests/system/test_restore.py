@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.answers.cluster import ClusterView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
+from sdk.views.cluster import ClusterView
 from tests.lab.cluster import LabPlan
 from tests.lab.faults import disaster
 from tests.lab.layout import LabError

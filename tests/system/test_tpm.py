@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.answers.standby import VmCopiesView
 from controlplane.cli.core.client import path_of
+from sdk.views.standby import VmCopiesView
 from shared.firmware.tpm_state import identity_of
 from tests.lab import network
 from tests.lab.commands import run

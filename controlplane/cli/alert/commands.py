@@ -8,7 +8,6 @@ from datetime import datetime
 import click
 
 from controlplane.cli.alert.route import alert_route
-from controlplane.cli.answers.alert import AlertView, SilenceView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, decode, path_of
 from controlplane.cli.core.errors import CliError
@@ -33,6 +32,7 @@ from controlplane.cli.core.listing import (
     watch_list,
 )
 from controlplane.cli.core.output import Table
+from sdk.views.alert import AlertView, SilenceView
 from shared.runtime.ids import looks_like_id
 
 SILENCE_S = 2 * 3600.0

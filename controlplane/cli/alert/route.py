@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.alert import AlertRouteView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import (
@@ -20,6 +19,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
+from sdk.views.alert import AlertRouteView
 from shared.text.chat_urls import HIDDEN_PATH
 from shared.text.text_files import read_given
 

@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.backup import BackupView
 from controlplane.cli.backup.plan import backup_plan
 from controlplane.cli.backup.restore import restore
 from controlplane.cli.backup.target import backup_target
@@ -28,6 +27,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import query_of, show_command, watch_list
 from controlplane.cli.core.output import Table
 from controlplane.cli.vm.actions import change
+from sdk.views.backup import BackupView
 
 _MANY_MOMENTS = "copied from a running guest by an import; it can be tested, but not restored"
 

@@ -8,7 +8,6 @@ from typing import Any, TypeVar
 
 import click
 
-from controlplane.cli.answers.backup import BackupPlanView, Keep, Schedule
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.errors import ApiProblem
@@ -24,6 +23,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands, patch_command
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.vm.options import Document, option_hint
+from sdk.views.backup import BackupPlanView, Keep, Schedule
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 

@@ -6,7 +6,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.backup import BackupView
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import ApiProblem
@@ -29,6 +28,7 @@ from controlplane.cli.vm.options import (
     option_hint,
 )
 from controlplane.cli.vm.selectors import NodeRuleOption
+from sdk.views.backup import BackupView
 
 _OPTION_OF_POINTER = {
     "/name": "--name, --volume",

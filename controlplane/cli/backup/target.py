@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.backup import BackupTargetView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
@@ -23,6 +22,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_list_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.vm.options import option_hint
+from sdk.views.backup import BackupTargetView
 from shared.text.text_files import read_given
 
 # To open the repositories of a thousand VMs takes a vault minutes.

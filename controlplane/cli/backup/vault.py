@@ -7,13 +7,13 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.backup import VaultView
-from controlplane.cli.answers.node import NewJoinTokenView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Duration, Invocation, output_option, pass_invocation
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
+from sdk.views.backup import VaultView
+from sdk.views.node import NewJoinTokenView
 
 
 @click.group("vault")

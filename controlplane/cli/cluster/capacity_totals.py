@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from controlplane.cli.answers.capacity import LargestVmView, PoolRoom, RoomView
 from controlplane.cli.core import output as out
+from sdk.views.capacity import LargestVmView, PoolRoom, RoomView
 
 
 def capacity_fields(capacity: RoomView, largest: LargestVmView | None) -> list[tuple[str, str]]:

@@ -7,12 +7,12 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.certificate import CertificateView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Response
 from controlplane.cli.core.context import read_ca
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import Invocation, confirm, output_option, pass_invocation
+from sdk.views.certificate import CertificateView
 from shared.errors import TextUnreadable
 from shared.text.text_files import read_given
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.cluster import ClusterView, LeaderView, RestoreView
 from controlplane.cli.cluster.backup import backup
 from controlplane.cli.cluster.certificate import certificate
 from controlplane.cli.cluster.rebalance import rebalance
@@ -22,6 +21,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.core.watching import show
+from sdk.views.cluster import ClusterView, LeaderView, RestoreView
 
 NO_LEADER = "none"
 # A large database is defragmented member by member, for at most 3 minutes each.

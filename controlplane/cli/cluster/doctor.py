@@ -16,12 +16,12 @@ import click
 import msgspec
 from cryptography import x509
 
-from controlplane.cli.answers.cluster import ClusterView, FindingList, ReplicaView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format
+from sdk.views.cluster import ClusterView, FindingList, ReplicaView
 from shared.derived.findings import Finding, Verdict, lines, worst
 from shared.text.addresses import host_and_port
 from shared.text.manual_pages import with_addresses

@@ -8,7 +8,6 @@ from collections.abc import Sequence, Set
 import click
 import msgspec
 
-from controlplane.cli.answers.event import EventView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Query, decode, path_of
 from controlplane.cli.core.follow import follow as follow_events
@@ -16,6 +15,7 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.views import Reference
 from sdk.transport import Page
+from sdk.views.event import EventView
 from shared.derived import event_kinds
 
 EVENTS = f"{BASE}/events"

@@ -8,8 +8,6 @@ from functools import partial
 
 import click
 
-from controlplane.cli.answers.operation import OperationStep, OperationView
-from controlplane.cli.answers.problem import Problem
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.errors import place_of
@@ -27,6 +25,8 @@ from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.core.rebalance_moves import line_of, run_of, summary_of
 from controlplane.cli.core.step_words import describe_step
 from controlplane.cli.core.wait import Waiting, has_ended, run_operations
+from sdk.errors import Problem
+from sdk.views.operation import OperationStep, OperationView
 from shared.journals.rebalancing import REBALANCE
 
 # The history keeps operations for a month; users usually need the newest.

@@ -7,8 +7,6 @@ from http import HTTPStatus
 
 import click
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.rebalance import MoveView, NodeBalance, RebalancePlanView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Query, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
@@ -22,6 +20,8 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format, Output, Table, printable
 from controlplane.cli.core.rebalance_moves import run_of, summary_of
 from controlplane.cli.core.wait import Waiting, run_operations
+from sdk.views.operation import OperationView
+from sdk.views.rebalance import MoveView, NodeBalance, RebalancePlanView
 from shared.journals.rebalancing import MovePurpose
 from shared.text.units import GIB
 

@@ -8,8 +8,6 @@ from collections.abc import Sequence
 import click
 import msgspec
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.selftest import CaseView, CheckView, SelftestPlanView, SelftestView
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.errors import (
@@ -28,6 +26,8 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, Output, Table, printable
 from controlplane.cli.core.wait import PATIENCE_S, Waiting
+from sdk.views.operation import OperationView
+from sdk.views.selftest import CaseView, CheckView, SelftestPlanView, SelftestView
 
 LAST = "last"
 POLL_S = 1.0

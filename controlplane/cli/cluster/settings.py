@@ -6,11 +6,11 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.cluster import LimitGroup, LimitView, SettingsView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format
+from sdk.views.cluster import LimitGroup, LimitView, SettingsView
 
 PATH = f"{BASE}/cluster/settings"
 # The settings that are lists; commas part their values.

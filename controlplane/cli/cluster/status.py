@@ -6,8 +6,6 @@ from http import HTTPStatus
 
 import click
 
-from controlplane.cli.answers.capacity import SummaryView
-from controlplane.cli.answers.cluster import FindingList
 from controlplane.cli.cluster.capacity_totals import capacity_fields
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
@@ -19,6 +17,8 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.watching import show
+from sdk.views.capacity import SummaryView
+from sdk.views.cluster import FindingList
 
 PROBLEMS_SHOWN_MAX = 5
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import click
 import msgspec
 
-from controlplane.cli.answers.usage import Figures, UsageView
 from controlplane.cli.cluster.usage_history import show_usage_since
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, decode, path_of
@@ -17,6 +16,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.core.watching import show
+from sdk.views.usage import Figures, UsageView
 
 _COLUMNS = ("NAME", "CPU%", "MEMORY", "DISK READ", "DISK WRITE", "NET IN", "NET OUT")
 _NO_FIGURES = Figures()

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from datetime import timedelta
 from statistics import fmean
 
-from controlplane.cli.answers.usage import SeriesView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import Format, Output, Table
+from sdk.views.usage import SeriesView
 
 BARS = "▁▂▃▄▅▆▇█"
 GRAPH_WIDTH = 40

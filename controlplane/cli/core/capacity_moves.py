@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from controlplane.cli.answers.plan import RoomMovesView
 from controlplane.cli.core import output as out
+from sdk.views.plan import RoomMovesView
 
 
 def describe_capacity_moves(name: str, plan: RoomMovesView, reference: str) -> str:

@@ -7,11 +7,11 @@ from collections.abc import Callable, Sequence
 import click
 import msgspec
 
-from controlplane.cli.answers.plan import PlannedVm, PlanView
 from controlplane.cli.core.client import Query, Response
 from controlplane.cli.core.errors import Unschedulable
 from controlplane.cli.core.invocation import Invocation, for_each
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
+from sdk.views.plan import PlannedVm, PlanView
 
 DRY_RUN: Query = (("dry_run", "true"),)
 _MORE_CAPACITY = "free resources on a node, or request less"

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import msgspec
 
-from controlplane.cli.answers.event import Place
 from controlplane.cli.core.client import Query, decode
 from controlplane.cli.core.invocation import Invocation
+from sdk.views.event import Place
 
 
 def follow(invocation: Invocation, query: Query, since: str) -> Iterator[msgspec.Raw]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from controlplane.cli.answers.login import LoginLinkView
 from controlplane.cli.core.client import Client, path_of
+from sdk.views.login import LoginLinkView
 
 
 def new_link(client: Client) -> LoginLinkView:

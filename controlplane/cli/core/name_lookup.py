@@ -14,13 +14,13 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import ANSWER_TIMEOUT_S, Client, Query, decode, path_of
 from controlplane.cli.core.context import ClientContext, config_path, load_config
 from controlplane.cli.core.errors import CliError, Unreachable
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.terminal import Terminal
 from sdk.transport import Page
+from sdk.views.vm import VmView
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 LIMIT_S = 2.0 * TIMEOUT_FACTOR

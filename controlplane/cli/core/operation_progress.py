@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from controlplane.cli.answers.operation import OperationView, Progress
 from controlplane.cli.core.errors import ApiProblem, Unreachable
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import printable
 from controlplane.cli.core.progress_line import ProgressLine
 from controlplane.cli.core.rebalance_moves import ENDED, line_of, run_of, summary_of
 from controlplane.cli.core.step_words import MEASURED_STEPS, describe_step
+from sdk.views.operation import OperationView, Progress
 from shared.journals.rebalancing import REBALANCE
 
 # A placement that takes longer than this waits for free resources.

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 
-from controlplane.cli.answers.operation import Progress
 from controlplane.cli.core.output import printable, size
 from controlplane.cli.core.terminal import Terminal
+from sdk.views.operation import Progress
 from shared.text.standby_text import span
 
 # The time left follows from the speed in this period, and needs at least ESTIMATE_AFTER_S of it.

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.rebalance import MoveView, RebalanceView
 from controlplane.cli.core.client import Client, path_of
+from sdk.views.operation import OperationView
+from sdk.views.rebalance import MoveView, RebalanceView
 
 # The states of moves, in the order in which a summary counts them.
 _WORDS = {"done": "moved", "dropped": "dropped", "failed": "failed", "moving": "moving"}

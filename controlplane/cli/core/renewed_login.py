@@ -15,7 +15,6 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from controlplane.cli.answers.login import LoginOptions, SessionTokens
 from controlplane.cli.core.client import Client, Response, path_of
 from controlplane.cli.core.context import (
     ClientContext,
@@ -26,6 +25,7 @@ from controlplane.cli.core.context import (
 )
 from controlplane.cli.core.errors import ApiProblem, CliError, NotLoggedIn, UnexpectedAnswer
 from controlplane.cli.core.terminal import Terminal
+from sdk.views.login import LoginOptions, SessionTokens
 
 # An access token lasts ten minutes; no request takes as long as this until it is checked.
 EARLY = timedelta(minutes=1)

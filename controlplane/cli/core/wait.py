@@ -12,8 +12,6 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec import Struct
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.problem import Problem
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.errors import (
     ApiProblem,
@@ -29,6 +27,8 @@ from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.operation_progress import OperationProgress
 from controlplane.cli.core.output import Format, Output, printable
 from controlplane.cli.core.terminal import Terminal
+from sdk.errors import Problem
+from sdk.views.operation import OperationView
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # One long poll: short enough to show each phase, long enough to cause little load.

@@ -10,8 +10,6 @@ from urllib.parse import urlencode
 
 import click
 
-from controlplane.cli.answers.cost import CostItemView, CostLineView, CostsView
-from controlplane.cli.answers.login import MeView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Query, path_of
 from controlplane.cli.core.complete_file import check_free, complete_file
@@ -24,6 +22,8 @@ from controlplane.cli.core.invocation import (
     pass_invocation,
 )
 from controlplane.cli.core.output import Format, Table
+from sdk.views.cost import CostItemView, CostLineView, CostsView
+from sdk.views.login import MeView
 
 STANDARD_OUTPUT = "-"
 _COLUMNS = 100

@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.resource import PriceListView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import decode, path_of
 from controlplane.cli.core.errors import ApiProblem
@@ -24,6 +23,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.identity.field_errors import naming_options
+from sdk.views.resource import PriceListView
 
 # The prices of a list, by their fields: what names one of several, the subject, and the unit.
 _PRICES = {

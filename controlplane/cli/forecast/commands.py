@@ -7,12 +7,12 @@ from datetime import date
 
 import click
 
-from controlplane.cli.answers.forecast import CpuUseOfNodes, ForecastsView, ForecastView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem, CliError, Exit
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format, Table
+from sdk.views.forecast import CpuUseOfNodes, ForecastsView, ForecastView
 
 Row = tuple[str, ...]
 

@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.account import ApiKeyView, NewApiKeyView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import (
@@ -21,6 +20,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.named_resources import add_list_commands
 from controlplane.cli.core.output import Format, Table
+from sdk.views.account import ApiKeyView, NewApiKeyView
 
 
 @click.group("api-key")

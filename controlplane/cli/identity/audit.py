@@ -9,7 +9,6 @@ from urllib.parse import urlencode
 import click
 import msgspec
 
-from controlplane.cli.answers.audit import AuditVerification, AuditView
 from controlplane.cli.cluster.events import warn_of_unmatched
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Query, decode, path_of
@@ -18,6 +17,7 @@ from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format, Table
 from sdk.transport import Page
+from sdk.views.audit import AuditVerification, AuditView
 from shared.derived.event_kinds import AUDIT_ACTIONS
 
 RECORDS = f"{BASE}/audit-records"

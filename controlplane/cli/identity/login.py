@@ -11,8 +11,6 @@ import click
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.cli.answers.cluster import ClusterView
-from controlplane.cli.answers.login import MeView, SessionTokens, SignOnView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Client, Response, path_of
 from controlplane.cli.core.context import (
@@ -40,6 +38,8 @@ from controlplane.cli.identity.sign_on import (
     open_with_password,
     post_login,
 )
+from sdk.views.cluster import ClusterView
+from sdk.views.login import MeView, SessionTokens, SignOnView
 from shared.errors import NotFound, TextUnreadable
 from shared.text.text_files import name_of, read_given
 

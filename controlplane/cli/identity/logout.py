@@ -8,7 +8,6 @@ from http import HTTPStatus
 import click
 from msgspec.structs import replace
 
-from controlplane.cli.answers.login import MeView, ProviderLogOutView
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.context import (
     ClientContext,
@@ -23,6 +22,7 @@ from controlplane.cli.core.errors import ApiProblem, CliError, NotLoggedIn
 from controlplane.cli.core.invocation import Invocation, pass_invocation
 from controlplane.cli.core.output import printable
 from controlplane.cli.core.terminal import Terminal
+from sdk.views.login import MeView, ProviderLogOutView
 
 
 @click.command()

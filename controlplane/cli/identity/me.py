@@ -9,13 +9,6 @@ from pathlib import Path
 import click
 from msgspec.structs import replace
 
-from controlplane.cli.answers.login import (
-    MeView,
-    RecoveryCodes,
-    SecondFactorSecret,
-    SessionView,
-    SignOnView,
-)
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.context import (
@@ -42,6 +35,13 @@ from controlplane.cli.core.passwords import ask, password_option, read_new_passw
 from controlplane.cli.core.renewed_login import login_of
 from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.sign_on import Credentials, code_option, finish_sign_on, post_login
+from sdk.views.login import (
+    MeView,
+    RecoveryCodes,
+    SecondFactorSecret,
+    SessionView,
+    SignOnView,
+)
 
 
 @click.group()

@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.provider import IdentityProviderView, ProviderSetup, ProviderTestView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.errors import CliError
@@ -37,6 +36,7 @@ from controlplane.cli.identity.roles import (
     meant_tenant,
     place_of,
 )
+from sdk.views.provider import IdentityProviderView, ProviderSetup, ProviderTestView
 
 COLLECTION = "identity-providers"
 _KINDS = {"oidc": "OpenID Connect", "programs": "workloads only", "directory": "directory"}

@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.account import TenantView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.invocation import Function
 from controlplane.cli.core.output import Table
 from controlplane.cli.vm.options import Size
+from sdk.views.account import TenantView
 
 NO_LIMIT = "none"
 # The measures with a unit, by the names that users give; others have the API's name.

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 
 import click
 
-from controlplane.cli.answers.account import ApiKeyView, GroupRoleView, RoleView, UserView
-from controlplane.cli.answers.login import ProviderLoginView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import decode, path_of
 from controlplane.cli.core.invocation import Invocation, for_each, pass_invocation
 from controlplane.cli.core.named_resources import patch_command
+from sdk.views.account import ApiKeyView, GroupRoleView, RoleView, UserView
+from sdk.views.login import ProviderLoginView
 
 ROLES = ("viewer", "operator", "tenant-admin", "cluster-admin")
 

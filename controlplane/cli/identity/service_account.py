@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.account import ServiceAccountView, TrustView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import (
@@ -23,6 +22,7 @@ from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.roles import add_account_commands, describe_roles, short_roles
+from sdk.views.account import ServiceAccountView, TrustView
 
 Claims = tuple[tuple[str, str], ...]
 

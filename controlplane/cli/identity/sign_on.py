@@ -8,12 +8,12 @@ from pathlib import Path
 import click
 from msgspec import Struct
 
-from controlplane.cli.answers.login import SignOnView
 from controlplane.cli.core.client import Client, Response, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError, Exit
 from controlplane.cli.core.output import printable
 from controlplane.cli.core.passwords import ask, read_password
 from controlplane.cli.core.terminal import Terminal
+from sdk.views.login import SignOnView
 from shared.errors import SecondFactorNeeded, SignOnPending, SlowDown
 
 # Both by RFC 8628: the pause if a provider names none, and what slow_down adds to it.

@@ -9,7 +9,6 @@ from typing import Any
 import click
 import msgspec
 
-from controlplane.cli.answers.account import ShareView, TenantMemberView, TenantView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import decode, path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
@@ -18,6 +17,7 @@ from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.quotas import describe_usage, limits_option, usage_table
+from sdk.views.account import ShareView, TenantMemberView, TenantView
 from shared.parts.placement_policies import POLICY_NAMES
 
 # The cluster's policy counts again.

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import click
 
-from controlplane.cli.answers.account import UserView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
@@ -26,6 +25,7 @@ from controlplane.cli.identity.roles import (
     short_roles,
     valid_keys,
 )
+from sdk.views.account import UserView
 
 
 @click.group()

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.login import MeView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.listing import show_one
 from controlplane.cli.identity.roles import describe_logins
+from sdk.views.login import MeView
 
 _KINDS = {
     "user": "user",

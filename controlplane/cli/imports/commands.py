@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.imports import ImportView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.invocation import (
     Invocation,
@@ -22,6 +21,7 @@ from controlplane.cli.imports.handover import back, confirm_old_off, start
 from controlplane.cli.imports.plans import duration
 from controlplane.cli.imports.removal import remove
 from controlplane.cli.imports.source import import_source
+from sdk.views.imports import ImportView
 
 _BOTH_RUN = "the source VM is also running"
 

@@ -8,9 +8,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.imports import ImportPlanView, ImportView
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.problem import FieldError
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Query, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
@@ -36,7 +33,10 @@ from controlplane.cli.imports.plans import duration, print_plans
 from controlplane.cli.imports.refusals import Refused, post_order
 from controlplane.cli.imports.source import fetch_vms
 from controlplane.cli.vm.hardware import HardwareOption
+from sdk.errors import FieldError
 from sdk.transport import Page
+from sdk.views.imports import ImportPlanView, ImportView
+from sdk.views.operation import OperationView
 from shared.parts.hardware import DiskBus, NicModel
 
 _IMPORTED = "imported"

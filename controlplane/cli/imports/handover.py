@@ -6,8 +6,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.imports import ImportPlanView, ImportView
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.invocation import (
@@ -22,6 +20,8 @@ from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.imports.options import SOURCE_TIMEOUT_S, given
 from controlplane.cli.imports.plans import print_plans
 from controlplane.cli.imports.refusals import Refused, post_order
+from sdk.views.imports import ImportPlanView, ImportView
+from sdk.views.operation import OperationView
 
 _SECONDS = Whole(1, "seconds")
 # By the action of the API: what has happened after it, and what a refusal says.

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
-from controlplane.cli.answers.imports import ImportPlanView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response
 from controlplane.cli.core.output import Format, Output, Table, printable
 from controlplane.cli.imports.refusals import describe_fault
+from sdk.views.imports import ImportPlanView
 
 COPY, START, BACK = "import.copy", "vm.import", "import.back"
 _TITLES = {COPY: "Copy", START: "Start", BACK: "Roll back to"}

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from controlplane.cli.answers.problem import FieldError
 from controlplane.cli.core.client import Query, Response
 from controlplane.cli.core.errors import ApiProblem, CliError, Exit
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import printable
 from controlplane.cli.imports.options import SOURCE_TIMEOUT_S
+from sdk.errors import FieldError
 
 _OPTION_OF_POINTER = {
     "/name": "--name",

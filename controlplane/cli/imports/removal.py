@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.imports import ImportPlanView, ImportSourceView, ImportView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.errors import ApiProblem, CliError, Exit
@@ -12,6 +11,7 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.output import Format, printable
 from controlplane.cli.imports.options import SOURCE_TIMEOUT_S
 from controlplane.cli.imports.source import SOURCES
+from sdk.views.imports import ImportPlanView, ImportSourceView, ImportView
 
 # The phases in which a start has locked the old VM, or may have.
 _LOCKED = ("started", "stranded", "held")

@@ -9,7 +9,6 @@ from datetime import datetime
 import click
 import msgspec
 
-from controlplane.cli.answers.imports import HostKeyView, ImportPlanView, ImportSourceView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
@@ -35,6 +34,7 @@ from controlplane.cli.imports.options import (
 )
 from controlplane.cli.vm.options import option_hint
 from sdk.transport import Page
+from sdk.views.imports import HostKeyView, ImportPlanView, ImportSourceView
 
 SOURCES = "import-sources"
 _OPTION_OF_POINTER = {

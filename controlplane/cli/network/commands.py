@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.resource import NetworkView
 from controlplane.cli.core import changes
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
@@ -15,6 +14,7 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
+from sdk.views.resource import NetworkView
 
 _ONLY_FOR_GUESTS = ("Name servers", "Anti-spoofing", "VMs")
 _router_option = click.option("--router", help="Attach the overlay network to this router.")

@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.security_group import CutOffView, FirewallPlan
 from controlplane.cli.core.client import Response
 from controlplane.cli.core.dry_run import DRY_RUN
 from controlplane.cli.core.invocation import Function, Invocation
 from controlplane.cli.core.output import Format, Output
+from sdk.views.security_group import CutOffView, FirewallPlan
 from shared.parts.firewall import IpProtocol
 
 _VMS_SHOWN_MAX = 10

@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.router import FloatingIpView
 from controlplane.cli.core import changes
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
@@ -15,6 +14,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import NOTHING, Table
 from controlplane.cli.network.firewall import closed_hint, rules_text
+from sdk.views.router import FloatingIpView
 
 _vm_option = click.option("--vm", help="Forward the address to this VM.")
 

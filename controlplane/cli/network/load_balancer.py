@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.router import BackendView, LoadBalancerView
 from controlplane.cli.core import changes
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
@@ -24,6 +23,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.network.firewall import opening_command
+from sdk.views.router import BackendView, LoadBalancerView
 
 _OPTIONS = {"floating_ip": "--on", "selector": "--to", "check_s": "--check"}
 # Backends in these states get connections.

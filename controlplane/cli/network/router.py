@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.router import RouterView
 from controlplane.cli.core import changes
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
@@ -15,6 +14,7 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
+from sdk.views.router import RouterView
 
 _outside_option = click.option(
     "--outside", metavar="NETWORK", help="Outside network through which VMs get out, by SNAT."

@@ -8,7 +8,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.security_group import SecurityGroupView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.changes import given, naming_fields, show_changed, warn
 from controlplane.cli.core.client import path_of
@@ -18,6 +17,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.network.firewall import change_firewall, rules_text, tell_cut_off
+from sdk.views.security_group import SecurityGroupView
 
 Rules = list[str] | None
 

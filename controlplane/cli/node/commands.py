@@ -8,15 +8,6 @@ from datetime import datetime
 import click
 import msgspec
 
-from controlplane.cli.answers.node import (
-    DeviceFacts,
-    Inventory,
-    NodeOff,
-    NodeRow,
-    NodeView,
-    PowerDeviceView,
-    PowerView,
-)
 from controlplane.cli.cluster.events import events_command
 from controlplane.cli.cluster.top import top_command
 from controlplane.cli.core import output as out
@@ -39,6 +30,15 @@ from controlplane.cli.node.power import fencing_detail, fencing_word, power
 from controlplane.cli.node.remove import remove
 from controlplane.cli.node.taint import shown, taint, untaint
 from controlplane.cli.vm.adoption import adopt, release_node
+from sdk.views.node import (
+    DeviceFacts,
+    Inventory,
+    NodeOff,
+    NodeRow,
+    NodeView,
+    PowerDeviceView,
+    PowerView,
+)
 
 _NO_INVENTORY = Inventory()
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.node import NodeView
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import CliError, OperationFailed
@@ -17,6 +15,8 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
+from sdk.views.node import NodeView
+from sdk.views.operation import OperationView
 
 
 @click.command()

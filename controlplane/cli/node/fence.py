@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.problem import Problem
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.errors import OperationFailed
 from controlplane.cli.core.invocation import (
@@ -19,6 +17,8 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.vm.standby_copies import warn_of_losses
+from sdk.errors import Problem
+from sdk.views.operation import OperationView
 
 
 @click.command()

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 import click
 
-from controlplane.cli.answers.node import AdmissionView, NewJoinTokenView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import (
@@ -20,6 +19,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.listing import show_list
 from controlplane.cli.core.output import Format, Table
+from sdk.views.node import AdmissionView, NewJoinTokenView
 
 
 @click.command("join-token")

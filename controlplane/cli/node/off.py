@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.node import NodeView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import (
     Invocation,
@@ -15,6 +14,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.vm.standby_copies import warn_of_losses
+from sdk.views.node import NodeView
 
 
 def _command(name: str, summary: str, detail: str) -> click.Command:

@@ -7,8 +7,6 @@ from typing import Any
 import click
 import msgspec
 
-from controlplane.cli.answers.node import NodeView, PowerDeviceView, PowerView
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.invocation import (
@@ -21,6 +19,8 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
+from sdk.views.node import NodeView, PowerDeviceView, PowerView
+from sdk.views.operation import OperationView
 from shared.errors import TextUnreadable
 from shared.text.text_files import read_given
 

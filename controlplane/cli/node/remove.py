@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.node import NodeView
-from controlplane.cli.answers.plan import PlanView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.dry_run import DRY_RUN
 from controlplane.cli.core.errors import ApiProblem, WaitTimedOut
@@ -17,6 +15,8 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format, Table, render_table
+from sdk.views.node import NodeView
+from sdk.views.plan import PlanView
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 LOST = ("lost", "true")

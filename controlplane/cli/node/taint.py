@@ -7,11 +7,11 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.node import NodeView, Taint
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import Format
+from sdk.views.node import NodeView, Taint
 
 
 class TaintOption(click.ParamType[dict[str, str]]):

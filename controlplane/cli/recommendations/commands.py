@@ -7,16 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.recommendation import (
-    AppliedView,
-    DismissedView,
-    FreedRoom,
-    MonthlySaving,
-    RecommendationList,
-    RecommendationView,
-    UsageFigures,
-)
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import (
@@ -32,6 +22,16 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import query_of, show_command, show_list
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.core.wait import Waiting, run_operations
+from sdk.views.operation import OperationView
+from sdk.views.recommendation import (
+    AppliedView,
+    DismissedView,
+    FreedRoom,
+    MonthlySaving,
+    RecommendationList,
+    RecommendationView,
+    UsageFigures,
+)
 
 KINDS = ("too-large", "too-small", "idle", "off", "unattached", "old-snapshots")
 DEFAULT_DEADLINE_S = 600.0

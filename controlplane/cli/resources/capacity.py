@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.capacity import CapacityView, FitView, LossFitView, NodeLossView
 from controlplane.cli.cluster.capacity_totals import capacity_fields
 from controlplane.cli.core import output as out
 from controlplane.cli.core.capacity_moves import describe_capacity_moves
@@ -23,6 +22,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.core.watching import show as show_watched
 from controlplane.cli.vm.options import body_of, option_hint, vm_options
+from sdk.views.capacity import CapacityView, FitView, LossFitView, NodeLossView
 
 NAMES_MAX = 5
 

@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.resource import FlavorView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
@@ -15,6 +14,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.vm.options import Size
+from sdk.views.resource import FlavorView
 
 
 @click.group()

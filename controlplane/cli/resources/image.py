@@ -8,8 +8,6 @@ from pathlib import Path
 
 import click
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.resource import ImageView
 from controlplane.cli.cluster.operations import describe_error
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
@@ -25,6 +23,8 @@ from controlplane.cli.core.protection import add_protection
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.resources.image_catalog import catalog
 from controlplane.cli.resources.image_upload import send_image
+from sdk.views.operation import OperationView
+from sdk.views.resource import ImageView
 
 sha256_option = click.option(
     "--sha256", metavar="HEX", help="Refuse the image unless its content has this checksum."

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.resource import ImageCatalogView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation, yes_option
 from controlplane.cli.core.output import Format, Table
+from sdk.views.resource import ImageCatalogView
 
 internal_option = click.option(
     "--internal", is_flag=True, help="Allow http and a private address for this server."

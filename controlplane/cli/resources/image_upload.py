@@ -10,13 +10,13 @@ import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from controlplane.cli.answers.operation import Progress
-from controlplane.cli.answers.resource import ImageView
 from controlplane.cli.core.client import BASE, Query, Response, decode, path_of
 from controlplane.cli.core.errors import ApiProblem, Exit, OverLimit, Unreachable
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.progress_line import ProgressLine
 from controlplane.cli.core.views import Reference
+from sdk.views.operation import Progress
+from sdk.views.resource import ImageView
 from shared.text.units import KIB
 
 PIECE_BYTES = 256 * KIB

@@ -7,13 +7,13 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.resource import PlacementRuleAnswers, PlacementRuleView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
+from sdk.views.resource import PlacementRuleAnswers, PlacementRuleView
 
 
 @click.group("placement-rule")

@@ -10,7 +10,6 @@ from typing import Any
 import click
 import msgspec
 
-from controlplane.cli.answers.pool import PoolContents, PoolPlan, PoolSpace, PoolView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.changes import given, show_changed, warn
 from controlplane.cli.core.client import Response, path_of
@@ -27,6 +26,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Output, Table
+from sdk.views.pool import PoolContents, PoolPlan, PoolSpace, PoolView
 from shared.errors import TextUnreadable
 from shared.text.text_files import read_given
 from shared.text.units import GIB

@@ -8,7 +8,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.schedule import SchedulePlan, ScheduleView
 from controlplane.cli.core import changes
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Query, Response, path_of
@@ -24,6 +23,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_command, show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
+from sdk.views.schedule import SchedulePlan, ScheduleView
 
 _SCHEDULES = "schedules"
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")

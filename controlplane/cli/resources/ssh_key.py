@@ -8,7 +8,6 @@ from pathlib import Path
 
 import click
 
-from controlplane.cli.answers.resource import SshKeyView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError
@@ -16,6 +15,7 @@ from controlplane.cli.core.invocation import Invocation, pass_invocation
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.vm.key_files import read_key
+from sdk.views.resource import SshKeyView
 
 DEFAULT_FILES = ("id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub")
 

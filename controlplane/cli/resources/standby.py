@@ -8,7 +8,6 @@ from typing import Any, TypeVar
 
 import click
 
-from controlplane.cli.answers.standby import StandbySummary, StandbyView, StandbyVmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
@@ -30,6 +29,7 @@ from controlplane.cli.core.watching import show
 from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import Document, option_hint
 from controlplane.cli.vm.standby_copies import nodes_with_copies, state_words
+from sdk.views.standby import StandbySummary, StandbyView, StandbyVmView
 from shared.text.standby_text import span
 
 Function = TypeVar("Function", bound=Callable[..., Any])

@@ -10,7 +10,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.resource import TemplateView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
@@ -19,6 +18,7 @@ from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.vm.options import body_of, option_hint, vm_options
+from sdk.views.resource import TemplateView
 
 
 @click.group()

@@ -10,12 +10,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.vm_group import (
-    GroupLoadView,
-    GroupMemberView,
-    VmGroupPlan,
-    VmGroupView,
-)
 from controlplane.cli.core import changes
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
@@ -34,6 +28,12 @@ from controlplane.cli.core.listing import show_command, show_created
 from controlplane.cli.core.named_resources import add_list_commands
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.vm.options import TextFile
+from sdk.views.vm_group import (
+    GroupLoadView,
+    GroupMemberView,
+    VmGroupPlan,
+    VmGroupView,
+)
 
 _GROUPS = "vm-groups"
 _TIMES = {

@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.resource import SalvageView, VolumeView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.invocation import (
@@ -22,6 +21,7 @@ from controlplane.cli.core.output import Table
 from controlplane.cli.core.protection import add_protection
 from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import Size
+from sdk.views.resource import SalvageView, VolumeView
 
 
 @click.group()

@@ -6,8 +6,6 @@ from collections.abc import Callable
 
 import click
 
-from controlplane.cli.answers.migration import MigrationView
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import CliError
@@ -25,6 +23,8 @@ from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.vm.batch import submit_groups, submit_together
 from controlplane.cli.vm.options import Document
 from controlplane.cli.vm.standby_copies import copies_of
+from sdk.views.migration import MigrationView
+from sdk.views.operation import OperationView
 
 DEFAULT_SHUTDOWN_DEADLINE_S = 60.0
 

@@ -7,8 +7,6 @@ from collections.abc import Iterator, Sequence
 import click
 import msgspec
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.vm import ForeignDomainList, ForeignDomainView, VmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Response, decode, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
@@ -25,6 +23,8 @@ from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.vm.actions import change, distinct
 from sdk.transport import Page
+from sdk.views.operation import OperationView
+from sdk.views.vm import ForeignDomainList, ForeignDomainView, VmView
 
 
 class DomainMissing(CliError):

@@ -12,15 +12,15 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.problem import Problem
 from controlplane.cli.core.client import BASE, Response
 from controlplane.cli.core.errors import ApiProblem, CliError, Detached
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.wait import resume, undo
 from sdk import retries
+from sdk.errors import Problem
 from sdk.retries import ATTEMPTS
 from sdk.transport import new_key
+from sdk.views.operation import OperationView
 
 # The API's limit for one request.
 VMS_MAX = 100

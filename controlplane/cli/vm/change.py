@@ -7,8 +7,6 @@ from collections.abc import Sequence
 
 import click
 
-from controlplane.cli.answers.plan import PlacementView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import Query, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import ApiProblem, CliError
@@ -27,6 +25,8 @@ from controlplane.cli.vm.next_size import next_size_patch, size_words
 from controlplane.cli.vm.options import Document, GroupOption, Size, option_hint
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from controlplane.cli.vm.settings import SETTING_OF_POINTER, add_settings, setting_options
+from sdk.views.plan import PlacementView
+from sdk.views.vm import VmView
 from shared.parts.placement_policies import POLICY_NAMES
 
 # The policy of the tenant or the cluster counts again.

@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.cluster.events import events_command
 from controlplane.cli.cluster.top import top_command
 from controlplane.cli.core import output as out
@@ -42,6 +41,7 @@ from controlplane.cli.vm.standby_copies import after_node_loss, copies_of, stand
 from controlplane.cli.vm.state import describe_failed, node_of, state_of, vm_of_row
 from controlplane.cli.vm.tpm import reset_tpm, tpm_fields
 from controlplane.cli.vm.upcoming import upcoming_fields
+from sdk.views.vm import VmView
 
 LOG_BYTES = 16 * 1024
 # The API's limit for one response.

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Protocol
 
 import click
 
-from controlplane.cli.answers.vm import ConsoleTicketView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError, Unreachable
 from controlplane.cli.core.invocation import Invocation, pass_invocation
 from controlplane.cli.core.terminal import Terminal
+from sdk.views.vm import ConsoleTicketView
 from shared.messages.consoles import ConsoleClose
 
 if TYPE_CHECKING:

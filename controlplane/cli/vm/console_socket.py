@@ -16,8 +16,8 @@ from websockets.protocol import State
 from websockets.typing import Subprotocol
 from websockets.uri import parse_uri
 
-from controlplane.cli.answers.vm import ConsoleTicketView
 from controlplane.cli.core.errors import UnexpectedAnswer, Unreachable
+from sdk.views.vm import ConsoleTicketView
 from shared.messages.consoles import CONSOLE_PROTOCOL, PART_BYTES_MAX, TICKET_PREFIX
 
 # A replica forwards data in parts of this size.

@@ -7,10 +7,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.plan import MonthPriceView, PlannedVm, PlanView
-from controlplane.cli.answers.resource import ImageView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import BASE, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.errors import ApiProblem, CliError, Unschedulable
@@ -28,6 +24,10 @@ from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.key_files import key_name
 from controlplane.cli.vm.options import Document, TextFile, body_of, merge, option_hint, vm_options
 from controlplane.cli.vm.state import node_of
+from sdk.views.operation import OperationView
+from sdk.views.plan import MonthPriceView, PlannedVm, PlanView
+from sdk.views.resource import ImageView
+from sdk.views.vm import VmView
 
 
 @click.command()

@@ -7,8 +7,6 @@ from collections.abc import Callable
 import click
 import msgspec
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import Detached, WaitTimedOut
@@ -29,6 +27,8 @@ from controlplane.cli.core.wait import (
     check_ended_in,
 )
 from controlplane.cli.vm.actions import change
+from sdk.views.operation import OperationView
+from sdk.views.vm import VmView
 
 _REMEDY = "resolve these problems, or choose another pool"
 

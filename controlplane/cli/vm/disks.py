@@ -6,7 +6,6 @@ from collections.abc import Sequence
 
 import click
 
-from controlplane.cli.answers.vm import SnapshotList, SnapshotView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.changes import naming_fields
 from controlplane.cli.core.client import Response, path_of
@@ -21,6 +20,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import Size
+from sdk.views.vm import SnapshotList, SnapshotView
 
 
 @click.command("grow-disk")

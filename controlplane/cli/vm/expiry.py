@@ -7,9 +7,9 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.invocation import Function, Whole
+from sdk.views.vm import VmView
 
 EXPIRY_OF_POINTER = {
     "/expiry/until": "--until",

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.plan import CandidateView, PlacementView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.capacity_moves import describe_capacity_moves
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
 from controlplane.cli.core.output import NOTHING, Format, Output, Table
 from controlplane.cli.vm.standby_copies import copies_of, explain_copies
 from controlplane.cli.vm.state import describe_failed, node_of
+from sdk.views.plan import CandidateView, PlacementView
+from sdk.views.vm import VmView
 from shared.derived.vm_properties import HELD_BACK
 from shared.errors import TpmStateMissing
 

@@ -5,8 +5,12 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
-from controlplane.cli.answers.plan import PlannedSpec
-from controlplane.cli.answers.vm import (
+from controlplane.cli.core import output as out
+from controlplane.cli.vm.expiry import expiry_words
+from controlplane.cli.vm.hardware import hardware_words
+from controlplane.cli.vm.next_size import next_size_fields
+from sdk.views.plan import PlannedSpec
+from sdk.views.vm import (
     BootSpec,
     DeviceSpec,
     DiskSpec,
@@ -17,10 +21,6 @@ from controlplane.cli.answers.vm import (
     Toleration,
     VmView,
 )
-from controlplane.cli.core import output as out
-from controlplane.cli.vm.expiry import expiry_words
-from controlplane.cli.vm.hardware import hardware_words
-from controlplane.cli.vm.next_size import next_size_fields
 from shared.parts import node_rules
 from shared.parts.node_rules import LabelOperator, selector
 from shared.parts.spec_parts import DEVICE

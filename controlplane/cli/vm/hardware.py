@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.vm import HardwareSpec
+from sdk.views.vm import HardwareSpec
 from shared.parts.hardware import DiskBus, NicModel
 from shared.parts.spec_parts import BootDevice
 

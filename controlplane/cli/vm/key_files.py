@@ -5,10 +5,10 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
-from controlplane.cli.answers.resource import SshKeyView
 from controlplane.cli.core.client import decode, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import Invocation
+from sdk.views.resource import SshKeyView
 from shared.errors import TextUnreadable
 from shared.text.ssh_public_keys import PrivateKeyGiven, parse_public_key
 from shared.text.text_files import name_of, read_given

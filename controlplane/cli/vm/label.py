@@ -7,7 +7,6 @@ from collections.abc import Sequence
 import click
 import msgspec
 
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.invocation import (
@@ -19,6 +18,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format
 from controlplane.cli.vm.actions import distinct
 from controlplane.cli.vm.batch import submit_together
+from sdk.views.vm import VmView
 
 
 @click.command("label")

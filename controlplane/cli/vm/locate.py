@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import (
     Invocation,
@@ -14,6 +13,7 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format
+from sdk.views.vm import VmView
 
 
 @click.command("locate")

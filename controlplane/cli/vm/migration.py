@@ -7,7 +7,6 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.answers.migration import MigrationView
 from controlplane.cli.cluster.operations import (
     cancel_operations,
     describe_error,
@@ -25,6 +24,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.listing import query_of, show_command, watch_list
 from controlplane.cli.core.output import Table
+from sdk.views.migration import MigrationView
 
 
 @click.group()

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.vm import NextSize
 from controlplane.cli.core import output as out
 from controlplane.cli.vm.options import Document
+from sdk.views.vm import NextSize
 from shared.parts.next_size import Postponed
 
 _WHY_POSTPONED: dict[str, str] = {

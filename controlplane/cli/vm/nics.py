@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from controlplane.cli.answers.vm import NicList, NicView, VmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.changes import given, naming_fields
 from controlplane.cli.core.client import Response, path_of
@@ -16,6 +15,7 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.network import firewall
 from controlplane.cli.vm.options import Document, NicOption
+from sdk.views.vm import NicList, NicView, VmView
 from shared.errors import NotFound
 
 _unfiltered_option = click.option(

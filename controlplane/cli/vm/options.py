@@ -14,7 +14,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.resource import TemplateView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Function, Invocation, KeyValue, once_each
@@ -22,6 +21,7 @@ from controlplane.cli.network.firewall import group_option
 from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER, pop_expiry
 from controlplane.cli.vm.hardware import BootOrderOption, HardwareOption
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
+from sdk.views.resource import TemplateView
 from shared.errors import TextUnreadable
 from shared.parts.placement_policies import POLICY_NAMES
 from shared.parts.spec_parts import DEVICE

@@ -5,21 +5,21 @@ from __future__ import annotations
 from datetime import datetime
 from http import HTTPStatus
 
-from controlplane.cli.answers.plan import PlanView
-from controlplane.cli.answers.standby import (
-    SalvagedVolumeView,
-    StandbyCopyView,
-    StandbyVmView,
-    VmCopiesView,
-    VmNodeLossView,
-)
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.dry_run import DRY_RUN
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import Output, Table
+from sdk.views.plan import PlanView
+from sdk.views.standby import (
+    SalvagedVolumeView,
+    StandbyCopyView,
+    StandbyVmView,
+    VmCopiesView,
+    VmNodeLossView,
+)
+from sdk.views.vm import VmView
 from shared.errors import Forbidden, NotFound
 from shared.text.standby_text import missing_words, span
 

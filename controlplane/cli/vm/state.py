@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import msgspec
 
-from controlplane.cli.answers.problem import Problem
-from controlplane.cli.answers.vm import (
+from controlplane.cli.core.client import decode
+from sdk.errors import Problem
+from sdk.views.vm import (
     Adoption,
     FailedStarts,
     VmRow,
@@ -13,7 +14,6 @@ from controlplane.cli.answers.vm import (
     VmStatusView,
     VmView,
 )
-from controlplane.cli.core.client import decode
 
 
 def state_of(vm: VmView) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import click
 
-from controlplane.cli.answers.vm import TpmView, VmView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
@@ -16,6 +15,7 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format
+from sdk.views.vm import TpmView, VmView
 from shared.errors import NotFound
 
 _STATES = {"new": "empty until the next start", "missing": "not received from its node"}

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from controlplane.cli.answers.vm import UpcomingList
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Invocation
+from sdk.views.vm import UpcomingList
 from shared.errors import NotFound
 
 

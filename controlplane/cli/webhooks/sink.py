@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.webhook import DeliveryView, EventSinkView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, for_each, output_option, pass_invocation
@@ -19,6 +18,7 @@ from controlplane.cli.core.passwords import read_password
 from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.vm.options import Size
 from controlplane.cli.webhooks.webhook import SinceOption, print_warnings, problem_of
+from sdk.views.webhook import DeliveryView, EventSinkView
 from shared.text.units import MIB
 
 _OPTION_OF_POINTER = {

@@ -9,7 +9,6 @@ from typing import Any
 
 import click
 
-from controlplane.cli.answers.webhook import DeadLetterList, DeliveryView, WebhookView
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.invocation import (
@@ -21,6 +20,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Output, Table
+from sdk.views.webhook import DeadLetterList, DeliveryView, WebhookView
 from shared.text.text_files import read_given
 
 _secret_option = click.option(

@@ -10,7 +10,7 @@ import httpx2
 import msgspec
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
+from sdk.views.operation import OperationView
 from tests import previous_release
 from tests.contract.store.etcd_process import EtcdCluster
 from tests.integration.replica_api import BASE, Api, new_vm, until

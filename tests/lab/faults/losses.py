@@ -12,8 +12,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.vm.state import node_of
+from sdk.views.vm import VmView
 from shared.model import DiskSpec
 from tests.lab.novacron import Novacron
 from tests.lab.scenarios.trial import CMDLINE, CONSOLE_DIR, Trial, new_vm

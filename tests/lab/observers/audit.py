@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from agent.hypervisor.pools import MARKER
-from controlplane.cli.answers.vm import VmView
+from sdk.views.vm import VmView
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab
 from tests.lab.commands import run

@@ -11,10 +11,10 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
+from sdk.views.operation import OperationView
+from sdk.views.vm import VmView
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.records.backups import BackupMode

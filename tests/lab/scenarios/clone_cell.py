@@ -6,8 +6,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.vm.state import node_of
+from sdk.views.operation import OperationView
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from tests.lab.cluster import Lab

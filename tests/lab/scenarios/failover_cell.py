@@ -26,11 +26,11 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from controlplane.cell_files import CellFiles
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.store import keys
 from controlplane.store.etcd_pool import connect
 from controlplane.store.port import CommitGuard, Committed, Put
+from sdk.views.vm import VmView
 from shared.model import Power, Vm
 from shared.records.coordination import Applied, LeaderKey
 from shared.runtime.clock import SystemClock

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import msgspec
 
-from controlplane.cli.answers.imports import ImportView
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
+from sdk.views.imports import ImportView
+from sdk.views.operation import OperationView
 from tests.lab.guests.numbered_blocks import NumberedBlocks
 from tests.lab.link import wait_until
 from tests.lab.nodes import POOLS, LightNode

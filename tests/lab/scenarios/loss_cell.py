@@ -14,11 +14,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 from types import TracebackType
 
-from controlplane.cli.answers.standby import VmCopiesView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.vm.state import node_of
+from sdk.views.standby import VmCopiesView
+from sdk.views.vm import VmView
 from tests.lab import network
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.faults.losses import LOCAL, SHARED, wait_silent, with_disks

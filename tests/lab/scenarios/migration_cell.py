@@ -18,13 +18,13 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
 from controlplane.commands.vm.migrations import MIGRATE
+from sdk.views.operation import OperationView
+from sdk.views.vm import VmView
 from shared.journals.migration import MigrationJournal
 from shared.model import BootSpec, DiskSpec, Operation, VmSpec
 from shared.parts.spec_parts import MigrationSpec, PlacementSpec

@@ -7,8 +7,8 @@ import shutil
 import signal
 from pathlib import Path
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
+from sdk.views.operation import OperationView
 from tests.lab.guests.numbered_blocks import NumberedBlocks
 from tests.lab.guests.obeying_guest import DISK, ObeyingGuest
 from tests.lab.layout import NODE_CONFIG_DIR, QEMU_GROUP, QEMU_USER, SHARED_POOL_DIR

@@ -13,10 +13,10 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from controlplane.cli.answers.vm import Condition, VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.vm.state import node_of
+from sdk.views.vm import Condition, VmView
 from shared.model import NicSpec
 from shared.parts.node_rules import LabelOperator, NodeRule
 from shared.parts.spec_parts import PlacementSpec

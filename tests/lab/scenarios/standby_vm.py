@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from agent.hypervisor.standbys import CAPTURE_PREFIX
 from agent.libvirt.storage.disk_domains import HELPER_PREFIX
-from controlplane.cli.answers.standby import SalvagedVolumeView, StandbyCopyView, VmCopiesView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
+from sdk.views.standby import SalvagedVolumeView, StandbyCopyView, VmCopiesView
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from tests.lab.faults.losses import wait_silent

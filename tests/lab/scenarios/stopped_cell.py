@@ -7,9 +7,9 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
+from sdk.views.operation import OperationView
 from shared.model import DiskSpec, Power
 from shared.parts.spec_parts import DiskSource
 from tests.lab.cluster import Lab

@@ -19,14 +19,14 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct
 
-from controlplane.cli.answers.event import EventView
-from controlplane.cli.answers.node import NodeView
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem, CliError, Unreachable
 from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
+from sdk.views.event import EventView
+from sdk.views.node import NodeView
+from sdk.views.operation import OperationView
+from sdk.views.vm import VmView
 from shared.model import BootSpec, DiskSpec, VmSpec
 from shared.parts.spec_parts import PlacementSpec
 from tests.lab.cluster import Lab

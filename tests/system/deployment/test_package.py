@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from controlplane.cli.answers.vm import VmView
+from sdk.views.vm import VmView
 from shared.version import VERSION
 from tests.contract import agent_guest
 from tests.lab.commands import run

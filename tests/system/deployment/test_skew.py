@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.answers.cluster import ClusterView
-from controlplane.cli.answers.operation import OperationView
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
+from sdk.views.cluster import ClusterView
+from sdk.views.operation import OperationView
+from sdk.views.vm import VmView
 from shared.model import SCHEMA_LEVEL
 from shared.text.units import MIB
 from shared.version import VERSION

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.client import path_of
+from sdk.views.operation import OperationView
 from shared.records.backups import BackupMode
 from shared.text.units import MIB
 from tests.lab.faults.fault_injection import qemu_pid

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from controlplane.cli.answers.standby import VmCopiesView
 from controlplane.cli.core.client import path_of
+from sdk.views.standby import VmCopiesView
 from shared.derived.vm_properties import change_of_file
 from shared.records.backups import BackupMode
 from shared.text.units import GIB

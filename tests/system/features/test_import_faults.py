@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.wait import has_ended
+from sdk.views.operation import OperationView
 from shared.model import Operation
 from tests.lab import network
 from tests.lab.faults.fault_injection import REPLICA

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.answers.migration import MigrationFigures, MigrationView
 from controlplane.cli.core.client import path_of
 from controlplane.cli.vm.state import node_of
+from sdk.views.migration import MigrationFigures, MigrationView
 from tests.lab.cluster import LabPlan
 from tests.lab.scenarios.migration_cell import MigrationCell, Spoilt, complaints, speaking_vm
 

@@ -14,8 +14,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.vm.state import node_of
+from sdk.views.operation import OperationView
 from tests.lab.cluster import LabPlan
 from tests.lab.faults.fault_injection import FaultInjector
 from tests.lab.faults.migration_faults import (

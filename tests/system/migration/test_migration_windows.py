@@ -16,8 +16,8 @@ from contextlib import suppress
 import pytest
 from msgspec import Struct
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.vm.state import node_of
+from sdk.views.operation import OperationView
 from shared.parts.spec_parts import MigrationSpec
 from tests.lab.cluster import LabPlan
 from tests.lab.faults.fault_injection import REPLICA, FaultInjector, qemu_pid

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.vm.state import node_of
+from sdk.views.operation import OperationView
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import MIB

@@ -15,11 +15,11 @@ from collections.abc import Callable, Iterator
 import pytest
 from msgspec.structs import replace
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.wait import has_ended
 from controlplane.cli.vm.state import node_of
 from controlplane.commands.vm.migrations import MIGRATE
+from sdk.views.operation import OperationView
 from shared.model import Operation
 from shared.parts.spec_parts import Firmware
 from shared.text.units import MIB

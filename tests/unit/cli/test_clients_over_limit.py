@@ -79,11 +79,13 @@ def test_odd_retry_after_gives_a_sensible_wait(
 
 def test_stream_opens_after_the_wait(api: FakeApi, client: Client, terminal: Sleeper) -> None:
     api.on(
-        "GET", "events", over_limit(), Reply(b"id: 1\n", 200, {"Content-Type": "text/event-stream"})
+        "GET",
+        "events",
+        over_limit(),
+        Reply(b"id: 1\n\n", 200, {"Content-Type": "text/event-stream"}),
     )
 
-    with client.stream("/api/v1/events", (), "") as lines:
-        assert list(lines) == [b"id: 1"]
+    assert next(client.follow((), "")).id == "1"
 
     assert terminal.slept == [7]
 

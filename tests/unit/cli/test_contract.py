@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from controlplane.api.openapi import build_document
 from controlplane.registry import ROUTES
-from tests.reference import answers
+from tests.reference import sdk_views
 from tests.reference.user_surface import list_of
 
 Fields = dict[str, dict[str, Any]]
@@ -20,7 +20,7 @@ Fields = dict[str, dict[str, Any]]
 # Any text can be this, and a moment must be like it.
 TEXT = "2026-11-20T12:00:00Z"
 NEW_WORD = "of-a-newer-release"
-KINDS = list(answers.places())
+KINDS = list(sdk_views.places())
 
 
 def answers_of_this_release() -> Fields:
@@ -80,6 +80,7 @@ def test_command_reads_answers_without_fields() -> None:
 
 def own(kind: type[Struct]) -> type[Struct]:
     """Return the command's type for one of the API."""
-    module = importlib.import_module(f"{answers.PACKAGE}.{answers.places()[kind]}")
+    place = sdk_views.places()[kind]
+    module = importlib.import_module("sdk.errors" if place == "errors" else f"sdk.views.{place}")
     found: type[Struct] = getattr(module, kind.__name__)
     return found

@@ -11,8 +11,8 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from controlplane.cli.answers.cluster import ClusterView
 from controlplane.cli.core.errors import CliError
+from sdk.views.cluster import ClusterView
 from shared.version import VERSION
 from standalone import layout, service, up, versions
 from standalone import systemd_units as units

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 import pytest
 
-from controlplane.cli.answers.operation import OperationView
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.wait import has_ended
+from sdk.views.operation import OperationView
 from shared.text.units import MIB
 from tests.lab.link import wait_until
 from tests.lab.scenarios.backup_cell import BackupCell, backup_cell

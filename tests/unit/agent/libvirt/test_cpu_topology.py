@@ -9,12 +9,12 @@ from lxml import etree
 from msgspec.structs import replace
 
 from agent.libvirt.xml.domain import build_domain_xml
-from controlplane.cli.answers.plan import PlannedSpec
-from controlplane.cli.answers.vm import VmSpec as ShownSpec
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.services.checks.vms import check_vm
 from controlplane.services.spec.vm_copies import copied_spec
+from sdk.views.plan import PlannedSpec
+from sdk.views.vm import VmSpec as ShownSpec
 from shared.model import VmSpec
 from shared.parts.cpu_models import PASSTHROUGH, QEMU64
 from shared.parts.hardware import HardwareSpec

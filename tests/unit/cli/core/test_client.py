@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from controlplane.cell_files import CellFiles
-from controlplane.cli.answers.vm import VmView
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.context import ClientContext
 from controlplane.cli.core.errors import ApiProblem, UnexpectedAnswer, Unreachable, Untrusted
 from sdk.replicas import RESPONSE_BYTES_MAX
 from sdk.retries import ATTEMPTS
+from sdk.views.vm import VmView
 from tests.closed_port import closed_port
 from tests.worlds.cli.fake_api import (
     Cli,

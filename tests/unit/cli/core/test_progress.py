@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from controlplane.cli.answers.operation import Progress
 from controlplane.cli.core.progress_line import ProgressLine
 from controlplane.cli.core.step_words import describe_step
 from controlplane.cli.core.terminal import CLEAR_LINE
 from controlplane.commands.operations import GOALS
 from controlplane.commands.resources.images import COPY, RECEIVE
 from controlplane.registry import SAGAS
+from sdk.views.operation import Progress
 from tests.worlds.cli.fake_api import (
     Cli,
     FakeApi,

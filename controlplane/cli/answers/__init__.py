@@ -1,1 +1,0 @@
-"""The API's answers as the commands read them, generated from its types."""
