@@ -121,3 +121,7 @@ class WaitTimeout(ClientError):
 
 class UnsupportedServer(ClientError):
     """The server's release is not supported, or lacks what a request needs."""
+
+    def __init__(self, message: str, hint: str = "", version: str = "") -> None:
+        super().__init__(message, hint)
+        self.version = version

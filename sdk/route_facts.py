@@ -1,13 +1,27 @@
-"""Lists the routes that the transport treats specially; ``{}`` stands for a name."""
+"""Lists what the transport knows about releases and routes.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
 
 from __future__ import annotations
 
 VERSION = "0.7.0"
 PREVIOUS_RELEASE = "0.6"
-# Writes that ignore an idempotency key, and are not safe to repeat.
+# Writes that ignore an idempotency key, and are not safe to repeat; {} is any name.
 UNREPEATABLE = (
     "POST /api/v1/backup-targets/actions/adopt",
+    "POST /api/v1/enrolments",
+    "POST /api/v1/identity-providers/{}/actions/test",
+    "POST /api/v1/identity-providers/{}/back-channel-logout",
+    "POST /api/v1/import-sources/actions/probe",
+    "POST /api/v1/login-links",
+    "POST /api/v1/me/actions/add-login",
     "POST /api/v1/me/actions/begin-second-factor",
     "POST /api/v1/me/actions/confirm-second-factor",
     "POST /api/v1/sessions",
+    "POST /api/v1/sign-ons",
+    "POST /api/v1/terminal-codes",
+    "POST /api/v1/vault-enrolments",
+    "POST /api/v1/vms/{}/actions/console",
+    "PUT /api/v1/me/preferences",
 )

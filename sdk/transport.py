@@ -36,7 +36,7 @@ from .event_stream import Frame
 from .replicas import ConnectionLost, Replicas, Response, Stream
 from .route_facts import PREVIOUS_RELEASE, VERSION
 
-__all__ = ["BASE", "Page", "Query", "Response", "Transport", "new_key", "new_traceparent"]
+__all__ = ["BASE", "Page", "Query", "Response", "Transport"]
 
 BASE = "/api/v1"
 JSON = "application/json"
@@ -72,6 +72,10 @@ class Page(Struct, Generic[T], frozen=True):
 
 class _Versioned(Struct, frozen=True):
     version: str
+
+
+class _Document(Struct, frozen=True):
+    info: _Versioned
 
 
 def new_key() -> str:
@@ -117,6 +121,11 @@ class Transport:
         self._lock = threading.Lock()
         self._revision = ""
         self._has_reported_limit = False
+
+    @property
+    def revision(self) -> str:
+        """The cluster's latest revision in any response so far."""
+        return self._revision
 
     def close(self) -> None:
         """Close the idle connections; a later request opens a new one."""
@@ -324,17 +333,24 @@ class Transport:
 
     def server_version(self) -> str:
         """Return the version of the replica that responds."""
-        return self.request("GET", "/cluster").decode(_Versioned).version
+        try:
+            return self.request("GET", "/cluster", tenant="").decode(_Versioned).version
+        except ApiError as error:
+            if retries.is_temporary(error):
+                raise
+        # It is much larger, but needs no permission.
+        return self.request("GET", "/openapi.json").decode(_Document).info.version
 
     def check_version(self) -> None:
         """Raise UnsupportedServer unless the server is of this release or the one before."""
         version = self.server_version()
-        if _numbers(version)[:2] not in (_numbers(VERSION)[:2], _numbers(PREVIOUS_RELEASE)):
+        if release_of(version) not in (release_of(VERSION), release_of(PREVIOUS_RELEASE)):
             release = VERSION.rpartition(".")[0]
             raise UnsupportedServer(
                 f"the cluster runs NovaCron {version}, and this client works with "
                 f"{PREVIOUS_RELEASE} and {release}",
                 "install the client of the cluster's release",
+                version,
             )
 
     def _open(
@@ -386,6 +402,11 @@ def has_succeeded(operation: dict[str, Any]) -> bool:
         problem = msgspec.convert(error, Problem)
         raise OperationFailed(problem, operation.get("id", ""), operation.get("trace") or "")
     return state == "succeeded"
+
+
+def release_of(version: str) -> list[int]:
+    """Return the major and minor number of a version."""
+    return _numbers(version)[:2]
 
 
 def _is_verdict(error: ClientError) -> bool:

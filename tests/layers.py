@@ -334,5 +334,5 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     "vault": ("shared",),
     # Wiring: a control plane and agents on one machine.
-    "standalone": ("agent", "controlplane", "shared", "vault"),
+    "standalone": ("agent", "controlplane", "sdk", "shared", "vault"),
 }

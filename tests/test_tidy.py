@@ -59,6 +59,8 @@ CLIENT_CONTEXTS = {
     "PROTOCOL_TLS_CLIENT",
 }
 
+# Generated from the route table; they grow with the API.
+GENERATED_SDK = ("sdk/inputs.py", "sdk/resources/", "sdk/views/")
 # The SDK imports nothing of the rest.
 TLS_CONTEXT_MODULES = ("sdk/connection.py", "shared/transport/client_tls.py")
 
@@ -123,7 +125,7 @@ def test_a_module_says_what_it_is(file: str) -> None:
 def test_a_module_is_not_too_long(file: str) -> None:
     lines = text(file).splitlines()
 
-    assert len(lines) <= MODULE_LINES_MAX
+    assert len(lines) <= MODULE_LINES_MAX or file.startswith(GENERATED_SDK)
     assert [line for line in lines if len(line) > LINE_COLUMNS_MAX] == []
 
 
@@ -224,7 +226,11 @@ def test_no_trace_of_a_machine_or_a_registry(file: str) -> None:
 
 
 def test_no_folder_has_too_many_modules() -> None:
-    folders = Counter(Path(file).parent for file in ALL if not file.endswith("__init__.py"))
+    folders = Counter(
+        Path(file).parent
+        for file in ALL
+        if not file.endswith("__init__.py") and not file.startswith(GENERATED_SDK)
+    )
 
     assert {folder: count for folder, count in folders.items() if count > FOLDER_MODULES_MAX} == {}
 

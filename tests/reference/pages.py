@@ -15,6 +15,7 @@ from tests.reference import (
     metrics,
     object_kinds,
     runbooks,
+    sdk_methods,
     sdk_views,
 )
 from tests.source_tree import ROOT
@@ -23,6 +24,7 @@ COMMAND = ".cache/venv/bin/python -m tests.reference"
 PAGES: dict[str, Callable[[], str]] = {
     "ansible/roles/monitoring/files/inhibit_rules.yml": alert_rules.render_inhibition,
     "ansible/roles/monitoring/files/novacron.rules.yml": alert_rules.render_rules,
+    **{file: partial(sdk_methods.render, file) for file in sdk_methods.files()},
     **{f"sdk/views/{module}.py": partial(sdk_views.render, module) for module in sdk_views.MODULES},
     "controlplane/console/static/app/api.d.ts": api_types.render,
     "docs/cli.md": cli.render,

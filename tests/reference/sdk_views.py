@@ -155,12 +155,13 @@ def _parts_of(kinds: list[type[Struct]]) -> dict[type[Struct], None]:
     found: dict[type[Struct], None] = {}
     for kind in kinds:
         if kind not in found:
-            inner = [part for field in _fields(kind) for part in _structs(field.type)]
+            inner = [part for field in fields(kind) for part in _structs(field.type)]
             found |= _parts_of(inner) | {kind: None}
     return found
 
 
-def _fields(kind: type[Struct]) -> tuple[inspect.Field, ...]:
+@cache
+def fields(kind: type[Struct]) -> tuple[inspect.Field, ...]:
     found = inspect.type_info(kind)
     assert isinstance(found, inspect.StructType)
     return found.fields
@@ -197,7 +198,7 @@ def has_secret(kind: type[Struct]) -> bool:
 
 def _struct(kind: type[Struct]) -> str:
     lines = [f"class {kind.__name__}({'Secret' if has_secret(kind) else 'Struct'}, frozen=True):"]
-    for field in _fields(kind):
+    for field in fields(kind):
         default = _default(field)
         if field.name != field.encode_name:
             default = f'field(default={default}, name="{field.encode_name}")'
@@ -255,7 +256,7 @@ def _imports(module: str, kinds: list[type[Struct]], body: str) -> Iterator[str]
     yield f"from msgspec import {', '.join(names)}\n" if names else ""
     found: dict[str, set[str]] = {"..secret": {"Secret"}} if "(Secret," in body else {}
     for kind in kinds:
-        for part in (part for field in _fields(kind) for part in _structs(field.type)):
+        for part in (part for field in fields(kind) for part in _structs(field.type)):
             if (place := places()[part]) != module:
                 source = "..errors" if place == "errors" else f".{place}"
                 found.setdefault(source, set()).add(part.__name__)

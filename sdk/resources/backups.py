@@ -1,0 +1,181 @@
+"""Defines the methods of ``client.backups``.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Literal, Unpack
+
+from msgspec import UNSET, UnsetType
+
+from .. import inputs
+from ..calls import OperationOptions, Resource, WriteOptions, segment
+from ..views.backup import BackupView
+from ..views.operation import OperationView
+from ..views.plan import PlanView
+
+
+class BackupsResource(Resource):
+    def list(
+        self, *, limit: int | None = None, vm: str | None = None, target: str | None = None
+    ) -> tuple[BackupView, ...]:
+        """List backups, including those of deleted VMs, newest first.
+
+        ``vm``: a VM's id or name, also of a deleted one.
+
+        Returns all pages, or the first ``limit`` items.
+
+        ``GET /api/v1/backups``
+        """
+        return self._calls.collect(
+            BackupView, "/api/v1/backups", {"vm": vm, "target": target}, limit
+        )
+
+    def get(self, backup: str) -> BackupView:
+        """Get one backup by its id.
+
+        ``GET /api/v1/backups/{backup}``
+        """
+        return self._calls.send("GET", f"/api/v1/backups/{segment(backup)}").decode(BackupView)
+
+    def get_screenshot(self, backup: str) -> bytes:
+        """Get the screenshot from a backup's boot test.
+
+        ``GET /api/v1/backups/{backup}/screenshot``
+        """
+        return self._calls.send("GET", f"/api/v1/backups/{segment(backup)}/screenshot").body
+
+    def delete(self, backup: str, **options: Unpack[WriteOptions]) -> BackupView:
+        """Delete a backup, unless it is younger than the vault's minimum age.
+
+        ``DELETE /api/v1/backups/{backup}``
+        """
+        return self._calls.send("DELETE", f"/api/v1/backups/{segment(backup)}", **options).decode(
+            BackupView
+        )
+
+    def restore(
+        self,
+        backup: str,
+        *,
+        into: Literal["new-vm", "same-vm", "volume"] | UnsetType = UNSET,
+        name: str | UnsetType | None = UNSET,
+        spec: inputs.SpecParts | UnsetType | None = UNSET,
+        labels: Mapping[str, str | None] | UnsetType | None = UNSET,
+        pool: str | UnsetType | None = UNSET,
+        keep_addresses: bool | UnsetType = UNSET,
+        start: bool | UnsetType = UNSET,
+        at_once: bool | UnsetType = UNSET,
+        disks: Sequence[str] | UnsetType = UNSET,
+        disk: str | UnsetType | None = UNSET,
+        attach_to: str | UnsetType | None = UNSET,
+        allow_damaged: bool | UnsetType = UNSET,
+        **options: Unpack[OperationOptions],
+    ) -> OperationView:
+        """Restore a backup: as a new VM, over the stopped VM, or one disk as a volume.
+
+        How to restore a backup. A new VM has its own id, MACs and addresses, or, with
+        ``keep_addresses``, those of the backed-up one. ``spec`` is a merge patch over the
+        backed-up VM's spec, and ``labels`` over its labels. ``pool``: the storage pool for all
+        disks. With ``start`` false, it stays stopped. With ``at_once``, the guest starts within
+        seconds and reads from the backup, while its disks are copied to its node; until then it
+        cannot migrate. Over the same VM, which must be stopped, only ``disks`` are replaced, by
+        default all. Its current disks are kept as a snapshot until the guest has run for a
+        while. As a volume, one ``disk`` is restored, which is then attached to the VM
+        ``attach_to``. Damaged disks are rejected. With ``allow_damaged``, they are restored
+        with zeros in place of the lost data. ``name``: the name of the new VM or volume.
+
+        ``POST /api/v1/backups/{backup}/actions/restore``
+        """
+        return self._calls.operate(
+            "POST",
+            f"/api/v1/backups/{segment(backup)}/actions/restore",
+            None,
+            {
+                "into": into,
+                "name": name,
+                "spec": spec,
+                "labels": labels,
+                "pool": pool,
+                "keep_addresses": keep_addresses,
+                "start": start,
+                "at_once": at_once,
+                "disks": disks,
+                "disk": disk,
+                "attach_to": attach_to,
+                "allow_damaged": allow_damaged,
+            },
+            **options,
+        )
+
+    def plan_restore(
+        self,
+        backup: str,
+        *,
+        into: Literal["new-vm", "same-vm", "volume"] | UnsetType = UNSET,
+        name: str | UnsetType | None = UNSET,
+        spec: inputs.SpecParts | UnsetType | None = UNSET,
+        labels: Mapping[str, str | None] | UnsetType | None = UNSET,
+        pool: str | UnsetType | None = UNSET,
+        keep_addresses: bool | UnsetType = UNSET,
+        start: bool | UnsetType = UNSET,
+        at_once: bool | UnsetType = UNSET,
+        disks: Sequence[str] | UnsetType = UNSET,
+        disk: str | UnsetType | None = UNSET,
+        attach_to: str | UnsetType | None = UNSET,
+        allow_damaged: bool | UnsetType = UNSET,
+    ) -> PlanView:
+        """Return what ``restore`` would do, and change nothing.
+
+        How to restore a backup. A new VM has its own id, MACs and addresses, or, with
+        ``keep_addresses``, those of the backed-up one. ``spec`` is a merge patch over the
+        backed-up VM's spec, and ``labels`` over its labels. ``pool``: the storage pool for all
+        disks. With ``start`` false, it stays stopped. With ``at_once``, the guest starts within
+        seconds and reads from the backup, while its disks are copied to its node; until then it
+        cannot migrate. Over the same VM, which must be stopped, only ``disks`` are replaced, by
+        default all. Its current disks are kept as a snapshot until the guest has run for a
+        while. As a volume, one ``disk`` is restored, which is then attached to the VM
+        ``attach_to``. Damaged disks are rejected. With ``allow_damaged``, they are restored
+        with zeros in place of the lost data. ``name``: the name of the new VM or volume.
+
+        ``POST /api/v1/backups/{backup}/actions/restore``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/backups/{segment(backup)}/actions/restore",
+            {"dry_run": True},
+            {
+                "into": into,
+                "name": name,
+                "spec": spec,
+                "labels": labels,
+                "pool": pool,
+                "keep_addresses": keep_addresses,
+                "start": start,
+                "at_once": at_once,
+                "disks": disks,
+                "disk": disk,
+                "attach_to": attach_to,
+                "allow_damaged": allow_damaged,
+            },
+        ).decode(PlanView)
+
+    def verify(
+        self, backup: str, *, boot: bool | UnsetType = UNSET, **options: Unpack[OperationOptions]
+    ) -> OperationView:
+        """Verify a backup: read all data, and optionally boot a test VM without a network.
+
+        ``boot``: after reading all data, also boot a test VM from the backup, without a
+        network.
+
+        ``POST /api/v1/backups/{backup}/actions/verify``
+        """
+        return self._calls.operate(
+            "POST",
+            f"/api/v1/backups/{segment(backup)}/actions/verify",
+            None,
+            {"boot": boot},
+            **options,
+        )

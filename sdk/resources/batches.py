@@ -1,0 +1,68 @@
+"""Defines the methods of ``client.batches``.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Literal, Unpack
+
+from msgspec import UNSET, UnsetType
+
+from ..calls import Resource, WriteOptions
+from ..transport import Page
+from ..views.batch import BatchItem
+
+
+class BatchesResource(Resource):
+    def create(
+        self,
+        *,
+        action: Literal[
+            "start",
+            "shutdown",
+            "stop",
+            "reboot",
+            "reset",
+            "pause",
+            "resume",
+            "migrate",
+            "delete",
+            "label",
+            "protect",
+            "unprotect",
+        ],
+        vms: Sequence[str],
+        dry_run: bool | UnsetType = UNSET,
+        destination: str | UnsetType | None = UNSET,
+        deadline_s: float | UnsetType | None = UNSET,
+        labels: Mapping[str, str | None] | UnsetType | None = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> tuple[BatchItem, ...]:
+        """Apply an action to up to 100 VMs, with a result for each.
+
+        ``vms``: ids or names. ``dry_run``: return the plan for each VM without changing
+        anything. ``destination`` is for ``migrate``, ``deadline_s`` for ``shutdown``,
+        ``labels`` for ``label``: as in the request for one VM.
+
+        ``POST /api/v1/batches``
+        """
+        return (
+            self._calls.send(
+                "POST",
+                "/api/v1/batches",
+                None,
+                {
+                    "action": action,
+                    "vms": vms,
+                    "dry_run": dry_run,
+                    "destination": destination,
+                    "deadline_s": deadline_s,
+                    "labels": labels,
+                },
+                **options,
+            )
+            .decode(Page[BatchItem])
+            .items
+        )

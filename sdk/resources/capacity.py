@@ -1,0 +1,66 @@
+"""Defines the methods of ``client.capacity``.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Literal
+
+from msgspec import UNSET, UnsetType
+
+from .. import inputs
+from ..calls import Resource
+from ..views.capacity import CapacityView, FitView
+
+
+class CapacityResource(Resource):
+    def get(self) -> CapacityView:
+        """Get free capacity, failover capacity, and the VMs waiting for capacity.
+
+        ``GET /api/v1/capacity``
+        """
+        return self._calls.send("GET", "/api/v1/capacity").decode(CapacityView)
+
+    def fit(
+        self,
+        *,
+        name: str | UnsetType = UNSET,
+        description: str | UnsetType = UNSET,
+        template: str | UnsetType | None = UNSET,
+        spec: inputs.SpecParts | UnsetType = UNSET,
+        labels: Mapping[str, str | None] | UnsetType | None = UNSET,
+        flavor: str | UnsetType | None = UNSET,
+        cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
+        os: Literal["windows"] | UnsetType | None = UNSET,
+        expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
+        lose: int | UnsetType | None = UNSET,
+        lose_label: str | UnsetType | None = UNSET,
+    ) -> FitView:
+        """Count how many more VMs of one kind fit, now and after node failures.
+
+        A VM as in a request to create it; it needs no name, and nothing to boot from. ``lose``:
+        count also without this many of the fullest nodes. ``lose_label``: count also without
+        all nodes that have the same value of a label, such as ``rack``, whichever value it is.
+
+        ``POST /api/v1/capacity/fit``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/capacity/fit",
+            None,
+            {
+                "name": name,
+                "description": description,
+                "template": template,
+                "spec": spec,
+                "labels": labels,
+                "flavor": flavor,
+                "cloud_init": cloud_init,
+                "os": os,
+                "expiry": expiry,
+                "lose": lose,
+                "lose_label": lose_label,
+            },
+        ).decode(FitView)

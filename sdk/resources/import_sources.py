@@ -1,0 +1,134 @@
+"""Defines the methods of ``client.import_sources``.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Unpack
+
+from msgspec import UNSET, UnsetType
+
+from ..calls import Resource, WriteOptions, segment
+from ..transport import Page
+from ..views.imports import HostKeyView, ImportPlanView, ImportSourceView
+
+
+class ImportSourcesResource(Resource):
+    def list(self, *, limit: int | None = None) -> tuple[ImportSourceView, ...]:
+        """List import sources, oldest first.
+
+        Returns all pages, or the first ``limit`` items.
+
+        ``GET /api/v1/import-sources``
+        """
+        return self._calls.collect(ImportSourceView, "/api/v1/import-sources", {}, limit)
+
+    def get(self, import_source: str) -> ImportSourceView:
+        """Get one import source by id or name.
+
+        ``GET /api/v1/import-sources/{import_source}``
+        """
+        return self._calls.send(
+            "GET", f"/api/v1/import-sources/{segment(import_source)}", None, None, 60
+        ).decode(ImportSourceView)
+
+    def delete(self, import_source: str, **options: Unpack[WriteOptions]) -> ImportSourceView:
+        """Remove an import source that has no imports; the source host is not changed.
+
+        ``DELETE /api/v1/import-sources/{import_source}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/import-sources/{segment(import_source)}", None, None, 60, **options
+        ).decode(ImportSourceView)
+
+    def create(
+        self,
+        *,
+        url: str,
+        target: str | UnsetType | None = UNSET,
+        name: str,
+        host_key: str,
+        networks: Mapping[str, str | None] | UnsetType = UNSET,
+        pool: str | UnsetType = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> ImportSourceView:
+        """Create an import source: a Proxmox VE or libvirt host, or a directory of files.
+
+        ``host_key`` is the expected SSH host key; ``actions/probe`` reads it. ``networks`` maps
+        source networks to cluster networks; ``pool`` is the storage pool for disks.
+
+        ``POST /api/v1/import-sources``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/import-sources",
+            None,
+            {
+                "url": url,
+                "target": target,
+                "name": name,
+                "host_key": host_key,
+                "networks": networks,
+                "pool": pool,
+            },
+            60,
+            **options,
+        ).decode(ImportSourceView)
+
+    def probe(
+        self, *, url: str, target: str | UnsetType | None = UNSET, **options: Unpack[WriteOptions]
+    ) -> HostKeyView:
+        """Read the host key of a machine, to confirm it for an import source.
+
+        ``target`` stores the copies, and its vault connects to ``url``. It can be omitted if
+        there is only one target.
+
+        ``POST /api/v1/import-sources/actions/probe``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/import-sources/actions/probe",
+            None,
+            {"url": url, "target": target},
+            60,
+            **options,
+        ).decode(HostKeyView)
+
+    def update(
+        self,
+        import_source: str,
+        *,
+        host_key: str | UnsetType | None = UNSET,
+        networks: Mapping[str, str | None] | UnsetType = UNSET,
+        pool: str | UnsetType | None = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> ImportSourceView:
+        """Change an import source: its host key, networks or pool.
+
+        Changes to an import source. In ``networks``, null removes a mapping.
+
+        ``PATCH /api/v1/import-sources/{import_source}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/import-sources/{segment(import_source)}",
+            None,
+            {"host_key": host_key, "networks": networks, "pool": pool},
+            60,
+            **options,
+        ).decode(ImportSourceView)
+
+    def list_vms(self, import_source: str) -> tuple[ImportPlanView, ...]:
+        """List the VMs of a source, and whether each can be imported.
+
+        ``GET /api/v1/import-sources/{import_source}/vms``
+        """
+        return (
+            self._calls.send(
+                "GET", f"/api/v1/import-sources/{segment(import_source)}/vms", None, None, 60
+            )
+            .decode(Page[ImportPlanView])
+            .items
+        )

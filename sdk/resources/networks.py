@@ -1,0 +1,114 @@
+"""Defines the methods of ``client.networks``.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Unpack
+
+from msgspec import UNSET, UnsetType
+
+from ..calls import Resource, WriteOptions, segment
+from ..views.resource import NetworkView
+
+
+class NetworksResource(Resource):
+    def list(self, *, limit: int | None = None) -> tuple[NetworkView, ...]:
+        """List networks, oldest first.
+
+        Returns all pages, or the first ``limit`` items.
+
+        ``GET /api/v1/networks``
+        """
+        return self._calls.collect(NetworkView, "/api/v1/networks", {}, limit)
+
+    def get(self, network: str) -> NetworkView:
+        """Get one network by id or name.
+
+        ``GET /api/v1/networks/{network}``
+        """
+        return self._calls.send("GET", f"/api/v1/networks/{segment(network)}").decode(NetworkView)
+
+    def delete(self, network: str, **options: Unpack[WriteOptions]) -> NetworkView:
+        """Delete a network without VMs.
+
+        ``DELETE /api/v1/networks/{network}``
+        """
+        return self._calls.send("DELETE", f"/api/v1/networks/{segment(network)}", **options).decode(
+            NetworkView
+        )
+
+    def create(
+        self,
+        *,
+        name: str,
+        bridge: str | UnsetType | None = UNSET,
+        vlan: int | UnsetType | None = UNSET,
+        nat: bool | UnsetType = UNSET,
+        subnet: str | UnsetType | None = UNSET,
+        gateway: str | UnsetType | None = UNSET,
+        dns: Sequence[str] | UnsetType = UNSET,
+        first: str | UnsetType | None = UNSET,
+        last: str | UnsetType | None = UNSET,
+        guarded: bool | UnsetType = UNSET,
+        dhcp6: bool | UnsetType = UNSET,
+        overlay: bool | UnsetType = UNSET,
+        mtu: int | UnsetType | None = UNSET,
+        uplink: str | UnsetType | None = UNSET,
+        router: str | UnsetType | None = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> NetworkView:
+        """Create a network: a bridge, NAT on each node, a tenant's overlay, or an outside one.
+
+        A network to create. ``bridge``: an existing bridge, on every node that has one of this
+        name; by default each node's configuration names the bridge. ``nat``: each node creates
+        its own bridge, and translates addresses to the outside. With ``subnet``, NovaCron
+        assigns addresses from ``first`` to ``last``, by default all but the gateway. Without
+        it, guests get addresses by DHCP, and with ``dhcp6`` also by DHCPv6. ``guarded``: guests
+        cannot spoof addresses. ``overlay``: a private network of the tenant across all nodes
+        with OVN. It takes only ``subnet`` (IPv4; by default a free one), ``dns``, ``guarded``
+        and ``mtu`` (by default the largest that fits through the tunnels of all nodes), and a
+        ``router``. ``uplink``: an outside network, to which only routers attach, behind the
+        nodes' uplink of this name. It needs ``subnet`` (IPv4), ``first`` and ``last``, and
+        takes ``vlan`` and ``gateway`` (by default the subnet's first address).
+
+        ``POST /api/v1/networks``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/networks",
+            None,
+            {
+                "name": name,
+                "bridge": bridge,
+                "vlan": vlan,
+                "nat": nat,
+                "subnet": subnet,
+                "gateway": gateway,
+                "dns": dns,
+                "first": first,
+                "last": last,
+                "guarded": guarded,
+                "dhcp6": dhcp6,
+                "overlay": overlay,
+                "mtu": mtu,
+                "uplink": uplink,
+                "router": router,
+            },
+            **options,
+        ).decode(NetworkView)
+
+    def update(
+        self, network: str, *, router: str | None, **options: Unpack[WriteOptions]
+    ) -> NetworkView:
+        """Attach an overlay network to a router, or detach it.
+
+        ``router``: the router of an overlay network; null detaches it.
+
+        ``PATCH /api/v1/networks/{network}``
+        """
+        return self._calls.send(
+            "PATCH", f"/api/v1/networks/{segment(network)}", None, {"router": router}, **options
+        ).decode(NetworkView)

@@ -1,0 +1,197 @@
+"""Defines the methods of ``client.pools``.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Unpack
+
+from msgspec import UNSET, UnsetType
+
+from .. import inputs
+from ..calls import Resource, WriteOptions, segment
+from ..views.pool import PoolContents, PoolPlan, PoolView
+
+
+class PoolsResource(Resource):
+    def list(self, *, limit: int | None = None) -> tuple[PoolView, ...]:
+        """List storage pools, by name.
+
+        Returns all pages, or the first ``limit`` items.
+
+        ``GET /api/v1/pools``
+        """
+        return self._calls.collect(PoolView, "/api/v1/pools", {}, limit)
+
+    def create(
+        self,
+        *,
+        name: str,
+        directory: str | UnsetType = UNSET,
+        ceph: inputs.NewCephSource | UnsetType | None = UNSET,
+        key: str | UnsetType = UNSET,
+        shared: bool | UnsetType = UNSET,
+        node_labels: Mapping[str, str] | UnsetType = UNSET,
+        overcommit: float | UnsetType = UNSET,
+        keep_free_percent: float | UnsetType = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> PoolView:
+        """Create a storage pool in a directory or in Ceph.
+
+        A ``directory`` or a ``ceph`` pool, on the nodes that have all ``node_labels``. ``key``
+        is the Ceph user's key or keyring. ``shared``: all these nodes see the same files, as
+        they always do in Ceph. Disk sizes may add up to ``overcommit`` times the pool's size,
+        and new disks must leave ``keep_free_percent`` of it free.
+
+        ``POST /api/v1/pools``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/pools",
+            None,
+            {
+                "name": name,
+                "directory": directory,
+                "ceph": ceph,
+                "key": key,
+                "shared": shared,
+                "node_labels": node_labels,
+                "overcommit": overcommit,
+                "keep_free_percent": keep_free_percent,
+            },
+            **options,
+        ).decode(PoolView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        directory: str | UnsetType = UNSET,
+        ceph: inputs.NewCephSource | UnsetType | None = UNSET,
+        key: str | UnsetType = UNSET,
+        shared: bool | UnsetType = UNSET,
+        node_labels: Mapping[str, str] | UnsetType = UNSET,
+        overcommit: float | UnsetType = UNSET,
+        keep_free_percent: float | UnsetType = UNSET,
+    ) -> PoolPlan:
+        """Return what ``create`` would do, and change nothing.
+
+        A ``directory`` or a ``ceph`` pool, on the nodes that have all ``node_labels``. ``key``
+        is the Ceph user's key or keyring. ``shared``: all these nodes see the same files, as
+        they always do in Ceph. Disk sizes may add up to ``overcommit`` times the pool's size,
+        and new disks must leave ``keep_free_percent`` of it free.
+
+        ``POST /api/v1/pools``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/pools",
+            {"dry_run": True},
+            {
+                "name": name,
+                "directory": directory,
+                "ceph": ceph,
+                "key": key,
+                "shared": shared,
+                "node_labels": node_labels,
+                "overcommit": overcommit,
+                "keep_free_percent": keep_free_percent,
+            },
+        ).decode(PoolPlan)
+
+    def get(self, pool: str) -> PoolView:
+        """Get one storage pool by id or name.
+
+        ``GET /api/v1/pools/{pool}``
+        """
+        return self._calls.send("GET", f"/api/v1/pools/{segment(pool)}").decode(PoolView)
+
+    def update(
+        self,
+        pool: str,
+        *,
+        ceph: inputs.CephPatch | UnsetType = UNSET,
+        key: str | UnsetType = UNSET,
+        shared: bool | UnsetType = UNSET,
+        node_labels: Mapping[str, str] | UnsetType = UNSET,
+        overcommit: float | UnsetType = UNSET,
+        keep_free_percent: float | UnsetType = UNSET,
+        reset_marker: bool | UnsetType = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> PoolView:
+        """Change a storage pool's limits, nodes or Ceph credentials.
+
+        ``node_labels`` replace the present ones. A node tests ``ceph`` and ``key`` first.
+        ``reset_marker``: a shared pool takes the next marker that a node finds or writes.
+
+        ``PATCH /api/v1/pools/{pool}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/pools/{segment(pool)}",
+            None,
+            {
+                "ceph": ceph,
+                "key": key,
+                "shared": shared,
+                "node_labels": node_labels,
+                "overcommit": overcommit,
+                "keep_free_percent": keep_free_percent,
+                "reset_marker": reset_marker,
+            },
+            **options,
+        ).decode(PoolView)
+
+    def plan_update(
+        self,
+        pool: str,
+        *,
+        ceph: inputs.CephPatch | UnsetType = UNSET,
+        key: str | UnsetType = UNSET,
+        shared: bool | UnsetType = UNSET,
+        node_labels: Mapping[str, str] | UnsetType = UNSET,
+        overcommit: float | UnsetType = UNSET,
+        keep_free_percent: float | UnsetType = UNSET,
+        reset_marker: bool | UnsetType = UNSET,
+    ) -> PoolPlan:
+        """Return what ``update`` would do, and change nothing.
+
+        ``node_labels`` replace the present ones. A node tests ``ceph`` and ``key`` first.
+        ``reset_marker``: a shared pool takes the next marker that a node finds or writes.
+
+        ``PATCH /api/v1/pools/{pool}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/pools/{segment(pool)}",
+            {"dry_run": True},
+            {
+                "ceph": ceph,
+                "key": key,
+                "shared": shared,
+                "node_labels": node_labels,
+                "overcommit": overcommit,
+                "keep_free_percent": keep_free_percent,
+                "reset_marker": reset_marker,
+            },
+        ).decode(PoolPlan)
+
+    def delete(self, pool: str, **options: Unpack[WriteOptions]) -> PoolView:
+        """Delete a storage pool that holds no disks; its files are not touched.
+
+        ``DELETE /api/v1/pools/{pool}``
+        """
+        return self._calls.send("DELETE", f"/api/v1/pools/{segment(pool)}", **options).decode(
+            PoolView
+        )
+
+    def get_contents(self, pool: str) -> PoolContents:
+        """List a storage pool's largest consumers and its orphaned files.
+
+        ``GET /api/v1/pools/{pool}/contents``
+        """
+        return self._calls.send("GET", f"/api/v1/pools/{segment(pool)}/contents").decode(
+            PoolContents
+        )

@@ -1,0 +1,119 @@
+"""Defines the methods of ``client.tenants``.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
+
+from __future__ import annotations
+
+from typing import Literal, Unpack
+
+from msgspec import UNSET, UnsetType
+
+from .. import inputs
+from ..calls import Resource, WriteOptions, segment
+from ..views.account import TenantMemberView, TenantView
+
+
+class TenantsResource(Resource):
+    def list(self, *, limit: int | None = None) -> tuple[TenantView, ...]:
+        """List tenants, oldest first.
+
+        Returns all pages, or the first ``limit`` items.
+
+        ``GET /api/v1/tenants``
+        """
+        return self._calls.collect(TenantView, "/api/v1/tenants", {}, limit)
+
+    def get(self, tenant: str) -> TenantView:
+        """Get one tenant by id or name.
+
+        ``GET /api/v1/tenants/{tenant}``
+        """
+        return self._calls.send("GET", f"/api/v1/tenants/{segment(tenant)}").decode(TenantView)
+
+    def delete(self, tenant: str, **options: Unpack[WriteOptions]) -> TenantView:
+        """Delete a tenant that owns nothing.
+
+        ``DELETE /api/v1/tenants/{tenant}``
+        """
+        return self._calls.send("DELETE", f"/api/v1/tenants/{segment(tenant)}", **options).decode(
+            TenantView
+        )
+
+    def create(
+        self,
+        *,
+        name: str,
+        description: str | UnsetType = UNSET,
+        quota: inputs.Quota | UnsetType = UNSET,
+        placement_policy: Literal["spread", "pack", "fit", "keep-empty", "load", "unknown"]
+        | UnsetType
+        | None = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> TenantView:
+        """Create a tenant, which has its own VMs and quotas.
+
+        A tenant to create; without a ``quota`` it has no limits. ``placement_policy`` applies
+        to its VMs without one of their own, instead of the cluster's.
+
+        ``POST /api/v1/tenants``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/tenants",
+            None,
+            {
+                "name": name,
+                "description": description,
+                "quota": quota,
+                "placement_policy": placement_policy,
+            },
+            **options,
+        ).decode(TenantView)
+
+    def update(
+        self,
+        tenant: str,
+        *,
+        description: str | UnsetType | None = UNSET,
+        quota: inputs.Quota | UnsetType | None = UNSET,
+        placement_policy: Literal["spread", "pack", "fit", "keep-empty", "load", "unknown"]
+        | UnsetType
+        | None = UNSET,
+        budget: str | UnsetType | None = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> TenantView:
+        """Change a tenant's description, quota, placement policy or budget.
+
+        ``quota`` replaces all limits: an omitted or null limit is removed.
+        ``placement_policy``: null removes it, so that the cluster's applies. ``budget`` is the
+        monthly cost limit, in the currency of its price list; it only warns, and null removes
+        it.
+
+        ``PATCH /api/v1/tenants/{tenant}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/tenants/{segment(tenant)}",
+            None,
+            {
+                "description": description,
+                "quota": quota,
+                "placement_policy": placement_policy,
+                "budget": budget,
+            },
+            **options,
+        ).decode(TenantView)
+
+    def list_members(
+        self, tenant: str, *, limit: int | None = None
+    ) -> tuple[TenantMemberView, ...]:
+        """List the users and service accounts with a role in a tenant.
+
+        Returns all pages, or the first ``limit`` items.
+
+        ``GET /api/v1/tenants/{tenant}/members``
+        """
+        return self._calls.collect(
+            TenantMemberView, f"/api/v1/tenants/{segment(tenant)}/members", {}, limit
+        )

@@ -1,0 +1,106 @@
+"""Defines the methods of ``client.volumes``.
+
+Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
+"""
+
+from __future__ import annotations
+
+from typing import Unpack
+
+from msgspec import UNSET, UnsetType
+
+from ..calls import OperationOptions, Resource, WriteOptions, segment
+from ..views.operation import OperationView
+from ..views.resource import VolumeView
+
+
+class VolumesResource(Resource):
+    def list(self, *, limit: int | None = None) -> tuple[VolumeView, ...]:
+        """List volumes, oldest first.
+
+        Returns all pages, or the first ``limit`` items.
+
+        ``GET /api/v1/volumes``
+        """
+        return self._calls.collect(VolumeView, "/api/v1/volumes", {}, limit)
+
+    def get(self, volume: str) -> VolumeView:
+        """Get one volume by id or name.
+
+        ``GET /api/v1/volumes/{volume}``
+        """
+        return self._calls.send("GET", f"/api/v1/volumes/{segment(volume)}").decode(VolumeView)
+
+    def delete(self, volume: str, **options: Unpack[WriteOptions]) -> VolumeView:
+        """Delete a detached volume and its data.
+
+        ``DELETE /api/v1/volumes/{volume}``
+        """
+        return self._calls.send("DELETE", f"/api/v1/volumes/{segment(volume)}", **options).decode(
+            VolumeView
+        )
+
+    def create(
+        self,
+        *,
+        name: str,
+        size_gib: int,
+        pool: str | UnsetType = UNSET,
+        protected: bool | UnsetType = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> VolumeView:
+        """Create a volume: a disk that outlives the VM it is attached to.
+
+        A disk that outlives its VM. Its file is created on the node where it is first attached.
+
+        ``POST /api/v1/volumes``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/volumes",
+            None,
+            {"name": name, "size_gib": size_gib, "pool": pool, "protected": protected},
+            **options,
+        ).decode(VolumeView)
+
+    def update(
+        self, volume: str, *, protected: bool, **options: Unpack[WriteOptions]
+    ) -> VolumeView:
+        """Enable or disable a volume's deletion protection.
+
+        ``PATCH /api/v1/volumes/{volume}``
+        """
+        return self._calls.send(
+            "PATCH", f"/api/v1/volumes/{segment(volume)}", None, {"protected": protected}, **options
+        ).decode(VolumeView)
+
+    def attach(
+        self,
+        volume: str,
+        *,
+        vm: str,
+        disk: str | UnsetType | None = UNSET,
+        **options: Unpack[OperationOptions],
+    ) -> OperationView:
+        """Attach a volume to a VM, running or not.
+
+        ``disk``: the volume's name among the VM's disks; by default the volume's own name.
+
+        ``POST /api/v1/volumes/{volume}/actions/attach``
+        """
+        return self._calls.operate(
+            "POST",
+            f"/api/v1/volumes/{segment(volume)}/actions/attach",
+            None,
+            {"vm": vm, "disk": disk},
+            **options,
+        )
+
+    def detach(self, volume: str, **options: Unpack[OperationOptions]) -> OperationView:
+        """Detach a volume from its VM, running or not.
+
+        ``POST /api/v1/volumes/{volume}/actions/detach``
+        """
+        return self._calls.operate(
+            "POST", f"/api/v1/volumes/{segment(volume)}/actions/detach", None, {}, **options
+        )

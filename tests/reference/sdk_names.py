@@ -1,0 +1,62 @@
+"""Names the SDK's method for each route. A name stays once it is released."""
+
+from __future__ import annotations
+
+import keyword
+
+from controlplane.api.route import BASE, Route
+
+# Where the rules give a misleading name, or the same one twice.
+EXCEPTIONS = {
+    "GET /healthz": "replica.check_health",
+    "GET /readyz": "replica.check_readiness",
+    "GET /metrics": "replica.export_metrics",
+    "GET /jwks.json": "replica.get_public_keys",
+    "GET /api/v1/audit-records/export": "audit_records.export",
+    "GET /api/v1/audit-records/verification": "audit_records.verify",
+    "GET /api/v1/costs/export": "costs.export",
+    "GET /api/v1/cluster/backup": "cluster.download_backup",
+    "GET /api/v1/prometheus/targets": "prometheus.list_targets",
+    "POST /api/v1/capacity/fit": "capacity.fit",
+    "POST /api/v1/image-catalog/entries": "image_catalog.add_entry",
+    "DELETE /api/v1/image-catalog/entries/{entry}": "image_catalog.delete_entry",
+    "POST /api/v1/images/{image}/actions/update": "images.update_from_catalog",
+    "PUT /api/v1/images/{image}/content": "images.upload",
+    "POST /api/v1/vms/{vm}/actions/console": "vms.open_console",
+    "POST /api/v1/vms/{vm}/nics": "vms.add_nic",
+    "POST /api/v1/identity-providers/{identity_provider}/back-channel-logout": (
+        "identity_providers.back_channel_logout"
+    ),
+}
+VERBS = {"GET": "get", "POST": "create", "PUT": "set", "PATCH": "update", "DELETE": "delete"}
+
+
+def name_of(route: Route) -> tuple[str, str]:
+    """Return the attribute of the client and its method, such as ``vms`` and ``grow_disk``."""
+    if name := EXCEPTIONS.get(f"{route.method} {route.path}"):
+        resource, method = name.split(".")
+        return resource, method
+    parts = route.path.removeprefix(BASE).strip("/").replace("-", "_").split("/")
+    resource, *words = (part for part in parts if not part.startswith("{"))
+    is_one = route.method == "POST" or parts[-1].startswith("{")
+    if "actions" in words:
+        *words, _, verb = words
+    else:
+        verb = "list" if route.method == "GET" and is_list(route) else VERBS[route.method]
+    nouns = [word.removesuffix("s") if is_one else word for word in words]
+    return resource, "_".join((verb, *nouns))
+
+
+def is_paged(route: Route) -> bool:
+    return "cursor" in route.query.__struct_fields__
+
+
+def is_list(route: Route) -> bool:
+    """Return whether the method returns the ``items`` of the response."""
+    return is_paged(route) or (
+        route.view is not None and route.view.__struct_fields__ == ("items",)
+    )
+
+
+def parameter(name: str) -> str:
+    return f"{name}_" if keyword.iskeyword(name) else name
