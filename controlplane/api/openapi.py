@@ -27,12 +27,15 @@ from controlplane.services.schemas.views import OperationView, VmView
 from shared.model import Problem
 
 VERSION = "3.1.0"
+OBJECT_DEFAULT = "x-novacron-default"
 # None has been chosen yet. Generators of clients need an identifier.
 _LICENCE = {"name": "see README.md, Licence", "identifier": "LicenseRef-See-README"}
 _VIEWS = "#/components/schemas/{name}"
 # Requests and answers have separate schemas, even if they share a Struct.
 _INPUTS = "#/components/schemas/{name}Input"
 _PROBLEM = {"$ref": "#/components/responses/Problem"}
+# Without the format, generated clients treat bytes as text.
+_BINARY: Schema = {"type": "string", "format": "binary"}
 _IF_MATCH: Schema = {
     "name": IF_MATCH,
     "in": "header",
@@ -96,8 +99,13 @@ def build_document(version: str, routes: Sequence[Route]) -> Schema:
     views += [route.rows for route in routes if route.rows is not None]
     inputs = [route.body for route in routes if route.body is not NoBody]
     inputs += [route.query for route in routes]
-    found = {f"{k}Input": v for k, v in input_components(inputs, _INPUTS).items()}
+    # Generators name a class after its title, and drop the routes of a second one with that title.
+    found = {
+        f"{name}Input": schema | {"title": f"{name}Input"}
+        for name, schema in input_components(inputs, _INPUTS).items()
+    }
     schemas = {**components([*views, Problem], _VIEWS), **found}
+    _move_object_defaults(schemas)
     paths: dict[str, Schema] = {}
     for route in routes:
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, schemas)
@@ -113,6 +121,14 @@ def build_document(version: str, routes: Sequence[Route]) -> Schema:
             "securitySchemes": {"token": {"type": "http", "scheme": "bearer"}},
         },
     }
+
+
+def _move_object_defaults(schemas: dict[str, Schema]) -> None:
+    """Move each default that is an object to an extension: openapi-generator makes it bad Go."""
+    for schema in schemas.values():
+        for field in schema.get("properties", {}).values():
+            if "$ref" in field and isinstance(field.get("default"), dict):
+                field[OBJECT_DEFAULT] = field.pop("default")
 
 
 def _operation(route: Route, schemas: dict[str, Schema]) -> Schema:
@@ -149,7 +165,7 @@ def _operation(route: Route, schemas: dict[str, Schema]) -> Schema:
             "content": {kind: {"schema": schema} for kind in kinds},
         }
     if route.uploads:
-        operation["requestBody"] = {"required": True, "content": {BYTES: {}}}
+        operation["requestBody"] = {"required": True, "content": {BYTES: {"schema": _BINARY}}}
     if _stores_document(route):
         operation["requestBody"] = {"required": True, "content": _json({"type": "object"})}
     return operation
@@ -189,6 +205,8 @@ def _success(route: Route) -> Schema:
         content: Schema = {route.text: {"schema": {"type": "string"}}}
         if route.text == "application/json":
             content = {route.text: {"schema": {"type": "object"}}}
+        elif route.text == BYTES or route.text.startswith("image/"):
+            content = {route.text: {"schema": _BINARY}}
     else:
         answers: list[type[Struct]] = [route.view]
         answers += [route.plan_view] if route.plans and route.status != 201 else []

@@ -20,7 +20,7 @@ import yaml
 from msgspec import Struct
 from prometheus_client.parser import text_string_to_metric_families
 
-from controlplane.api.openapi import build_document
+from controlplane.api.openapi import OBJECT_DEFAULT, build_document
 from controlplane.cli.main import novacron
 from controlplane.registry import ROUTES
 from shared.errors import NovacronError
@@ -74,7 +74,8 @@ def _type(schema: Any) -> str:
 
     def plain(value: Any) -> Any:
         if isinstance(value, dict):
-            return {key: plain(value[key]) for key in value if key not in _WORDS | _LIMITS}
+            kept = (key for key in value if key not in _WORDS | _LIMITS)
+            return {"default" if key == OBJECT_DEFAULT else key: plain(value[key]) for key in kept}
         return [plain(each) for each in value] if isinstance(value, list) else value
 
     return json.dumps(plain(schema), sort_keys=True)

@@ -20,6 +20,7 @@ from shared.parts.attachments import DiskState, VmSnapshot
 from shared.records.backups import BackupSeries, BackupTarget
 from shared.runtime.codec import to_json
 from tests.sign_on.own_provider import COMPANY
+from tests.source_tree import ROOT
 from tests.worlds.api.tenant_world import ALERT
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
@@ -64,6 +65,23 @@ def test_openapi_document_is_valid_and_complete() -> None:
         jsonschema.Draft202012Validator.check_schema(schema)
     used = {ref.rsplit("/", 1)[1] for ref in refs(DOCUMENT)}
     assert set(DOCUMENT["components"]["schemas"]) <= used
+
+
+def test_document_has_nothing_on_which_client_generators_fail() -> None:
+    """``tests/integration/api/test_generated_clients.py`` runs the generators themselves."""
+    schemas = DOCUMENT["components"]["schemas"]
+    assert DOCUMENT["info"]["license"]["identifier"]
+    # Of two schemas with one title, a generator drops one, with all routes that use it.
+    assert [name for name, schema in schemas.items() if schema["title"] != name] == []
+    for methods in DOCUMENT["paths"].values():
+        for operation in methods.values():
+            bodies = operation.get("requestBody", {}).get("content", {}).values()
+            assert all("schema" in body for body in bodies), operation["operationId"]
+    fields = [field for item in schemas.values() for field in item.get("properties", {}).values()]
+    assert [f for f in fields if "$ref" in f and isinstance(f.get("default"), dict)] == []
+    # In Go, the constructor of X is NewX; the manual's command renames each type of that name.
+    mapped = re.findall(r"\b(New\w+)=", (ROOT / "docs" / "api.md").read_text())
+    assert {f"New{name}" for name in schemas} & schemas.keys() == set(mapped)
 
 
 def test_dry_run_of_a_vm_change_is_documented_as_a_plan() -> None:
