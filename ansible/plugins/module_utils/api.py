@@ -60,8 +60,7 @@ class Api:
     def __init__(self, endpoints, ca, token, tenant=None):
         self._endpoints = [url.rstrip("/") for url in endpoints]
         self._ca = ca
-        # A token read from a file ends with a line break, and may begin with a byte-order mark.
-        self._token = token.strip("\ufeff \t\r\n")
+        self._token = bare_token(token)
         self._tenant = tenant
 
     def find(self, kind, name):
@@ -163,8 +162,13 @@ class Api:
         return json.loads(text) if text else None
 
 
-def connect(module):
-    """Return the API client for a module's options; fails the module if an option is missing."""
+def bare_token(text):
+    """Return a token without the line break and the byte-order mark of its file."""
+    return text.strip("\ufeff \t\r\n")
+
+
+def require_connection(module):
+    """Fail a module that lacks an option of the connection."""
     missing = [name for name in REQUIRED if not module.params[name]]
     if missing:
         module.fail_json(
@@ -173,6 +177,11 @@ def connect(module):
                 for name in missing
             )
         )
+
+
+def connect(module):
+    """Return the API client for a module's options; fails the module if an option is missing."""
+    require_connection(module)
     return Api(*(module.params[name] for name in (*REQUIRED, "tenant")))
 
 

@@ -24,6 +24,7 @@ pytestmark = pytest.mark.etcd
 REPOSITORY = Path(__file__).parents[3]
 SPEC = {"vcpus": 1, "memory_mib": 256, "boot": {"kernel": "tiny-kernel", "initrd": "tiny-initrd"}}
 LIMIT_S = 120.0
+OBJECT = "novacron.cluster.novacron_object"
 
 
 class Ansible:
@@ -60,6 +61,49 @@ class Ansible:
         )
         result: dict[str, Any] = json.loads(said[said.index("=> {") + 3 :])
         return {"said": said, "failed": "FAILED! =>" in said, **result}
+
+    def install_sdk(self) -> None:
+        """Give modules the SDK, and a journal that writes to the file ``journal``."""
+        packages = self._directory / "packages"
+        (packages / "systemd").mkdir(parents=True)
+        (packages / "novacron_client").symlink_to(REPOSITORY / "sdk")
+        (packages / "systemd" / "__init__.py").touch()
+        (packages / "systemd" / "daemon.py").write_text("def booted(): return True")
+        (packages / "systemd" / "journal.py").write_text(
+            "def sendv(*words, **fields):\n"
+            f"    with open({str(self.journal)!r}, 'a') as log: print(words, fields, file=log)\n"
+            "send = sendv"
+        )
+        self._environment["PYTHONPATH"] = str(packages)
+
+    @property
+    def journal(self) -> Path:
+        return self._directory / "journal"
+
+    async def play(
+        self, tasks: list[dict[str, Any]], *options: str
+    ) -> tuple[list[dict[str, Any]], str]:
+        """Run a playbook of ``novacron_object`` tasks; return their results and all output."""
+        results, playbook = self._directory / "results.json", self._directory / "play.yml"
+        steps: list[dict[str, Any]] = [
+            {
+                OBJECT: {option: value for option, value in task.items() if option != "no_log"},
+                "no_log": task.get("no_log", False),
+                "register": f"result{index}",
+                "ignore_errors": True,
+            }
+            for index, task in enumerate(tasks)
+        ]
+        content = "{{ [" + ", ".join(step["register"] for step in steps) + "] | to_json }}"
+        save = {"content": content, "dest": str(results)}
+        steps.append({"copy": save, "check_mode": False, "no_log": True, "diff": False})
+        play = {"hosts": "localhost", "gather_facts": False, "tasks": steps}
+        playbook.write_text(json.dumps([play], indent=1))
+        results.unlink(missing_ok=True)
+        interpreter = f"ansible_python_interpreter={sys.executable}"
+        said = await self._said("ansible-playbook", str(playbook), "-e", interpreter, *options)
+        assert results.exists(), said
+        return json.loads(results.read_text()), said
 
     async def inventory(self, text: str) -> dict[str, Any]:
         file = self._directory / "cell.novacron.yml"
@@ -246,3 +290,115 @@ async def test_a_task_names_a_tenant(world: World, ansible: Ansible) -> None:
     assert not (await ansible.run("novacron_vm", wanted))["changed"]
     listed = await ansible.inventory("plugin: novacron.cluster.vms\ntenant: default\nphases: []\n")
     assert list(listed["_meta"]["hostvars"]) == ["web"]
+
+
+def declared(kind: str, name: str, **fields: Any) -> dict[str, Any]:
+    return {"kind": kind, "name": name, "fields": fields}
+
+
+def outcomes(results: list[dict[str, Any]]) -> list[bool | str]:
+    """Return for each task whether it changed something, or the message of its failure."""
+    return [result["msg"] if result["failed"] else result["changed"] for result in results]
+
+
+async def test_objects_are_created_once_and_secrets_are_not_logged(
+    world: World, ansible: Ansible
+) -> None:
+    ansible.install_sdk()
+    user_data = "#cloud-config\npassword: swordfish-1\n"
+    tasks = [
+        declared("flavor", "small", vcpus=1, memory_mib=256),
+        declared("user", "ada", password="swordfish-2 is long", description="on call"),
+        declared("vm", "web", spec=SPEC, cloud_init={"user_data": user_data}, protected=True),
+    ]
+
+    planned, plan = await ansible.play(tasks, "--check", "--diff", "-vvv")
+    assert (outcomes(planned), await world.api.vms()) == ([True] * 3, ())
+    assert '+    "description": "on call"' in plan
+    made, log = await ansible.play(tasks, "--diff", "-vvv")
+    assert outcomes(made) == [True] * 3
+    vm = await world.api.vm("web")
+    assert (vm.id, vm.protected, vm.status.phase) == (made[2]["object"]["id"], True, "Running")
+    for options in ((), ("--check",)):
+        assert outcomes((await ansible.play(tasks, *options))[0]) == [False] * 3
+    assert "kind=user" in ansible.journal.read_text()
+    assert "swordfish" not in plan + log + ansible.journal.read_text()
+
+
+@pytest.mark.long
+async def test_object_is_stopped_replaced_or_deleted_only_if_allowed(
+    world: World, ansible: Ansible
+) -> None:
+    ansible.install_sdk()
+    flavor, vm = declared("flavor", "small", vcpus=1, memory_mib=256), declared("vm", "web")
+    await ansible.play([flavor, declared("vm", "web", spec=SPEC, protected=True)])
+    before = await world.api.vm("web")
+    larger = declared("flavor", "small", vcpus=2, memory_mib=256)
+    resized = declared("vm", "web", spec={"memory_mib": 512})
+    other_disks = declared("vm", "web", spec={"disks": [{"name": "new", "size_gib": 1}]})
+    refused = {
+        "set allow_replace": larger,
+        "set allow_stop": resized,
+        "never replaced": other_disks | {"allow_replace": True, "allow_stop": True},
+        "is protected": vm | {"state": "absent"},
+    }
+    for options in (("--check",), ()):
+        results, _ = await ansible.play(list(refused.values()), *options)
+        for reason, result in zip(refused, results, strict=True):
+            assert (reason in result["msg"], result["changed"]) == (True, False), result
+    assert (await world.api.vm("web")).spec == before.spec
+
+    allowed = [larger | {"allow_replace": True}, resized | {"allow_stop": True}]
+    results, said = await ansible.play(allowed * 2, "--diff")
+    assert outcomes(results) == [True, True, False, False]
+    assert '-    "/spec/memory_mib": 256\n+    "/spec/memory_mib": 512' in said
+    after = await world.api.vm("web")
+    assert (after.id, after.spec.memory_mib, after.status.phase) == (before.id, 512, "Running")
+
+    gone = vm | {"state": "absent"}
+    results, _ = await ansible.play([declared("vm", "web", protected=False), gone, gone])
+    assert (outcomes(results), await world.api.vms()) == ([True, True, False], ())
+
+
+@pytest.mark.long
+async def test_generated_secret_needs_no_log_and_plan_only_key_checks(ansible: Ansible) -> None:
+    ansible.install_sdk()
+    account = declared("service-account", "ci", roles=[{"role": "operator"}])
+    key = declared("api-key", "plans", service_account="ci", plan_only=True)
+    (_, refused, made, again), said = await ansible.play(
+        [account, key, key | {"no_log": True}, key], "--diff", "-vvv"
+    )
+    assert "set no_log" in refused["msg"]
+    assert outcomes([made, again]) == [True, False]
+    token = made["secrets"]["token"]
+    assert token not in said + ansible.journal.read_text()
+
+    vm = declared("vm", "web", spec=SPEC) | {"token": token}
+    assert outcomes((await ansible.play([vm], "--check"))[0]) == [True]
+    (denied,), _ = await ansible.play([vm])
+    assert (denied["problem"]["status"], denied["changed"]) == (403, False)
+
+
+@pytest.mark.long
+async def test_bad_object_is_refused_with_the_cause_and_without_its_values(
+    ansible: Ansible,
+) -> None:
+    user = declared("user", "ada", password="swordfish")
+    (missing,), first = await ansible.play([user], "-vvv")
+    assert "required Python library (novacron-client)" in missing["msg"]
+    ansible.install_sdk()
+    image = declared("image", "new", source={"url": "https://a:swordfish@i.invalid/x?swordfish"})
+    bad = {
+        "did you mean security-group?": declared("security_group", "web"),
+        "/pasword: is unknown; did you mean password?": declared("user", "a", pasword="swordfish"),
+        "there is no tenant 'wbe'": declared("vm", "web") | {"state": "absent", "tenant": "wbe"},
+        "cannot read the CA certificate": user | {"ca": "/missing"},
+        "differ from fields.name": user | {"fields": {"name": "eve"}},
+    }
+    (*results, planned), said = await ansible.play(
+        [*bad.values(), image], "--check", "--diff", "-vvv"
+    )
+    for reason, result in zip(bad, results, strict=True):
+        assert reason in result["msg"]
+    assert planned["diff"]["after"]["source"] == {"url": "https://i.invalid/x"}
+    assert "swordfish" not in first + said + ansible.journal.read_text()
