@@ -65,12 +65,12 @@ cluster does not respond within two seconds, no names are offered.
 
 ## Plugins
 
-An unknown command `novacron NAME` runs the program `novacron-NAME` from `PATH`, in any language:
+An unknown command `NAME` runs the program `novacron-NAME` from `PATH`, in any language:
 
 ```sh
 #!/bin/sh
-# ~/.local/bin/novacron-names, which `novacron --tenant web names` runs
-exec novacron vm ls -o name "$@"
+# Saved as ~/.local/bin/novacron-names, this is the command "names".
+exec novacron vm ls -o name
 ```
 
 - The plugin gets all arguments after its name unchanged, and replaces the `novacron` process: it

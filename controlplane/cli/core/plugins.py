@@ -49,7 +49,7 @@ def run_plugin(program: Path, arguments: Sequence[str], invocation: Invocation) 
     for number in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(number, signal.SIG_DFL)
     try:
-        os.execve(program, [program, *arguments], environ)
+        os.execve(program, (program, *arguments), environ)
     except OSError as error:
         is_script = error.errno in (errno.ENOENT, errno.ENOEXEC)
         hint = "check that its first line names an installed interpreter (#!)" if is_script else ""
