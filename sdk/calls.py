@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import threading
 import warnings
 from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime
@@ -30,7 +29,7 @@ Fields = Mapping[str, object]
 class WriteOptions(TypedDict, total=False):
     """``idempotency_key`` makes a write happen once also if a program is started again.
 
-    ``if_match`` is an ETag: the write is refused if the object has changed since.
+    ``if_match`` is an object's ``revision``: the write is refused if it has changed since.
     """
 
     idempotency_key: str
@@ -52,22 +51,20 @@ class ServerRelease:
 
     def __init__(self, transport: Transport) -> None:
         self._transport = transport
-        self._lock = threading.Lock()
         self._is_checked = False
 
     def check(self) -> None:
         """Raise UnsupportedServer for a server that is too old; warn about a newer one."""
-        with self._lock:
-            if self._is_checked:
-                return
-            try:
-                self._transport.check_version()
-            except UnsupportedServer as error:
-                # A release keeps the API of the one before: an upgrade must not stop scripts.
-                if release_of(error.version) < release_of(VERSION):
-                    raise
-                warnings.warn(str(error), stacklevel=1)
-            self._is_checked = True
+        if self._is_checked:
+            return
+        try:
+            self._transport.check_version()
+        except UnsupportedServer as error:
+            # A release keeps the API of the one before: an upgrade must not stop scripts.
+            if release_of(error.version) < release_of(VERSION):
+                raise
+            warnings.warn(str(error), stacklevel=1)
+        self._is_checked = True
 
     def explain(self, request: str, error: ApiError) -> None:
         """Raise UnsupportedServer if a request was refused because the server is older."""
@@ -117,7 +114,7 @@ class Calls:
                 query=pairs(query or {}),
                 body=data,
                 key=idempotency_key,
-                if_match=if_match,
+                if_match=f'"{if_match}"' if if_match[:1].isdecimal() else if_match,
                 tenant=self.tenant,
                 base="",
                 media_type=media_type,

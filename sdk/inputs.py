@@ -44,16 +44,16 @@ class BootChange(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     """The boot settings that an existing VM can change."""
 
     secure_boot: bool | UnsetType | None = UNSET
-    order: Sequence[Literal["disk", "cdrom", "net", "unknown"]] | UnsetType | None = UNSET
+    order: Sequence[Literal["disk", "cdrom", "net"]] | UnsetType | None = UNSET
 
 
 class BootPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
-    firmware: Literal["bios", "uefi", "unknown"] | UnsetType | None = UNSET
+    firmware: Literal["bios", "uefi"] | UnsetType | None = UNSET
     kernel: str | UnsetType | None = UNSET
     initrd: str | UnsetType | None = UNSET
     cmdline: str | UnsetType | None = UNSET
     secure_boot: bool | UnsetType | None = UNSET
-    order: Sequence[Literal["disk", "cdrom", "net", "unknown"]] | UnsetType | None = UNSET
+    order: Sequence[Literal["disk", "cdrom", "net"]] | UnsetType | None = UNSET
 
 
 class Cdrom(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
@@ -79,15 +79,11 @@ class Choices(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
 
     flavor: str | UnsetType | None = UNSET
     addresses: Sequence[str] | UnsetType | None = UNSET
-    firmware: Literal["bios", "uefi", "unknown"] | UnsetType | None = UNSET
+    firmware: Literal["bios", "uefi"] | UnsetType | None = UNSET
     disk_bus: (
-        Literal["virtio-blk", "virtio-scsi", "pvscsi", "lsi-sas", "sata", "unknown"]
-        | UnsetType
-        | None
+        Literal["virtio-blk", "virtio-scsi", "pvscsi", "lsi-sas", "sata"] | UnsetType | None
     ) = UNSET
-    nic_model: Literal["virtio-net", "vmxnet3", "e1000", "e1000e", "unknown"] | UnsetType | None = (
-        UNSET
-    )
+    nic_model: Literal["virtio-net", "vmxnet3", "e1000", "e1000e"] | UnsetType | None = UNSET
     windows: bool | UnsetType | None = UNSET
     nics: Sequence[AddedNic] | UnsetType | None = UNSET
     boot_all_disks: bool | UnsetType | None = UNSET
@@ -164,7 +160,7 @@ class GroupRule(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     """
 
     group: str
-    topology: Literal["node", "unknown"] | UnsetType = UNSET
+    topology: Literal["node"] | UnsetType = UNSET
     hard: bool | UnsetType = UNSET
     label: str | UnsetType | None = UNSET
     max_skew: int | UnsetType | None = UNSET
@@ -173,24 +169,20 @@ class GroupRule(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
 class GuestPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     hostname: str | UnsetType | None = UNSET
     ssh_keys: Sequence[str] | UnsetType | None = UNSET
-    watchdog: Literal["reset", "poweroff", "inject-nmi", "unknown"] | UnsetType | None = UNSET
+    watchdog: Literal["reset", "poweroff", "inject-nmi"] | UnsetType | None = UNSET
 
 
 class HaPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     restart: bool | UnsetType | None = UNSET
-    on_node_loss: Literal["restart", "wait", "unknown"] | UnsetType | None = UNSET
+    on_node_loss: Literal["restart", "wait"] | UnsetType | None = UNSET
     priority: int | UnsetType | None = UNSET
 
 
 class HardwarePatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     disk_bus: (
-        Literal["virtio-blk", "virtio-scsi", "pvscsi", "lsi-sas", "sata", "unknown"]
-        | UnsetType
-        | None
+        Literal["virtio-blk", "virtio-scsi", "pvscsi", "lsi-sas", "sata"] | UnsetType | None
     ) = UNSET
-    nic_model: Literal["virtio-net", "vmxnet3", "e1000", "e1000e", "unknown"] | UnsetType | None = (
-        UNSET
-    )
+    nic_model: Literal["virtio-net", "vmxnet3", "e1000", "e1000e"] | UnsetType | None = UNSET
     windows: bool | UnsetType | None = UNSET
     virtio: bool | UnsetType | None = UNSET
     boot_all_disks: bool | UnsetType | None = UNSET
@@ -250,7 +242,7 @@ class LoginOrder(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
 
 
 class MigrationPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
-    policy: Literal["never-disrupt", "unknown"] | UnsetType | None = UNSET
+    policy: Literal["never-disrupt"] | UnsetType | None = UNSET
     strict: bool | UnsetType | None = UNSET
     max_downtime_ms: int | UnsetType | None = UNSET
     rebalance: bool | UnsetType | None = UNSET
@@ -340,7 +332,7 @@ class NodeRule(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     """
 
     label: str
-    operator: Literal["in", "not-in", "exists", "missing", "greater", "less", "unknown"]
+    operator: Literal["in", "not-in", "exists", "missing", "greater", "less"]
     values: Sequence[str] | UnsetType = UNSET
 
 
@@ -348,11 +340,9 @@ class PlacementLimitsPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults
     cpu_overcommit: float | UnsetType | None = UNSET
     memory_overcommit: float | UnsetType | None = UNSET
     memory_reserve_mib: int | UnsetType | None = UNSET
-    policy: Literal["spread", "pack", "fit", "keep-empty", "load", "unknown"] | UnsetType | None = (
-        UNSET
-    )
+    policy: Literal["spread", "pack", "fit", "keep-empty", "load"] | UnsetType | None = UNSET
     groups: Sequence[LimitGroup] | UnsetType | None = UNSET
-    spare_nodes: Literal["off", "warn", "refuse", "unknown"] | UnsetType | None = UNSET
+    spare_nodes: Literal["off", "warn", "refuse"] | UnsetType | None = UNSET
 
 
 class PlacementPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
@@ -361,9 +351,7 @@ class PlacementPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True)
     tolerations: Sequence[Toleration] | UnsetType | None = UNSET
     affinity: Sequence[GroupRule] | UnsetType | None = UNSET
     anti_affinity: Sequence[GroupRule] | UnsetType | None = UNSET
-    policy: Literal["spread", "pack", "fit", "keep-empty", "load", "unknown"] | UnsetType | None = (
-        UNSET
-    )
+    policy: Literal["spread", "pack", "fit", "keep-empty", "load"] | UnsetType | None = UNSET
 
 
 class ProxyPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
@@ -398,21 +386,12 @@ class Quota(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
 class RebalancePatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     """``at`` and ``days`` replace all times and all days."""
 
-    mode: Literal["off", "recommend", "auto", "unknown"] | UnsetType | None = UNSET
-    relief: Literal["on", "off", "unknown"] | UnsetType | None = UNSET
+    mode: Literal["off", "recommend", "auto"] | UnsetType | None = UNSET
+    relief: Literal["on", "off"] | UnsetType | None = UNSET
     at: Sequence[str] | UnsetType | None = UNSET
     days: (
         Sequence[
-            Literal[
-                "monday",
-                "tuesday",
-                "wednesday",
-                "thursday",
-                "friday",
-                "saturday",
-                "sunday",
-                "unknown",
-            ]
+            Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
         ]
         | UnsetType
         | None
@@ -442,16 +421,7 @@ class Schedule(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     at: Sequence[str] | UnsetType = UNSET
     days: (
         Sequence[
-            Literal[
-                "monday",
-                "tuesday",
-                "wednesday",
-                "thursday",
-                "friday",
-                "saturday",
-                "sunday",
-                "unknown",
-            ]
+            Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
         ]
         | UnsetType
     ) = UNSET
@@ -465,16 +435,7 @@ class SchedulePatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     at: Sequence[str] | UnsetType | None = UNSET
     days: (
         Sequence[
-            Literal[
-                "monday",
-                "tuesday",
-                "wednesday",
-                "thursday",
-                "friday",
-                "saturday",
-                "sunday",
-                "unknown",
-            ]
+            Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
         ]
         | UnsetType
         | None
@@ -505,7 +466,7 @@ class SpecParts(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     vcpus: int | UnsetType | None = UNSET
     memory_mib: int | UnsetType | None = UNSET
     boot: BootPatch | UnsetType | None = UNSET
-    power: Literal["running", "paused", "stopped", "unknown"] | UnsetType | None = UNSET
+    power: Literal["running", "paused", "stopped"] | UnsetType | None = UNSET
     disks: Sequence[NewDisk] | UnsetType | None = UNSET
     nics: Sequence[NicSpec] | UnsetType | None = UNSET
     placement: PlacementPatch | UnsetType | None = UNSET

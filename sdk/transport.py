@@ -57,6 +57,8 @@ POLL_S = 20
 POLL_PERIOD_MIN_S = 0.5
 # An election or a replica's restart takes less than this; the API may not respond meanwhile.
 PATIENCE_S = 60.0
+# Refusals of the sender, which say nothing about an earlier attempt of the same write.
+BEFORE_THE_KEY = frozenset({401, 403, 429})
 
 T = TypeVar("T")
 Query = Sequence[tuple[str, str | int]]
@@ -119,6 +121,7 @@ class Transport:
         self._clock = clock or retries.SystemClock()
         self._rng = rng or random.Random()
         self._lock = threading.Lock()
+        self._token_lock = threading.RLock()
         self._revision = ""
         self._has_reported_limit = False
 
@@ -333,12 +336,7 @@ class Transport:
 
     def server_version(self) -> str:
         """Return the version of the replica that responds."""
-        try:
-            return self.request("GET", "/cluster", tenant="").decode(_Versioned).version
-        except ApiError as error:
-            if retries.is_temporary(error):
-                raise
-        # It is much larger, but needs no permission.
+        # Unlike /cluster, it needs no permission and no etcd.
         return self.request("GET", "/openapi.json").decode(_Document).info.version
 
     def check_version(self) -> None:
@@ -377,7 +375,7 @@ class Transport:
                 self._clock.sleep(error.after_s)
 
     def _headers(self, tenant: str | None, more: dict[str, str]) -> dict[str, str]:
-        with self._lock:  # A refresh token works once, so only one thread may renew a login.
+        with self._token_lock:  # A refresh token works once: only one thread may renew a login.
             token = self._token if isinstance(self._token, str) else self._token()
         headers = {
             "Accept": f"{JSON}, */*;q=0.5",
@@ -413,7 +411,7 @@ def _is_verdict(error: ClientError) -> bool:
     """Return whether the API has looked up a write's key and then refused the write for good."""
     return (
         isinstance(error, ApiError)
-        and not isinstance(error, RateLimited)
+        and error.problem.status not in BEFORE_THE_KEY
         and not retries.is_temporary(error)
     )
 

@@ -18,7 +18,7 @@ class AlertsResource(Resource):
         *,
         limit: int | None = None,
         rule: str | None = None,
-        severity: Literal["critical", "warning", "unknown"] | None = None,
+        severity: Literal["critical", "warning"] | None = None,
         label: Sequence[str] | None = None,
         silenced: bool | None = None,
     ) -> tuple[AlertView, ...]:

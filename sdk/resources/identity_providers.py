@@ -157,7 +157,7 @@ class IdentityProvidersResource(Resource):
         *,
         group: str,
         tenant: str | UnsetType | None = UNSET,
-        role: Literal["viewer", "operator", "tenant-admin", "cluster-admin", "unknown"],
+        role: Literal["viewer", "operator", "tenant-admin", "cluster-admin"],
         label: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> IdentityProviderView:

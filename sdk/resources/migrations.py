@@ -16,9 +16,7 @@ class MigrationsResource(Resource):
         self,
         *,
         limit: int | None = None,
-        state: Literal[
-            "pending", "running", "succeeded", "failed", "cancelling", "cancelled", "unknown"
-        ]
+        state: Literal["pending", "running", "succeeded", "failed", "cancelling", "cancelled"]
         | None = None,
         vm: str | None = None,
     ) -> tuple[MigrationView, ...]:

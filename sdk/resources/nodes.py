@@ -111,7 +111,7 @@ class NodesResource(Resource):
         *,
         key: str,
         value: str | UnsetType = UNSET,
-        effect: Literal["refuse", "avoid", "unknown"] | UnsetType = UNSET,
+        effect: Literal["refuse", "avoid"] | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> NodeView:
         """Taint a node: exclude VMs that do not tolerate it.

@@ -19,9 +19,7 @@ class OperationsResource(OperationWaiting):
         *,
         limit: int | None = None,
         state: Sequence[
-            Literal[
-                "pending", "running", "succeeded", "failed", "cancelling", "cancelled", "unknown"
-            ]
+            Literal["pending", "running", "succeeded", "failed", "cancelling", "cancelled"]
         ]
         | None = None,
         target: str | None = None,

@@ -21,9 +21,7 @@ class RebalancesResource(Resource):
         *,
         limit: int | None = None,
         state: Sequence[
-            Literal[
-                "pending", "running", "succeeded", "failed", "cancelling", "cancelled", "unknown"
-            ]
+            Literal["pending", "running", "succeeded", "failed", "cancelling", "cancelled"]
         ]
         | None = None,
     ) -> tuple[RebalanceView, ...]:

@@ -54,16 +54,7 @@ class SchedulesResource(Resource):
         peak_to: str | UnsetType = UNSET,
         peak_min: int | UnsetType = UNSET,
         days: Sequence[
-            Literal[
-                "monday",
-                "tuesday",
-                "wednesday",
-                "thursday",
-                "friday",
-                "saturday",
-                "sunday",
-                "unknown",
-            ]
+            Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
         ]
         | UnsetType = UNSET,
         timezone: str | UnsetType = UNSET,
@@ -116,16 +107,7 @@ class SchedulesResource(Resource):
         peak_to: str | UnsetType = UNSET,
         peak_min: int | UnsetType = UNSET,
         days: Sequence[
-            Literal[
-                "monday",
-                "tuesday",
-                "wednesday",
-                "thursday",
-                "friday",
-                "saturday",
-                "sunday",
-                "unknown",
-            ]
+            Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
         ]
         | UnsetType = UNSET,
         timezone: str | UnsetType = UNSET,
@@ -177,16 +159,7 @@ class SchedulesResource(Resource):
         peak_to: str | UnsetType = UNSET,
         peak_min: int | UnsetType = UNSET,
         days: Sequence[
-            Literal[
-                "monday",
-                "tuesday",
-                "wednesday",
-                "thursday",
-                "friday",
-                "saturday",
-                "sunday",
-                "unknown",
-            ]
+            Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
         ]
         | UnsetType = UNSET,
         timezone: str | UnsetType = UNSET,
@@ -234,16 +207,7 @@ class SchedulesResource(Resource):
         peak_to: str | UnsetType = UNSET,
         peak_min: int | UnsetType = UNSET,
         days: Sequence[
-            Literal[
-                "monday",
-                "tuesday",
-                "wednesday",
-                "thursday",
-                "friday",
-                "saturday",
-                "sunday",
-                "unknown",
-            ]
+            Literal["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"]
         ]
         | UnsetType = UNSET,
         timezone: str | UnsetType = UNSET,

@@ -84,7 +84,7 @@ class ServiceAccountsResource(Resource):
         self,
         service_account: str,
         *,
-        role: Literal["viewer", "operator", "tenant-admin", "cluster-admin", "unknown"],
+        role: Literal["viewer", "operator", "tenant-admin", "cluster-admin"],
         tenant: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> ServiceAccountView:

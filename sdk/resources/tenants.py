@@ -46,7 +46,7 @@ class TenantsResource(Resource):
         name: str,
         description: str | UnsetType = UNSET,
         quota: inputs.Quota | UnsetType = UNSET,
-        placement_policy: Literal["spread", "pack", "fit", "keep-empty", "load", "unknown"]
+        placement_policy: Literal["spread", "pack", "fit", "keep-empty", "load"]
         | UnsetType
         | None = UNSET,
         **options: Unpack[WriteOptions],
@@ -77,7 +77,7 @@ class TenantsResource(Resource):
         *,
         description: str | UnsetType | None = UNSET,
         quota: inputs.Quota | UnsetType | None = UNSET,
-        placement_policy: Literal["spread", "pack", "fit", "keep-empty", "load", "unknown"]
+        placement_policy: Literal["spread", "pack", "fit", "keep-empty", "load"]
         | UnsetType
         | None = UNSET,
         budget: str | UnsetType | None = UNSET,

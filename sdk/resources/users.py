@@ -91,7 +91,7 @@ class UsersResource(Resource):
         self,
         user: str,
         *,
-        role: Literal["viewer", "operator", "tenant-admin", "cluster-admin", "unknown"],
+        role: Literal["viewer", "operator", "tenant-admin", "cluster-admin"],
         tenant: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> UserView:

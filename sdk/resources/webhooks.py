@@ -50,7 +50,7 @@ class WebhooksResource(Resource):
         kinds: Sequence[str] | UnsetType = UNSET,
         objects: Sequence[str] | UnsetType = UNSET,
         cluster: bool | UnsetType = UNSET,
-        form: Literal["standard", "chat", "teams", "unknown"] | UnsetType = UNSET,
+        form: Literal["standard", "chat", "teams"] | UnsetType = UNSET,
         secret: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> WebhookView:

@@ -55,7 +55,8 @@ def annotation(kind: inspect.Type, prefix: str = "") -> str:
         case inspect.DictType():
             return f"Mapping[{annotation(kind.key_type)}, {annotation(kind.value_type, prefix)}]"
         case inspect.EnumType():
-            return f"Literal{[member.value for member in kind.cls]}"
+            # The API refuses "unknown", which stands for the values of newer releases.
+            return f"Literal{[member.value for member in kind.cls if member.value != 'unknown']}"
         case inspect.LiteralType():
             return f"Literal{list(kind.values)}"
     return NAMES[type(kind)]

@@ -7,6 +7,7 @@ A release's list stays there, and ``test_user_surface.py`` compares it with ever
 from __future__ import annotations
 
 import importlib
+import inspect
 import json
 import logging
 import pkgutil
@@ -20,6 +21,7 @@ import yaml
 from msgspec import Struct
 from prometheus_client.parser import text_string_to_metric_families
 
+import sdk
 from controlplane.api.openapi import OBJECT_DEFAULT, build_document
 from controlplane.cli.main import novacron
 from controlplane.registry import ROUTES
@@ -27,7 +29,7 @@ from shared.errors import NovacronError
 from shared.runtime.logger_names import EARLIER_LOGGERS
 from shared.text.manual_pages import REDIRECTS
 from shared.version import VERSION
-from tests.reference import configuration, metrics
+from tests.reference import configuration, metrics, sdk_methods
 from tests.source_tree import PACKAGES, ROOT
 
 LISTS = ROOT / "tests" / "data" / "surface"
@@ -41,7 +43,7 @@ def facts() -> list[str]:
     for package in PACKAGES:
         _import_all(package)
     found = {*_api(), *_commands(), *_configuration(), *_metrics(), *_names(), *_files()}
-    return sorted(found)
+    return sorted({*found, *_sdk()})
 
 
 def _import_all(package: str) -> None:
@@ -97,6 +99,20 @@ def _commands() -> Iterator[str]:
                 inner = command.get_command(context, name)
                 assert inner is not None
                 waiting.append(click.Context(inner, parent=context, info_name=name))
+
+
+def _sdk() -> Iterator[str]:
+    yield from (f"python {name}" for name in sdk.__all__)
+    client = sdk.Client("https://localhost")
+    for resource in sdk_methods.resources():
+        for name, method in inspect.getmembers(getattr(client, resource), inspect.ismethod):
+            if not name.startswith("_"):
+                yield f"python client.{resource}.{name}"
+                for parameter in inspect.signature(method).parameters:
+                    yield f"python client.{resource}.{name}: takes {parameter}"
+    for kind in _kinds(Struct):
+        if kind.__module__.startswith(("sdk.inputs", "sdk.views.")):
+            yield f"python {kind.__module__.removeprefix('sdk.')}.{kind.__name__}"
 
 
 def _configuration() -> Iterator[str]:

@@ -26,11 +26,13 @@ from pathlib import Path
 
 from shared.version import VERSION
 from tests.release.parts import (
+    CLIENT_PACKAGE,
     REPOSITORY,
     SOURCE_DATE_EPOCH,
     Part,
     parts_of,
     version_of,
+    write_client_project,
     write_projects,
 )
 
@@ -84,6 +86,14 @@ def build_whole(dist: Path, source: Path = REPOSITORY) -> Path:
             )
         pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(tree))
     return dist / f"novacron-{version_of(source)}-py3-none-any.whl"
+
+
+def build_client(dist: Path, source: Path = REPOSITORY) -> Path:
+    """Build the wheel of the Python SDK in ``dist`` and return it."""
+    with tempfile.TemporaryDirectory() as scratch:
+        project = write_client_project(Path(scratch), source)
+        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
+    return dist / f"{CLIENT_PACKAGE}-{version_of(source)}-py3-none-any.whl"
 
 
 def _build_wheels(projects: tuple[Path, ...], own: Path, tools: Path) -> None:

@@ -44,6 +44,10 @@ CONTROLPLANE = Part(
 VAULT = Part(name="vault", extras=("vault",), scripts=("novacron-vault",))
 PARTS = (AGENT, CONTROLPLANE, VAULT)
 SHARED = "novacron-shared"
+CLIENT = "novacron-client"
+CLIENT_PACKAGE = "novacron_client"
+# A range, because it is installed beside other people's packages. The lowest is tested.
+CLIENT_NEEDS = ("msgspec>=0.19,<1",)
 
 _VERSION = re.compile(r'^VERSION = "(.+)"$', re.M)
 
@@ -83,6 +87,19 @@ def write_projects(directory: Path, source: Path = REPOSITORY) -> tuple[Path, ..
             for part in parts_of(source)
         ),
     )
+
+
+def write_client_project(directory: Path, source: Path = REPOSITORY) -> Path:
+    """Write the project of the Python SDK under its public name, and return its directory."""
+    project = tomllib.loads((source / "pyproject.toml").read_text())
+    project["project"]["version"] = version_of(source)
+    project["project"]["description"] = "Calls the API of NovaCron"
+    metadata = _metadata(project, CLIENT, CLIENT_NEEDS, ())
+    setuptools = project["tool"]["setuptools"]
+    setuptools["package-data"] = {CLIENT_PACKAGE: setuptools["package-data"]["sdk"]}
+    renamed = directory / CLIENT_PACKAGE
+    renamed.symlink_to(source / "sdk")
+    return _write(directory, CLIENT, [renamed], metadata, project)
 
 
 def _part_metadata(project: dict[str, Any], part: Part) -> list[str]:

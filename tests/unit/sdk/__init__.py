@@ -1,0 +1,1 @@
+"""Tests the Python SDK against a fake API."""
