@@ -80,7 +80,8 @@ def build_whole(dist: Path, source: Path = REPOSITORY) -> Path:
         tree.mkdir()
         for name in ("pyproject.toml", "README.md"):
             shutil.copy(source / name, tree / name)
-        for name in WHOLE:
+        # Releases up to 0.6 have no SDK.
+        for name in (name for name in WHOLE if (source / name).is_dir()):
             shutil.copytree(
                 source / name, tree / name, ignore=shutil.ignore_patterns("__pycache__")
             )
