@@ -89,7 +89,13 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     "import": ("imports.commands", "imports", "Import VMs from Proxmox VE, libvirt or files."),
     "webhook": ("webhooks.webhook", "webhook", "Send events to HTTP endpoints and chat services."),
     "sink": ("webhooks.sink", "sink", "Send events and audit records to syslog or NATS."),
+    "apply": ("apply.command", "apply", "Make the cluster match YAML, JSON or TOML files."),
     "api": ("api", "api", "Send one API request and print the response."),
+    "terraform": (
+        "terraform.commands",
+        "terraform",
+        "Install the Terraform and OpenTofu provider.",
+    ),
     "demo": ("cluster.demo", "demo", "Run a simulated sample cluster to try NovaCron."),
     "up": ("cluster.up", "up", "Run a single-node cluster on this machine."),
     "init": ("cluster.init", "init", "Create a new cluster's certificates and admin token."),
@@ -122,7 +128,7 @@ _EPILOG = """--context, --tenant and --all-tenants also work after the command.
 
 Exit codes: 0 success, 1 error, 2 invalid usage, 3 not found, 4 conflict, 5 authentication,
 6 timeout (the operation continues), 7 no node fits, 8 control plane unavailable, 9 some of several
-targets failed.
+targets failed, 10 the dry run of apply found changes.
 """
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
 from contextlib import suppress
 from http import HTTPStatus
@@ -11,6 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from ..errors import ApiError, ClientError, OperationFailed, WaitTimeout
+from ..retries import SystemClock
 from .differences import Difference, Effect
 from .inventory import Inventory
 from .kind import Kind, Request
@@ -125,16 +125,17 @@ class _Deadline:
     POLL_S = 0.25
 
     def __init__(self, timeout_s: float | None) -> None:
-        self._end_s = None if timeout_s is None else time.monotonic() + timeout_s
+        self._clock = SystemClock()
+        self._end_s = None if timeout_s is None else self._clock.monotonic_s() + timeout_s
 
     @property
     def left_s(self) -> float | None:
-        return None if self._end_s is None else max(self._end_s - time.monotonic(), 0)
+        return None if self._end_s is None else max(self._end_s - self._clock.monotonic_s(), 0)
 
     def sleep(self, message: str) -> None:
         if self.left_s == 0:
             raise WaitTimeout(message)
-        time.sleep(self.POLL_S)
+        self._clock.sleep(self.POLL_S)
 
 
 class _Update:

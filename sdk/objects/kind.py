@@ -74,6 +74,10 @@ class Kind:
             found = list(filter(None, [inventory.get(self.name, name)]))
         return next((view for view in found if inventory.is_own(view)), None)
 
+    def successor(self, inventory: Inventory, view: Fields) -> Fields | None:
+        """Return the object that the cluster has put in the place of one, under another id."""
+        return None
+
     def is_declarable(self, view: Fields) -> bool:
         """Return whether users manage an object; the cluster manages some itself."""
         return True
@@ -95,6 +99,9 @@ class Kind:
         Fields that the API does not return are compared with ``previous``, if that has them.
         """
         live = self._live(inventory, view)
+        # The view has the id of a referenced object beside its name; either may be declared.
+        by_id = (name for name in fields if f"{name}_name" in view and fields[name] == view[name])
+        live = live | {name: view[name] for name in by_id}
         if previous:
             hidden = self.secrets.union(self.uncompared(inventory, fields, view))
             known = {name: previous.get(name) for name in hidden}

@@ -30,6 +30,15 @@ _PEER_GROUP = re.compile(r".*@[0-9.-]*[a-z][a-z0-9.-]*", re.IGNORECASE)
 class Image(Kind):
     holds_data = True
 
+    def successor(self, inventory: Inventory, view: Fields) -> Fields | None:
+        """Return the build that ``image update`` has made; the view's may be deleted by now."""
+        if not view.get("catalog"):
+            return None
+        name = inventory.name_of(self.name, view["id"]) if view["superseded"] else view["name"]
+        found = self.find(inventory, {"name": name})
+        is_same_entry = value_at(found, ("catalog", "name")) == view["catalog"]["name"]
+        return found if found and is_same_entry and found["id"] != view["id"] else None
+
     def is_declarable(self, view: Fields) -> bool:
         return not view.get("superseded") and not view["name"].endswith(".updating")
 
@@ -96,6 +105,12 @@ class Volume(Kind):
 
     def deletion(self, view: Fields) -> list[Request]:
         return [*([self._action(view, "detach")] if view["vm"] else []), *super().deletion(view)]
+
+
+class Network(Kind):
+    def describe(self, inventory: Inventory, view: Fields) -> Fields:
+        derived = ("gateway", "first", "last") if view["overlay"] else ()
+        return without(super().describe(inventory, view), *derived)
 
 
 class Template(Kind):
@@ -191,13 +206,6 @@ class AlertRoute(Kind):
         is_signed = not fields.get("mail") and fields.get("form", "standard") == "standard"
         return super().generated_secrets(fields) if is_signed else ()
 
-    def _compare(
-        self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
-    ) -> Iterator[Difference]:
-        if (fields.get("webhook") or "").partition("?")[0] == live["webhook"]:
-            fields = without(fields, "webhook")  # The view omits the query.
-        return super()._compare(inventory, fields, live, view)
-
 
 class Webhook(Kind):
     shown_once = ("secret",)
@@ -241,13 +249,6 @@ class Standby(Kind):
         body = super()._patch(fields, view, pending)
         return body | {f"any_{name}": True for name, value in body.items() if value is None}
 
-    def _compare(
-        self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
-    ) -> Iterator[Difference]:
-        if fields.get("node") == view["node"]:
-            fields = without(fields, "node")
-        return super()._compare(inventory, fields, live, view)
-
 
 class IdentityProvider(Kind):
     def _live(self, inventory: Inventory, view: Fields) -> Fields:
@@ -257,6 +258,8 @@ class IdentityProvider(Kind):
     def _compare(
         self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
     ) -> Iterator[Difference]:
+        if fields.get("scopes") is not None:
+            fields = fields | {"scopes": list(dict.fromkeys(("openid", *fields["scopes"])))}
         for found in super()._compare(inventory, fields, live, view):
             if found.path == ("issuer",):
                 reason = "accounts move to a new issuer only by novacron identity-provider set"
@@ -363,6 +366,7 @@ _SPECIAL: dict[str, type[Kind]] = {
     "identity-provider": IdentityProvider,
     "image": Image,
     "load-balancer": LoadBalancer,
+    "network": Network,
     "pool": Pool,
     "security-group": SecurityGroup,
     "service-account": Account,

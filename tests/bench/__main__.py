@@ -13,6 +13,7 @@ import msgspec
 from tests.bench import (
     bench_api,
     bench_applier,
+    bench_apply,
     bench_backup,
     bench_capacity,
     bench_console,
@@ -44,6 +45,7 @@ from tests.bench.result import BenchResult
 BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "create": bench_create.run,
     "api": bench_api.run,
+    "apply": bench_apply.run,
     "login": bench_login.run,
     "limits": bench_limits.run,
     "console": bench_console.run,

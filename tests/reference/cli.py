@@ -153,6 +153,7 @@ EXITS = {
     Exit.UNSCHEDULABLE: "No node fits, or a quota is exceeded.",
     Exit.UNREACHABLE: "The control plane is unreachable or has no leader, or a rate limit applies.",
     Exit.PARTIAL: "The command succeeded for some targets and failed for others.",
+    Exit.DRIFT: "The dry run of `novacron apply` found changes.",
     Exit.INTERRUPTED: "Ctrl-C; an accepted operation continues.",
 }
 

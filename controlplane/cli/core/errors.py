@@ -29,6 +29,7 @@ class Exit(enum.IntEnum):
     UNSCHEDULABLE = 7
     UNREACHABLE = 8
     PARTIAL = 9
+    DRIFT = 10
     INTERRUPTED = 130  # what shells expect after SIGINT
 
 

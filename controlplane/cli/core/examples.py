@@ -15,6 +15,11 @@ EXAMPLES = {
         "Create a test VM for eight hours": "test-1 --template web --for 8h",
         "Queue a batch job": "job-1 --template render --once --no-wait",
     },
+    "apply": {
+        "Show what would change": "-f infra --dry-run",
+        "Apply the files, and allow the shutdown that a resize needs": "-f infra --stop web-1",
+        "Export what exists": "--write infra",
+    },
     "vm ls": {
         "List the VMs on one node": "--node n1",
         "Watch the VMs that have a label": "--label tier=web --watch",

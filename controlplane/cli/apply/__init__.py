@@ -1,0 +1,1 @@
+"""Implements `novacron apply`; ``sdk/objects`` compares and changes each object."""

@@ -1,0 +1,1 @@
+"""Tests of `novacron apply` against real replicas."""
