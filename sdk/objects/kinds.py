@@ -280,6 +280,10 @@ class FloatingIp(Kind):
     identity = "address"
     needs = ("router", "network")
 
+    def deletion(self, view: Fields) -> list[Request]:
+        (delete,) = super().deletion(view)
+        return [Request("PATCH", delete.path, {"vm": None}), delete] if view["vm"] else [delete]
+
 
 class LoadBalancer(Kind):
     needs = ("router", "network")
