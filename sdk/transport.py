@@ -339,8 +339,8 @@ class Transport:
         # Unlike /cluster, it needs no permission and no etcd.
         return self.request("GET", "/openapi.json").decode(_Document).info.version
 
-    def check_version(self) -> None:
-        """Raise UnsupportedServer unless the server is of this release or the one before."""
+    def check_version(self) -> str:
+        """Return the server's version. Raises UnsupportedServer unless it is this or the last."""
         version = self.server_version()
         if release_of(version) not in (release_of(VERSION), release_of(PREVIOUS_RELEASE)):
             release = VERSION.rpartition(".")[0]
@@ -350,6 +350,7 @@ class Transport:
                 "install the client of the cluster's release",
                 version,
             )
+        return version
 
     def _open(
         self, target: str, media_type: str, tenant: str | None, more: dict[str, str]

@@ -326,6 +326,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.cluster_backup.format",
         "controlplane.cell_files",
         "controlplane.new_admin_token",
+        # The Terraform provider makes a key for its socket.
+        "controlplane.pki",
         "controlplane.restore",
         "sdk",
         "shared",

@@ -5,6 +5,7 @@ from __future__ import annotations
 # A package, and the files that may import it, each with the reason.
 RESERVED: dict[str, dict[str, str]] = {
     "grpc": {
+        "controlplane/cli/terraform/plugin_server.py": "Terraform speaks it to its providers",
         "controlplane/store/etcd": "etcd speaks it",
         "controlplane/sessions/": "agents speak it",
         "agent/session/": "the agent's side of the session",
@@ -45,6 +46,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/simulated": "the incarnations of what shares this process",
     },
     "threading": {
+        "controlplane/cli/terraform/": "Terraform makes several calls at once, and each blocks",
         "sdk/": "the threads of a program share one client",
         "agent/libvirt/storage/ceph_worker.py": "a process without a loop; librbd's calls block",
         "controlplane/cli/core/name_lookup.py": "limits the time of a whole lookup, including DNS",
@@ -60,6 +62,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/": "its connections are few and long, and copy data",
     },
     "concurrent": {
+        "controlplane/cli/terraform/": "Terraform makes several calls at once, and each blocks",
         "agent/libvirt/storage/ceph_worker.py": "a process without a loop; librbd's calls block",
         "shared/runtime/executor.py": "the port's adapter",
         "agent/libvirt/": "libvirt's calls block",
@@ -67,6 +70,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/": "its threads wait for engines",
     },
     "secrets": {
+        "controlplane/cli/terraform/journal.py": "an idempotency key must equal no other",
         "standalone/demo/command.py": "other users of the machine must not guess the password",
         "controlplane/tokens.py": "what must not be guessed comes from the system, never a seed",
         "shared/runtime/durable_files.py": "names a draft file that nobody may foresee",

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 import click
 
 from controlplane.cli.core.aliases import ALIASES, aliases_in
+from controlplane.cli.core.command_tree import summaries_of
 from controlplane.cli.core.errors import Exit
 from controlplane.cli.core.examples import examples_of
 from controlplane.cli.main import novacron
@@ -245,7 +246,7 @@ class _Page:
 def _subcommands(context: click.Context) -> Iterator[click.Context]:
     group = context.command
     assert isinstance(group, click.Group), "only groups have commands"
-    for name in group.list_commands(context):
+    for name in summaries_of(group):
         command = group.get_command(context, name)
         assert command is not None, "the group lists it"
         yield click.Context(command, parent=context, info_name=name)

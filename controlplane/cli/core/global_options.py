@@ -27,6 +27,7 @@ from controlplane.cli.core.output import Format, Output
 # These commands never call the API, and take no --output.
 LOCAL = frozenset(
     {"up", "demo", "init", "completion", "version", "context rm", "context use", "cluster restore"}
+    | {"terraform install", "terraform provider"}
 )
 # The output of these commands is a file, a log or a console, whatever the format.
 RAW_OUTPUT = frozenset(

@@ -1,0 +1,199 @@
+"""Plans are empty unless something differs, and refuse what loses data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgpack
+import pytest
+
+from controlplane.cli.terraform.values import UNKNOWN, unknown_paths
+from standalone import simulated_publisher
+from tests.worlds.cli.terraform import SPEC, Failed, Instance, Run, new_vm
+
+# An unknown value with the refinement "not null".
+REFINED = msgpack.ExtType(12, msgpack.packb({1: False}))
+USER_DATA = {"user_data": "#cloud-config\npassword: guest-secret\n"}
+
+
+def test_all_invalid_values_are_reported_at_their_attributes(run: Run) -> None:
+    vm = new_vm(run, "No Name", spec={"vcpus": 0, "cpu": REFINED}, timeouts={"create": "soon"})
+
+    with pytest.raises(Failed) as failure:
+        vm.plan()
+
+    assert [line.partition(":")[0] for line in str(failure.value).splitlines()] == [
+        "name",
+        "spec",
+        "timeouts",
+    ]
+    assert "spec.vcpus must be at least 1" in str(failure.value)
+
+
+def test_refusal_of_the_api_names_the_attribute_and_leaves_no_state(run: Run) -> None:
+    vm = new_vm(run, "lost", spec=SPEC | {"nics": [{"network": "nowhere"}]})
+
+    with pytest.raises(Failed, match=r"^spec: .*spec\.nics\[0\]\.network: "):
+        vm.apply()
+    assert vm.state is None
+
+
+def test_unrelated_update_keeps_every_value_known(run: Run) -> None:
+    vm = new_vm(run, "known", spec=SPEC | {"nics": [{"network": "lan"}]}).apply()
+
+    planned = vm.plan(labels={"tier": "web"})
+
+    assert planned == vm.state | {"labels": {"tier": "web"}}
+
+
+def test_new_nic_needs_a_stop_and_makes_only_the_nics_status_unknown(run: Run) -> None:
+    vm = new_vm(run, "nics").apply()
+    for spec in ({"power": "stopped"}, {"nics": [{"network": "lan"}]}):
+        with pytest.raises(Failed, match=r"^spec: This would shut down"):
+            vm.plan(spec=SPEC | spec)
+    run.api("POST", "/vms/nics/actions/stop")
+
+    planned = vm.plan()
+
+    assert list(unknown_paths(planned)) == [("status", "nics")]
+    assert vm.apply().state["status"]["nics"][0]["mac"]
+    assert vm.is_unchanged()
+
+
+@pytest.mark.parametrize(
+    ("name", "changes"),
+    [
+        ("added", {"cloud_init": USER_DATA | {"vendor_data": "#cloud-config\n"}}),
+        ("unknown-text", {"cloud_init": {"user_data": REFINED}}),
+        ("unknown-object", {"cloud_init": UNKNOWN}),
+        ("unknown-list", {"spec": SPEC | {"disks": UNKNOWN}}),
+        ("unknown-flag", {"spec": SPEC | {"display": UNKNOWN}}),
+        ("new-template", {"template": "other"}),
+        ("other-tenant", {"tenant": "not-created-yet"}),
+    ],
+)
+def test_replacing_a_vm_needs_allow_replace(run: Run, name: str, changes: dict) -> None:
+    vm = new_vm(run, name, cloud_init=USER_DATA).apply()
+    (attribute,) = changes
+
+    with pytest.raises(Failed, match=f"^{attribute}: This would replace the vm") as failure:
+        vm.plan(**changes)
+    assert "guest-secret" not in str(failure.value)
+
+    vm.plan(allow_replace=True)
+    assert set(vm.replacing) == {attribute}
+
+
+def test_unknown_value_of_a_mutable_field_is_an_update(run: Run) -> None:
+    vm = new_vm(run, "mutable").apply()
+
+    assert vm.plan(description=REFINED)["description"] == REFINED
+    assert vm.replacing == []
+
+
+def test_kind_without_data_is_replaced_without_consent(run: Run) -> None:
+    flavor = Instance(run, "flavor", name="small", vcpus=1, memory_mib=64).apply()
+
+    flavor.plan(vcpus=2)
+
+    assert flavor.replacing == ["vcpus"]
+
+
+def test_lower_count_of_a_group_needs_allow_replace(run: Run) -> None:
+    Instance(run, "template", name="member", spec=SPEC).apply()
+    group = Instance(run, "vm_group", name="workers", template="member", count=2).apply()
+
+    with pytest.raises(Failed, match=r"^vm_group_count: This would shrink"):
+        group.plan(count=1)
+    group.apply(allow_replace=True)
+    assert run.api("GET", "/vm-groups/workers")["count"] == 1
+
+
+def test_protected_object_is_neither_destroyed_nor_replaced(run: Run) -> None:
+    volume = Instance(run, "volume", name="kept", size_gib=2, protected=True).apply()
+
+    with pytest.raises(Failed, match="never replaced"):
+        volume.plan(size_gib=1, allow_replace=True, protected=False)
+    with pytest.raises(Failed, match="is protected"):
+        volume.destroy()
+    assert run.api("GET", "/volumes/kept")["protected"]
+
+
+def test_removed_argument_gets_its_default_once(run: Run) -> None:
+    vm = new_vm(run, "holder").apply()
+    volume = Instance(run, "volume", name="data", size_gib=1, vm=vm.state["id"]).apply()
+    group = Instance(run, "security_group", name="web", allow=["tcp:22"]).apply()
+    assert volume.is_unchanged()
+    assert volume.state["vm"] == vm.state["id"]
+
+    volume.apply(vm=None)
+    group.apply(allow=None)
+
+    assert run.api("GET", "/volumes/data")["vm"] is None
+    assert run.api("GET", "/security-groups/web")["allow"] == []
+    run.api("POST", "/volumes/data/actions/attach", {"vm": "holder"})
+    assert volume.is_unchanged()
+
+
+def test_drift_in_a_list_is_shown_and_repaired(run: Run) -> None:
+    disks = [{"name": "root", "size_gib": 1, "limits": {"iops": 100}}]
+    vm = new_vm(run, "limited", spec=SPEC | {"disks": disks}).apply()
+    run.api("POST", "/vms/limited/disks/root/actions/limit", {"iops": 500})
+
+    assert vm.refresh()["spec"]["disks"][0]["limits"]["iops"] == 500
+    vm.apply()
+    assert run.api("GET", "/vms/limited")["spec"]["disks"][0]["limits"]["iops"] == 100
+
+
+def test_vm_left_stopped_by_an_interrupted_change_is_started(run: Run) -> None:
+    vm = new_vm(run, "halfway").apply()
+    run.api("PATCH", "/vms/halfway", {"labels": {"novacron.restart": "pending"}})
+    run.api("POST", "/vms/halfway/actions/stop")
+
+    assert not vm.is_unchanged()
+    vm.apply()
+
+    assert run.api("GET", "/vms/halfway")["status"]["phase"] == "Running"
+    assert vm.is_unchanged()
+
+
+def test_import_records_what_the_api_does_not_return(run: Run) -> None:
+    new_vm(run, "older", cloud_init=USER_DATA).apply()
+    revision = run.api("GET", "/vms/older")["revision"]
+    vm = new_vm(run, "older")
+    vm.adopt("default/older")
+    assert vm.is_unchanged()
+
+    vm.apply(cloud_init=USER_DATA)
+
+    assert "only recorded in the state" in run.warnings[0]
+    assert run.api("GET", "/vms/older")["revision"] == revision
+    with pytest.raises(Failed, match="This would replace"):
+        vm.plan(cloud_init={"user_data": "#cloud-config\n"})
+
+
+def test_changed_password_is_set(run: Run) -> None:
+    user = Instance(run, "user", name="ada", password="correct horse battery staple").apply()
+    assert user.is_unchanged()
+
+    user.apply(password="another long and good phrase")
+
+    login = {"user": "ada", "password": "another long and good phrase"}
+    assert run.api("POST", "/sessions", login)["access_token"]
+
+
+def test_image_follows_an_update_also_if_its_build_is_deleted(
+    run: Run, new_run: Callable[..., Run], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    image = Instance(run, "image", name="debian", catalog="debian-13").apply()
+    for is_deleted in (False, True):
+        build = image.state["id"]
+        # The publisher's file grows, so it has a new checksum.
+        monkeypatch.setattr(simulated_publisher, "MIB", 2 * simulated_publisher.MIB)
+        run.api("POST", "/images/debian/actions/update")
+        if is_deleted:
+            run.api("DELETE", f"/images/{build}")
+
+        image.run = new_run()
+        assert image.is_unchanged()
+        assert build != image.state["id"] == run.api("GET", "/images/debian")["id"]
