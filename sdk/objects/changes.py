@@ -92,7 +92,7 @@ def update(
         return run.converge()
     except (ApiError, OperationFailed, ChangeRefused):
         with suppress(ClientError):
-            run.restart()
+            run.recover(view)
         raise
 
 
@@ -182,15 +182,19 @@ class _Update:
         pointers = ", ".join(change.pointer for change in pending)
         raise ChangeRefused(f"the API accepted the change, but {pointers} still differs")
 
-    def restart(self) -> None:
-        """Start a VM again that was stopped for a change which then failed."""
+    def recover(self, before: Fields) -> None:
+        """After a failure, start a VM again that was stopped, or reattach a volume."""
         view = _present(self._inventory, self._kind, self._id)
+        if request := self._kind.undo_request(self._fields, before, view):
+            _perform(self._inventory, request, self._deadline)
         if RESTART_LABEL in view.get("labels", ()):
             self._fields, self._approved = {}, ()
             self.converge()
 
     def _pending(self, view: Fields) -> list[Difference]:
         paths = {change.path for change in self._approved}
+        # Without the caller's own record, a secret can only differ as a whole.
+        paths |= {path[:1] for path in paths if path[0] in self._kind.secrets}
         if RESTART_LABEL in view.get("labels", ()):
             paths.add(POWER)
         # Changing the list of NICs moves the remaining ones to other indexes.

@@ -10,6 +10,7 @@ import ipaddress
 import re
 from collections.abc import Callable, Iterator
 from decimal import Decimal, InvalidOperation
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -33,7 +34,7 @@ class Effect(enum.Enum):
 
     IN_PLACE = "in place"
     STOP = "stop"  # the VM has to be shut down
-    SHRINK = "shrink"  # members of a VM group are deleted
+    SHRINK = "shrink"  # members of a VM group, backups, snapshots or copies are deleted
     REPLACE = "replace"  # the object has to be deleted and created again
 
 
@@ -153,7 +154,7 @@ def _url(text: str) -> str:
 # The API stores these fields in a normal form; each function makes two spellings equal.
 _NORMAL_FORMS: dict[str, Callable[[str], object]] = {
     **dict.fromkeys(("address", "gateway", "first", "last", "dns"), ipaddress.ip_address),
-    **dict.fromkeys(("subnet", "addresses"), ipaddress.ip_network),
+    **dict.fromkeys(("subnet", "addresses"), partial(ipaddress.ip_network, strict=False)),
     **dict.fromkeys(("allow", "allow_out"), _firewall_rule),
     **dict.fromkeys(("public_key", "host_key"), _public_key),
     **dict.fromkeys(("url", "webhook", "directory"), _url),

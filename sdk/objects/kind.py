@@ -135,6 +135,10 @@ class Kind:
         """Return a request whose dry run tests the change, if the API has one."""
         return self.next_request(fields, view, pending) if "PATCH" in self.api.dry_runs else None
 
+    def undo_request(self, fields: Fields, before: Fields, view: Fields) -> Request | None:
+        """Return the request that takes back the first half of a change which has failed."""
+        return None
+
     def deletion(self, view: Fields) -> list[Request]:
         return [Request("DELETE", path_of(self.name, view["id"]))]
 
@@ -154,7 +158,9 @@ class Kind:
             is_mutable = self._is_mutable(difference.path)
             if difference.new is None and not (is_mutable and self._can_clear(difference.path)):
                 continue  # Null asks for the default, which the server chooses.
-            if is_mutable:
+            if difference.path[0] == "keep" and (difference.new or 0) < (difference.old or 0):
+                yield replace(difference, effect=Effect.SHRINK, reason="deletes the oldest ones")
+            elif is_mutable:
                 yield difference
             else:
                 yield replace(difference, effect=Effect.REPLACE, reason="cannot change in place")

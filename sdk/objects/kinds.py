@@ -82,7 +82,9 @@ class Volume(Kind):
     ) -> Iterator[Difference]:
         is_attached = bool(view["vm"] and fields.get("vm", view["vm"]))
         for found in super()._compare(inventory, fields, live, view):
-            if found.path not in (("size_gib",), ("pool",)):
+            if found.path == ("vm",) and view["vm"]:
+                yield replace(found, reason="detaches it: unmount it in the guest first")
+            elif found.path not in (("size_gib",), ("pool",)):
                 yield found
             elif found.path == ("size_gib",) and found.new < found.old:
                 yield replace(found, reason="a volume cannot shrink")
@@ -103,11 +105,22 @@ class Volume(Kind):
             return self._action(view, "detach")
         return self._action(view, "attach", {"vm": changed["vm"]})
 
+    def undo_request(self, fields: Fields, before: Fields, view: Fields) -> Request | None:
+        if before["vm"] and fields.get("vm") and not view["vm"]:
+            return self._action(view, "attach", {"vm": before["vm"], "disk": before["disk"]})
+        return None
+
     def deletion(self, view: Fields) -> list[Request]:
         return [*([self._action(view, "detach")] if view["vm"] else []), *super().deletion(view)]
 
 
 class Network(Kind):
+    def find(self, inventory: Inventory, fields: Fields) -> Fields | None:
+        """A network of the cluster can have the name of an older overlay network."""
+        found = super().find(inventory, fields)
+        twins = filter(inventory.is_own, inventory.named(self.name, found["name"]) if found else ())
+        return next((v for v in twins if v["overlay"] == bool(fields.get("overlay"))), found)
+
     def describe(self, inventory: Inventory, view: Fields) -> Fields:
         derived = ("gateway", "first", "last") if view["overlay"] else ()
         return without(super().describe(inventory, view), *derived)
@@ -230,6 +243,10 @@ class BackupTarget(Kind):
     holds_data = True
     shown_once = ("passphrase",)
 
+    def is_declarable(self, view: Fields) -> bool:
+        """Members of a tenant do not see where a target is."""
+        return bool(view["url"])
+
 
 class Pool(Kind):
     holds_data = True
@@ -242,6 +259,15 @@ class Pool(Kind):
 class Standby(Kind):
     holds_data = True
 
+    def _compare(
+        self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
+    ) -> Iterator[Difference]:
+        for found in super()._compare(inventory, fields, live, view):
+            if found.path == ("labels",) and view["vms"] and found.new.items() - found.old.items():
+                reason = "deletes the copies of VMs that it no longer selects"
+                found = replace(found, effect=Effect.SHRINK, reason=reason)
+            yield found
+
     def _can_clear(self, path: FieldPath) -> bool:
         return path in (("node",), ("pool",))
 
@@ -251,6 +277,8 @@ class Standby(Kind):
 
 
 class IdentityProvider(Kind):
+    holds_data = True  # Logins, trusts and the roles of its groups are deleted with it.
+
     def _live(self, inventory: Inventory, view: Fields) -> Fields:
         live: Fields = view | (view["setup"] or {})
         return live
@@ -292,6 +320,7 @@ class LoadBalancer(Kind):
 class VmGroup(Kind):
     holds_data = True
     _VERSION = ("template", "image", "cloud_init")
+    _UPDATE = "a rolling update replaces all members"
 
     def _live(self, inventory: Inventory, view: Fields) -> Fields:
         version = view["versions"][-1]
@@ -314,9 +343,10 @@ class VmGroup(Kind):
     ) -> Iterator[Difference]:
         if fields.get("scaling", view["scaling"]):
             fields = without(fields, "count")  # Autoscaling owns it.
-        if fields.get("cloud_init") and "cloud_init" not in live:
-            is_known = self._has_cloud_init(inventory, fields["cloud_init"], view)
-            live = live if is_known else live | {"cloud_init": None}
+        if "cloud_init" in fields and "cloud_init" not in live:
+            data = fields["cloud_init"]
+            if data is None or not self._has_cloud_init(inventory, data, view):
+                yield Difference(("cloud_init",), "(secret)", data, reason=self._UPDATE)
         for found in super()._compare(inventory, fields, live, view):
             limit = value_at(
                 fields, ("scaling", "max") if found.path[0] == "scaling" else ("count",)
@@ -326,7 +356,7 @@ class VmGroup(Kind):
                 reason = f"deletes {view['count'] - limit} of the members with their disks"
                 found = replace(found, effect=Effect.SHRINK, reason=reason)
             elif found.path[0] in self._VERSION:
-                found = replace(found, reason="a rolling update replaces all members")
+                found = replace(found, reason=self._UPDATE)
             yield found
 
     def _has_cloud_init(self, inventory: Inventory, data: Fields, view: Fields) -> bool:
@@ -346,9 +376,10 @@ class VmGroup(Kind):
 
     def _patch(self, fields: Fields, view: Fields, pending: Sequence[Difference]) -> Fields:
         body = super()._patch(fields, view, pending)
-        # One request starts one update, and a template alone would bring back its own image.
-        if body.keys() & self._VERSION:
-            body |= {name: fields[name] for name in self._VERSION if name in fields}
+        if "cloud_init" in body:
+            body["cloud_init"] = fields["cloud_init"]  # The API replaces all its parts.
+        if "template" in body and "image" in fields:
+            body["image"] = fields["image"]  # A template alone would bring its own.
         return body
 
 

@@ -7,14 +7,16 @@ in between, the next comparison finds that the VM is to be started.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import zip_longest
 from typing import Any
 
 from msgspec.structs import replace
 
-from .differences import Difference, Effect, differences, is_same
+from .differences import Difference, Effect, differences
 from .inventory import Inventory, path_of
 from .kind import Kind, Request
 from .shapes import FieldPath, Fields, Shape, value_at, without
+from .validation import parse_time
 
 RESTART_LABEL = "novacron.restart"
 POWER: FieldPath = ("spec", "power")
@@ -76,11 +78,11 @@ class Vm(Kind):
             elif difference.effect is Effect.IN_PLACE and _needs_stop(difference):
                 yield _stopping(difference, view)
             else:
-                yield difference
+                yield replace(difference, reason=difference.reason or _loss(inventory, difference))
         yield from _compare_flavor(inventory, fields, live, view)
         yield from self._compare_disks(inventory, spec.get("disks"), view["spec"]["disks"])
         yield from self._compare_nics(inventory, spec.get("nics"), view)
-        yield from self._compare_cds(inventory, spec.get("cdroms"), view["spec"]["cdroms"])
+        yield from self._compare_cds(inventory, spec.get("cdroms"), view)
         yield from _compare_power(inventory, spec.get("power"), view)
 
     def _compare_disks(
@@ -116,7 +118,7 @@ class Vm(Kind):
         nics, shape = _nics_of(view), self._shape_at("spec", "nics", 0)
         retained = self._retained_nics(inventory, wanted, nics)
         if not len(wanted) == len(nics) == len(retained):
-            removed = [nic["mac"] for nic in nics if nic not in retained]
+            removed = [nic["mac"] or nic["network"] for nic in nics if nic not in retained]
             change = NicChange(wanted, removed, wanted[len(retained) :])
             shown = [{"network": nic["network"]} for nic in nics]
             yield _stopping(Difference(("spec", "nics"), shown, change), view)
@@ -144,15 +146,19 @@ class Vm(Kind):
         return retained
 
     def _compare_cds(
-        self, inventory: Inventory, wanted: list[Fields] | None, drives: list[Fields]
+        self, inventory: Inventory, wanted: list[Fields] | None, view: Fields
     ) -> Iterator[Difference]:
         """Compare the inserted images; empty drives cannot be removed."""
         if wanted is None:
             return
+        drives = view["spec"]["cdroms"]
         new, old = ([cd["image"] for cd in cds if cd.get("image")] for cds in (wanted, drives))
-        images = Shape(type="array", item=Shape(type="string"))
-        if not is_same(new, old, images, inventory, ("image",)):
-            yield Difference(("spec", "cdroms"), old, new)
+        # The drive's own spelling, so that an image declared by id is not ejected.
+        inserted = {inventory.name_of("image", image): image for image in old}
+        new = [inserted.get(inventory.name_of("image", image), image) for image in new]
+        if set(new) != set(old):
+            found = Difference(("spec", "cdroms"), old, new)
+            yield _stopping(found, view) if len(new) > len(drives) else found
 
     def _shape_at(self, *path: str | int) -> Shape:
         shape = self.shape.at(*path)
@@ -190,7 +196,7 @@ class Vm(Kind):
         body = self._vm_patch(fields, view, patched)
         if sizes := {c.path[-1]: c.new for c in later if c.path[-1] in (*_SIZES, "flavor")}:
             if sockets := value_at(fields, ("spec", "sockets")):
-                sizes = sizes if sockets == view["spec"]["sockets"] else {}
+                sizes = sizes if sockets == view["spec"].get("sockets") else {}
             body |= {"next_size": sizes} if sizes else {}
         return Request("PATCH", path_of(self.name, view["id"]), body) if body else None
 
@@ -226,8 +232,9 @@ class Vm(Kind):
             return Request("POST", f"{vm}/nics", change.new.added[0], view["revision"])
         declared = value_at(fields, change.path[:3])
         if part == "nics":
-            mac = _nics_of(view)[int(change.path[2])]["mac"]
-            return Request("PATCH", f"{vm}/nics/{mac}", without(declared, *_NIC_IDENTITY))
+            nic = _nics_of(view)[int(change.path[2])]
+            path = f"{vm}/nics/{nic['mac'] or nic['network']}"
+            return Request("PATCH", path, without(declared, *_NIC_IDENTITY))
         field = str(change.path[3])
         action = {"size_gib": "grow", "pool": "move", "limits": "limit"}[field]
         body = declared["limits"] if field == "limits" else {field: change.new}
@@ -262,11 +269,27 @@ def _stopping(difference: Difference, view: Fields) -> Difference:
 
 
 def _nics_of(view: Fields) -> list[Fields]:
-    """Return the NICs with the MAC and the IP address that they were given."""
+    """Return the NICs with their MAC and IP address; a VM from before 0.4 reports none."""
     return [
         nic | {"mac": port["mac"], "address": (port["address"] or "").partition("/")[0] or None}
-        for nic, port in zip(view["spec"]["nics"], view["status"]["nics"], strict=True)
+        if port
+        else nic
+        for nic, port in zip_longest(view["spec"]["nics"], view["status"]["nics"])
     ]
+
+
+def _loss(inventory: Inventory, difference: Difference) -> str:
+    """Return what the cluster will delete because of a change, if anything."""
+    old, new = difference.old, difference.new
+    if difference.path == ("labels",):
+        selectors = [standby["labels"].items() for standby in inventory.readable("standby")]
+        was, stays = (any(s and s <= labels.items() for s in selectors) for labels in (old, new))
+        return "no standby selects it then, so its copies are deleted" if was and not stays else ""
+    if difference.path == ("expiry", "until"):
+        old, new = parse_time(old or ""), parse_time(new)
+    elif difference.path != ("expiry", "keep_s"):
+        return ""
+    return "the VM is deleted earlier" if old is None or new < old else ""
 
 
 def _with_template_labels(inventory: Inventory, fields: Fields, live: Fields) -> Fields:
@@ -303,7 +326,7 @@ def _compare_power(inventory: Inventory, wanted: str | None, view: Fields) -> It
         return
     else:
         reason = ""
-    is_disruptive = power == "running" and wanted != "running"
+    is_disruptive = wanted not in (power, "running")
     yield Difference(
         POWER, power, wanted, Effect.STOP if is_disruptive else Effect.IN_PLACE, reason
     )

@@ -49,7 +49,7 @@ class PartlyApplied(CliError):
     "--replace",
     metavar="NAME",
     multiple=True,
-    help="Allow replacing this object without data, or lowering this group's count.",
+    help="Allow replacing this object without data, or lowering its count or retention.",
 )
 @click.option("--others", is_flag=True, help="Also list the objects that no file declares.")
 @click.option(
@@ -179,6 +179,8 @@ def _append(file: Path, data: bytes) -> None:
         stream.write(data)
         stream.flush()
         os.fsync(stream.fileno())
+        if file.is_file():
+            file.chmod(0o600)  # It may have existed.
 
 
 def _export(invocation: Invocation, directory: Path) -> int:

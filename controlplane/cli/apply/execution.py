@@ -94,7 +94,8 @@ class Execution:
         if step.view is None:
             return
         old = item.kind.describe(inventory, step.view)
-        if not item.kind.secrets.intersection(item.fields):
+        # Without its secret, it would only look like the old one.
+        if not (item.kind.secrets.intersection(item.fields) or item.kind.generated_secrets(old)):
             with suppress(ApiError):
                 created = objects.create(inventory, item.kind, exported(item.kind, old))
                 objects.finish(inventory, item.kind, old, created, self._timeout_s)

@@ -18,12 +18,14 @@ from controlplane.cli.apply.declarations import (
     dotted,
     duplicate_errors,
 )
+from controlplane.cli.apply.export import exported
 from sdk.errors import ApiError, FieldError
 from sdk.objects import Difference, Effect, Fields, Inventory, open_operations
 from sdk.objects.kind import Request
 from sdk.objects.references import references
 from sdk.objects.shapes import FieldPath
 from sdk.objects.validation import nearest
+from sdk.objects.vms import POWER
 from sdk.transport import Transport
 
 # Operations that an interrupted run may have left open.
@@ -147,9 +149,8 @@ class Planner:
         tenant = self._declared(step, "tenant", self._key(item)[0])
         is_in_new_tenant = tenant is not None and tenant.action is Action.CREATE
         if not is_in_new_tenant:
-            if item.tenant and not self._has_tenant(step):
+            if (item.tenant and not self._has_tenant(step)) or not self._can_list(step):
                 return
-            inventory.all(item.kind.name)
             step.view = item.kind.find(inventory, item.fields)
         if step.view is None:
             step.action = Action.CREATE
@@ -177,6 +178,19 @@ class Planner:
             )
             return False
 
+    def _can_list(self, step: Step) -> bool:
+        item = step.declaration
+        try:
+            step.inventory.all(item.kind.name)
+        except ApiError as error:
+            if error.problem.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
+                raise
+            is_unknown = error.problem.status == HTTPStatus.NOT_FOUND
+            cause = "the cluster's release lacks this kind: upgrade it" if is_unknown else ""
+            self._errors.append(item.error((), cause or error.problem.detail))
+            return False
+        return True
+
     def _refusals(self, step: Step) -> Iterator[str]:
         item, consent = step.declaration, self._consent
         may_replace = any(is_named(item, pattern) for pattern in consent.replace)
@@ -186,18 +200,29 @@ class Planner:
                 yield f"it holds data and is never replaced: revert {', '.join(fixed)} in the file"
             elif item.kind.name == "network" and step.view and step.view["vms"]:
                 yield "VMs use it, so it cannot be replaced: declare another one, and move them"
+            elif _is_restricted(step):
+                reset = f"novacron tenant share {item.kind.name} {item.name} --reset"
+                yield f"its replacement would lose its share: {reset}, apply, and share it again"
             elif not may_replace:
                 yield f"add --replace {item.name} to delete it and create it again"
             return
         if step.has(Effect.SHRINK) and not may_replace:
-            yield f"add --replace {item.name} to delete members"
-        if step.has(Effect.STOP) and not any(is_named(item, pattern) for pattern in consent.stop):
+            yield f"add --replace {item.name} to allow the deletion"
+        stopping = {change.path for change in step.differences if change.effect is Effect.STOP}
+        if stopping - {POWER} and step.view and step.view["adoption"]:
+            yield "it was adopted and keeps its domain's definition: revert the change in the file"
+        elif stopping and not any(is_named(item, pattern) for pattern in consent.stop):
             yield f"add --stop {item.name} to shut it down for this change"
 
     def _prepare_creation(self, step: Step, *, is_final: bool) -> None:
         item = step.declaration
         for inventory in self.inventories.values():
             inventory.expected[item.kind.name, item.name] = item.fields
+        old = (
+            exported(item.kind, item.kind.describe(step.inventory, step.view)) if step.view else {}
+        )
+        if lost := [name for name in old if name not in item.fields]:
+            step.warnings.append(f"resets what the file does not declare: {', '.join(lost)}")
         for path, variable in item.unset.items():
             message = f"needs the environment variable {variable}, which is not set"
             if is_final:
@@ -290,6 +315,14 @@ class Planner:
                 for operation in open_operations(inventory):
                     if operation["kind"] in _CREATIONS and operation["target"] in existing:
                         existing[operation["target"]].operation = operation["id"]
+
+
+def _is_restricted(step: Step) -> bool:
+    """Return whether an object is shared with certain tenants."""
+    with suppress(ApiError):  # Most kinds have no shares, and only administrators see them.
+        path = f"/shares/{step.declaration.kind.name}/{step.view and step.view['id']}"
+        return step.inventory.send("GET", path)["tenants"] is not None
+    return False
 
 
 def _is_pending(step: Step) -> bool:

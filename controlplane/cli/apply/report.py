@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Any
@@ -13,6 +14,8 @@ from sdk.objects import Difference, Fields
 from sdk.objects.shapes import FieldPath
 
 SECRET = "(secret)"
+# A URL with a password, or with a query, which may be one.
+_SECRET_URL = re.compile(r"://([^/\s]*:[^/\s]*@|\S*\?)")
 _SIGNS = {Action.CREATE: "+", Action.UPDATE: "~", Action.REPLACE: "-/+", Action.NONE: "!"}
 
 
@@ -76,7 +79,7 @@ def _changes(step: Step) -> Iterator[Fields]:
     for change in (*created, *step.differences):
         if change.path == (item.kind.identity,):
             continue
-        is_secret = _is_secret(item, change.path)
+        is_secret = _is_secret(item, change.path) or _SECRET_URL.search(str(change.new))
         yield {
             "field": dotted(change.path),
             "old": SECRET if is_secret and change.old is not None else change.old,
@@ -98,10 +101,8 @@ def _leaves(value: Any, path: FieldPath) -> Iterator[Difference]:
 
 
 def _is_secret(item: Declaration, path: FieldPath) -> bool:
-    # The query of a URL may be a password.
-    is_url = path[-1] == "url" and "?" in str(item.fields.get(str(path[0])))
     is_included = any(place[: len(path)] == path for place in item.secrets)
-    return is_url or is_included or path[0] in item.kind.secrets
+    return is_included or path[0] in item.kind.secrets
 
 
 def _text(value: Any) -> str:
