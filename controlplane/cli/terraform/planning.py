@@ -122,7 +122,7 @@ class Change:
             self._reset(name, kind.shape.fields[name], view)
 
     def _reset(self, name: str, shape: Shape, view: Fields) -> None:
-        """Give a removed argument its default again, if that has no side effect."""
+        """Give a removed argument its default again, if that is possible in place."""
         default = shape.default
         if default is None and shape.type in ("array", "map", "boolean"):
             default = _EMPTY[shape.type]
@@ -130,7 +130,8 @@ class Change:
             return
         compared = self._kind.compare(self.inventory, self.declared | {name: default}, view)
         found = [change for change in compared if change.path == (name,)]
-        if found and found[0].effect is Effect.IN_PLACE and not found[0].reason:
+        # An empty text may stand for the server's choice, as the image of a VM group does.
+        if found and found[0].effect is Effect.IN_PLACE and not (default == "" and found[0].reason):
             self.fields[name] = default
             self.differences += found
 
@@ -150,7 +151,7 @@ class Change:
         unknowns = list(unknown_paths(self._config))
         name = f"{self._kind.name} {self._prior['name']}"
         is_replaced = any(change.effect is Effect.REPLACE for change in self.differences)
-        may_delete = self._config["allow_replace"] is True or not self._kind.holds_data
+        losses = (Effect.SHRINK, Effect.REPLACE) if self._kind.holds_data else (Effect.SHRINK,)
         for change in self.differences:
             cause = f"{self._resource.label(change.path)}: {change.reason or 'changes'}."
             if any(overlap(unknown, change.path) for unknown in unknowns):
@@ -158,7 +159,7 @@ class Change:
             if change.effect is Effect.REPLACE and self._prior.get("protected"):
                 detail = f"{cause} A protected object is never replaced. {_UNPROTECT}"
                 diagnostics.error(f"The {name} is protected", detail, change.path)
-            elif change.effect in (Effect.REPLACE, Effect.SHRINK) and not may_delete:
+            elif change.effect in losses and self._config["allow_replace"] is not True:
                 verb = "replace" if change.effect is Effect.REPLACE else "shrink"
                 detail = f"{cause} Undo the change, or accept the loss with allow_replace = true."
                 diagnostics.error(
@@ -170,7 +171,7 @@ class Change:
                 detail = f"{cause} Stop it yourself, or set allow_stop = true."
                 diagnostics.error(f"This would shut down the {name}", detail, change.path)
             elif change.reason:
-                diagnostics.warn(f"The change affects the running {name}", cause, change.path)
+                diagnostics.warn(f"Side effect on the {name}", cause, change.path)
         for field in [] if is_replaced else self.unverified:
             detail = f"The API does not return {field}, so it is only recorded in the state."
             diagnostics.warn("Value of an imported object not verified", detail, (field,))

@@ -131,7 +131,7 @@ class Resource:
             # As a tainted resource it would be replaced, even if someone has repaired it by then.
             raise ClientError(
                 f"{kind.name} {created.id} is not in the state, but may still exist",
-                f"delete it with novacron {kind.name} rm and apply again, or repair and import it",
+                "remove the cause and apply again; if the error stays, delete or import the object",
             )
         journal.mark_answered(entry)
         return replace(stored, state=resolve_unknowns(planned, stored.state))
@@ -163,7 +163,7 @@ class Resource:
         if not view:
             raise ClientError(
                 f"there is no {kind.name} {name!r} in the tenant {inventory.me['tenant_name']}",
-                self._cluster.release_note or f"novacron {kind.name} ls lists them",
+                self._cluster.release_note,
             )
         return view
 

@@ -99,6 +99,21 @@ resource "novacron_vm" "web" {
   lifecycle { ignore_changes = [labels["owner"], spec.disks[0].size_gib] }
 }
 """
+# Each changes an object of EVERY_KIND in place.
+EDITS = {
+    "{ vms = 20 }": "{ vms = 30, volumes = 5 }",
+    "correct horse battery staple": "correct horse battery staples",
+    '[{ role = "viewer" }]': '[{ role = "operator", tenant = "default" }]',
+    "overcommit = 1.1": "overcommit = 1.25",
+    '"tcp:443", "tcp:22@10.0.0.0/8", ': "",
+    'labels     = { tier = "web" }': "expiry = { for_s = 86400 }",
+    "size_gib = 1\n  pool": "size_gib = 2\n  pool",
+    "vm         = novacron_vm.it.name": "",
+    "vm_group_count = 1": "scaling = { min = 1, max = 2, target_cpu = 60 }",
+    'start    = "07:00"': 'start = "06:00"',
+    'labels = { tier = "gold" }': 'labels = { tier = "gold" }\nkeep = 5',
+    "{ daily = 7 }": "{ daily = 7, weekly = 5 }\npaused = true",
+}
 SECRETS = ("correct horse", "guest-secret", "route-secret", "url-secret", "nck_")
 WAIT_LIMIT_S = 120
 
@@ -149,7 +164,7 @@ def test_manual_example_is_applied_changed_and_destroyed(terraform: Terraform) -
 
 
 @pytest.mark.long
-def test_every_kind_is_created_read_imported_and_destroyed(terraform: Terraform) -> None:
+def test_every_kind_is_created_changed_imported_and_destroyed(terraform: Terraform) -> None:
     types = {kind: f"novacron_{kind.name.replace('-', '_')}" for kind in KINDS.values()}
     assert {f'resource "{name}" "it"' in EVERY_KIND for name in types.values()} == {True}
     lookups = "".join(
@@ -168,6 +183,14 @@ def test_every_kind_is_created_read_imported_and_destroyed(terraform: Terraform)
     for secret in ("token", "secret", "passphrase"):
         assert {bool(found[secret]) for found in attributes if secret in found} == {True}
 
+    for old, new in EDITS.items():
+        terraform.edit(old, new)
+    terraform.edit("lifetime_s      = 86400", "lifetime_s = 3600")
+    assert f"1 added, {len(EDITS)} changed, 1 destroyed" in terraform.apply()
+    terraform.assert_no_changes()
+    edited = (terraform.directory / "main.tf").read_text().removesuffix(lookups)
+    attributes = [instance["attributes"] for instance in terraform.instances()]
+
     ids, state = terraform.ids(), terraform.directory / "terraform.tfstate"
     imports = "".join(
         f"import {{\n  to = {resource['address']}\n"
@@ -179,14 +202,12 @@ def test_every_kind_is_created_read_imported_and_destroyed(terraform: Terraform)
     )
     (key,) = (found["id"] for found in attributes if "token" in found)
     state.unlink()
-    terraform.write(
-        f'{EVERY_KIND}{imports}import {{\n  to = novacron_api_key.it\n  id = "{key}"\n}}\n'
-    )
+    terraform.write(f'{edited}{imports}import {{\n  to = novacron_api_key.it\n  id = "{key}"\n}}\n')
     assert f"{len(ids)} imported, 0 added" in terraform.apply()
     assert terraform.ids() == ids
     terraform.assert_no_changes()
 
-    terraform.write(EVERY_KIND)
+    terraform.write(edited)
     assert f"{len(ids)} destroyed" in terraform.run("destroy", "-auto-approve")
 
 

@@ -109,6 +109,33 @@ def test_lower_count_of_a_group_needs_allow_replace(run: Run) -> None:
     assert run.api("GET", "/vm-groups/workers")["count"] == 1
 
 
+def test_keeping_fewer_snapshots_needs_allow_replace(run: Run) -> None:
+    hourly = {"labels": {"db": "yes"}, "snapshot": True, "every_s": 3600, "keep": 5}
+    schedule = Instance(run, "schedule", name="hourly", **hourly).apply()
+
+    with pytest.raises(Failed, match=r"^keep: .* lose data"):
+        schedule.plan(keep=2)
+
+
+def test_groups_cloud_init_is_planned_by_a_viewer_and_rolled_out(
+    run: Run, new_run: Callable
+) -> None:
+    Instance(run, "template", name="seeded", spec=SPEC).apply()
+    settings = {"template": "seeded", "count": 0, "cloud_init": USER_DATA}
+    group = Instance(run, "vm_group", name="seeded", **settings).apply()
+    Instance(run, "service_account", name="viewer", roles=[{"role": "viewer"}]).apply()
+    key = Instance(run, "api_key", name="view", service_account="viewer").apply()
+
+    group.run = new_run(token=key.state["token"])
+
+    assert group.is_unchanged()
+    assert not group.is_unchanged(cloud_init={"user_data": "#cloud-config\n"})
+
+    group.run = run
+    assert group.apply().is_unchanged()
+    assert run.api("GET", "/vm-groups/seeded")["versions"][-1]["number"] == 2
+
+
 def test_protected_object_is_neither_destroyed_nor_replaced(run: Run) -> None:
     volume = Instance(run, "volume", name="kept", size_gib=2, protected=True).apply()
 
@@ -197,3 +224,13 @@ def test_image_follows_an_update_also_if_its_build_is_deleted(
         image.run = new_run()
         assert image.is_unchanged()
         assert build != image.state["id"] == run.api("GET", "/images/debian")["id"]
+
+
+def test_relative_expiry_is_set_once_and_cancelled_by_its_removal(run: Run) -> None:
+    vm = new_vm(run, "brief", expiry={"for_s": 3600}).apply()
+    assert vm.is_unchanged()
+
+    vm.apply(expiry=None)
+
+    assert run.api("GET", "/vms/brief")["expiry"] is None
+    assert vm.is_unchanged()
