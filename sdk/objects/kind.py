@@ -7,11 +7,13 @@ from its request, and changes that are actions instead of a PATCH.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from typing import Any, ClassVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from ..errors import ApiError
 from .differences import Difference, Effect, differences
 from .inventory import Inventory, path_of
 from .shapes import ApiKind, FieldPath, Fields, Shape, projected, set_at, value_at, without
@@ -119,6 +121,14 @@ class Kind:
 
     def creation_obstacle(self, fields: Fields) -> str:
         """Return why an object cannot be created from its fields alone; empty if it can."""
+        return ""
+
+    def replacement_obstacle(self, inventory: Inventory, view: Fields) -> str:
+        """Return why a replacement is unsafe: without its share, all tenants may use an object."""
+        with suppress(ApiError):  # Most kinds have no shares, and only administrators see them.
+            if inventory.send("GET", f"/shares/{self.name}/{view['id']}")["tenants"] is not None:
+                reset = f"novacron tenant share {self.name} {view['name']} --reset"
+                return f"its replacement would lose its share: {reset}, apply, and share it again"
         return ""
 
     def generated_secrets(self, fields: Fields) -> tuple[str, ...]:

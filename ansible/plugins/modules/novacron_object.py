@@ -178,6 +178,8 @@ class ObjectTask:
         if replaces:
             self._check_deletion(view)
             self._check_creation()
+            if loss := self.kind.replacement_obstacle(self.inventory, view):
+                raise ChangeRefused(loss)
         before = {change.pointer: self._value(change.path[0], change.old) for change in changes}
         after = {change.pointer: self._value(change.path[0], change.new) for change in changes}
         # Values that differ only in what is hidden would look unchanged.

@@ -200,9 +200,8 @@ class Planner:
                 yield f"it holds data and is never replaced: revert {', '.join(fixed)} in the file"
             elif item.kind.name == "network" and step.view and step.view["vms"]:
                 yield "VMs use it, so it cannot be replaced: declare another one, and move them"
-            elif _is_restricted(step):
-                reset = f"novacron tenant share {item.kind.name} {item.name} --reset"
-                yield f"its replacement would lose its share: {reset}, apply, and share it again"
+            elif step.view and (loss := item.kind.replacement_obstacle(step.inventory, step.view)):
+                yield loss
             elif not may_replace:
                 yield f"add --replace {item.name} to delete it and create it again"
             return
@@ -315,14 +314,6 @@ class Planner:
                 for operation in open_operations(inventory):
                     if operation["kind"] in _CREATIONS and operation["target"] in existing:
                         existing[operation["target"]].operation = operation["id"]
-
-
-def _is_restricted(step: Step) -> bool:
-    """Return whether an object is shared with certain tenants."""
-    with suppress(ApiError):  # Most kinds have no shares, and only administrators see them.
-        path = f"/shares/{step.declaration.kind.name}/{step.view and step.view['id']}"
-        return step.inventory.send("GET", path)["tenants"] is not None
-    return False
 
 
 def _is_pending(step: Step) -> bool:

@@ -172,6 +172,9 @@ class Change:
                 diagnostics.error(f"This would shut down the {name}", detail, change.path)
             elif change.reason:
                 diagnostics.warn(f"Side effect on the {name}", cause, change.path)
+        view = self.view if is_replaced else None
+        if view and (loss := self._kind.replacement_obstacle(self.inventory, view)):
+            diagnostics.error(f"The {name} is shared with certain tenants", f"{loss.capitalize()}.")
         for field in [] if is_replaced else self.unverified:
             detail = f"The API does not return {field}, so it is only recorded in the state."
             diagnostics.warn("Value of an imported object not verified", detail, (field,))

@@ -99,6 +99,14 @@ def test_kind_without_data_is_replaced_without_consent(run: Run) -> None:
     assert flavor.replacing == ["vcpus"]
 
 
+def test_object_with_a_share_is_not_replaced(run: Run) -> None:
+    flavor = Instance(run, "flavor", name="reserved", vcpus=1, memory_mib=64).apply()
+    run.api("PUT", "/shares/flavor/reserved", {"tenants": ["default"]})
+
+    with pytest.raises(Failed, match="would lose its share"):
+        flavor.plan(vcpus=2)
+
+
 def test_lower_count_of_a_group_needs_allow_replace(run: Run) -> None:
     Instance(run, "template", name="member", spec=SPEC).apply()
     group = Instance(run, "vm_group", name="workers", template="member", count=2).apply()
