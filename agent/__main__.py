@@ -28,6 +28,7 @@ from agent.enrolment.identity_files import IdentityFiles
 from agent.enrolment.renewal import CertificateRenewal
 from agent.enrolment.request_spawn import request_in_a_process
 from agent.guest.service_checks import check_service
+from agent.hardware.reader import read_hardware
 from agent.inventory import NodeFacts
 from agent.kvm.state import store_and_reprobe
 from agent.relay.files import BOOT_ID_FILE
@@ -156,12 +157,11 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
         exports=relays.exports,
         dial=dialler.session,
         rng=rng,
-        guests=GuestPorts(
-            hypervisor.consoles, hypervisor.guest_agents, dialler.console, check_service
-        ),
+        guests=_guest_ports(hypervisor, dialler),
         reach=reach,
         backups=hypervisor.backups,
         standbys=hypervisor.standbys,
+        read_hardware=lambda: sampling(lambda: read_hardware(Path("/"), node.boot_id, clock.now())),
     )
     agent = Agent(node, config.controlplane, ports)
     sampler = _sampler(config, agent, hypervisor, buffer, sampling)
@@ -200,6 +200,10 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
         disk.close()
         sampling.close()
         hashing.close()
+
+
+def _guest_ports(hypervisor: Driver, dialler: Dialler) -> GuestPorts:
+    return GuestPorts(hypervisor.consoles, hypervisor.guest_agents, dialler.console, check_service)
 
 
 def _sampler(

@@ -41,7 +41,7 @@ from agent.pools.markers import PoolMarkers
 from agent.pools.queries import PoolListings, answer_pool_query
 from agent.relay.port import Relays, VaultExports
 from agent.relay.reach import Reach, answer_probe, cannot_reach
-from agent.session.session import Answering, Dial, Joined, ReportQueue, Session
+from agent.session.session import Answering, Dial, Joined, ReadHardware, ReportQueue, Session
 from agent.standby.captures import Captures
 from agent.standby.orders import StandbyOrders
 from agent.standby.salvage import Salvages
@@ -110,6 +110,7 @@ class AgentPorts(Struct, frozen=True):
     reach: Reach = cannot_reach
     backups: GuestBackups | None = None
     standbys: StandbyDisks | None = None
+    read_hardware: ReadHardware | None = None
 
 
 class VmManagement(Struct, frozen=True):
@@ -283,6 +284,7 @@ class Agent:
             ports.rng,
             self._note_joined,
             others,
+            ports.read_hardware,
         )
 
     async def _read_firmware(self, ports: AgentPorts, vm_id: str) -> FirmwareState | None:

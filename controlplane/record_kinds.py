@@ -27,6 +27,7 @@ from shared.records.images import Image
 from shared.records.imports import Import, ImportSource
 from shared.records.ledger_head import LedgerHead
 from shared.records.networks import Network
+from shared.records.node_hardware import NodeHardware
 from shared.records.placement_rules import PlacementRule
 from shared.records.pools import Pool
 from shared.records.price_lists import PriceList
@@ -140,6 +141,7 @@ OTHERS: tuple[type[Record], ...] = (
     Dismissals,
     PublicCertificate,
     ProtectedHosts,
+    NodeHardware,
 )
 
 # The records for which the leader sends history.

@@ -431,6 +431,7 @@ class Node(Record, frozen=True, kw_only=True):
     cleanly then, as by a reboot, and has not connected since. ``faults`` keep a connected node from
     running guests; agents before 0.5 report none. ``standby_gib`` is the space that its pools have
     allocated to standbys. ``ovn_behind_since``: it has not applied a change of overlay networks.
+    ``failing_parts`` are the ids of the parts in its ``NodeHardware`` for which new VMs avoid it.
     """
 
     name: Name
@@ -455,6 +456,7 @@ class Node(Record, frozen=True, kw_only=True):
     faults: tuple[NodeFault, ...] = ()
     standby_gib: dict[str, int] = {}
     ovn_behind_since: datetime | None = None
+    failing_parts: tuple[str, ...] = ()
 
     @property
     def is_off(self) -> bool:

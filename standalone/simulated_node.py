@@ -7,6 +7,7 @@ import itertools
 import random
 import uuid
 from collections.abc import Callable
+from datetime import datetime
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -31,6 +32,7 @@ from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader
 from controlplane.features.ovn.simulated import SimulatedOvn
+from shared.messages.hardware import HardwareReport
 from shared.messages.samples import Sample
 from shared.parts.cpu_models import LEVELS
 from shared.parts.virtualization import KVM
@@ -76,7 +78,10 @@ class Plug:
 
 
 class SimulatedNode(Struct, frozen=True, kw_only=True):
-    """A node's name and hardware. ``measure`` may replace each sample of the node and its VMs."""
+    """A node's name and hardware. ``measure`` may replace each sample of the node and its VMs.
+
+    ``read_hardware`` gets the id of the node's boot and the time.
+    """
 
     name: str
     plug: Plug = field(default_factory=Plug)
@@ -85,6 +90,7 @@ class SimulatedNode(Struct, frozen=True, kw_only=True):
     pool_gib: float = 1024.0
     labels: dict[str, str] = {}
     measure: Callable[[Sample], Sample] = lambda sample: sample
+    read_hardware: Callable[[str, datetime], HardwareReport] | None = None
 
 
 class _Disk(Struct, frozen=True):
@@ -150,6 +156,7 @@ async def _run_agent(
 ) -> None:
     driver, dialler = SimulatedDriver(state, clock), Dialler(tls, rng)
     agents = SimulatedGuestAgents(state)
+    read = node.read_hardware
     ports = AgentPorts(
         hypervisor=driver,
         relays=SimulatedRelays(state.fabric, node.name),
@@ -164,6 +171,7 @@ async def _run_agent(
         guests=GuestPorts(SimulatedConsoles(state), agents, dialler.console, agents.check_service),
         backups=driver.backups,
         standbys=driver.standbys,
+        read_hardware=None if read is None else lambda: inline(lambda: read(boot_id, clock.now())),
     )
 
     def metrics_text() -> bytes:

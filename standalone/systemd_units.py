@@ -21,6 +21,9 @@ CURRENT = PLACE.parents[1] / "current"
 TMPFILES = Path(f"/etc/tmpfiles.d/{AGENT}.conf")
 # Installed with the agent; only an administrator enables it.
 BRIDGE_FIREWALL = "novacron-bridge-firewall"
+# Installed and enabled with the agent.
+HARDWARE = "novacron-hardware"
+HARDWARE_SCRIPT = Path(f"/usr/local/lib/novacron/{HARDWARE}.sh")
 # As in the units.
 START_LIMIT_S = 300
 
@@ -36,6 +39,7 @@ def place(service: str, environment: Path) -> None:
             _write(unit_file(BRIDGE_FIREWALL), helper.read_text(encoding="utf-8"))
         else:
             remove(BRIDGE_FIREWALL)  # a rollback to a version without its command
+        _place_hardware_timer(units)
     if service == VAULT_SERVICE:
         _write(_vault_drop_in(), f"[Service]\nReadWritePaths=-{SYSTEM.target_dir.parent}\n")
     if service != MEMBER:
@@ -54,6 +58,7 @@ def remove(service: str) -> None:
     if service == AGENT:
         TMPFILES.unlink(missing_ok=True)
         remove(BRIDGE_FIREWALL)
+        _remove_hardware_timer()
     if service == VAULT_SERVICE:
         _vault_drop_in().unlink(missing_ok=True)
     unit_file(service).unlink()
@@ -115,6 +120,29 @@ def systemctl(*words: str) -> None:
     done = subprocess.run(("systemctl", *words), capture_output=True, text=True, check=False)
     if done.returncode != 0:
         raise CliError(f"systemctl {' '.join(words)}: {done.stderr.strip()}", "journalctl -xe")
+
+
+def _hardware_files() -> tuple[Path, Path, Path]:
+    service = unit_file(HARDWARE)
+    return HARDWARE_SCRIPT, service, service.with_suffix(".timer")
+
+
+def _place_hardware_timer(units: Path) -> None:
+    if not (units / HARDWARE_SCRIPT.name).exists():
+        _remove_hardware_timer()  # a rollback to a version without it
+        return
+    for file in _hardware_files():
+        _write(file, (units / file.name).read_text(encoding="utf-8"))
+    systemctl("daemon-reload")
+    systemctl("enable", "--quiet", "--now", f"{HARDWARE}.timer")
+
+
+def _remove_hardware_timer() -> None:
+    *_, timer = files = _hardware_files()
+    if timer.exists():
+        systemctl("disable", "--quiet", "--now", timer.name)
+        for file in files:
+            file.unlink(missing_ok=True)
 
 
 def _vault_drop_in() -> Path:

@@ -34,6 +34,7 @@ from shared.errors import (
 )
 from shared.messages.batches import split_by_size
 from shared.messages.foreign_domains import ForeignDomains
+from shared.messages.hardware import HardwareReport
 from shared.messages.pools import DesiredPools
 from shared.messages.protocol import (
     TOGETHER_MAX,
@@ -81,6 +82,8 @@ GREETING_TIMEOUT_S = 15.0
 RECONNECT_BACKOFF = Backoff(first_s=0.5, cap_s=5.0)
 # Disk space and domains of others change slowly; an unchanged inventory is not sent.
 INVENTORY_PERIOD_S = 60.0
+# Hardware health is read in milliseconds. A kernel file that hangs must not hold up the inventory.
+HARDWARE_READ_LIMIT_S = 2.0
 # While a pool is close to the space that it keeps free.
 NEAR_LIMIT_PERIOD_S = 10.0
 # A leader records an agent's orderly stop within milliseconds; a slow etcd must not delay the stop.
@@ -92,6 +95,7 @@ QUERIES_AT_ONCE_MAX = 4
 
 LeaderChannel = Channel[AgentMessage, LeaderMessage]
 Answering = Callable[[Query], Awaitable[bytes]]
+ReadHardware = Callable[[], Awaitable[HardwareReport]]
 
 
 class Dial(Protocol):
@@ -165,11 +169,13 @@ class Session:
         rng: random.Random,
         joined: Callable[[Joined], None],
         others: Mapping[QueryKind, Answering],
+        read_hardware: ReadHardware | None = None,
     ) -> None:
         """``others`` answer queries of their kinds, with limits of their own: a slow guest must not
         delay other queries.
         """
         self._others = others
+        self._read_hardware = read_hardware
         self._replicas = replicas
         self._dial = dial
         self._node = node
@@ -405,6 +411,10 @@ class Session:
                 report = replace(sent, faults=self._health.faults)
             finally:
                 reading.cancel()
+            if self._read_hardware is not None:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(HARDWARE_READ_LIMIT_S):
+                        report = replace(report, hardware=await self._read_hardware())
             if report != sent:
                 await channel.send(report)
                 sent = report
@@ -466,6 +476,9 @@ class Session:
             return pack(RetainedFiles(kept=retained))
         if query.kind is QueryKind.FOREIGN_DOMAINS:
             return pack(ForeignDomains(await self._hypervisor.foreign_domains()))
+        if query.kind is QueryKind.HARDWARE and self._read_hardware is not None:
+            self._health.changed.set()  # so that the leader records what the user sees
+            return pack(await self._read_hardware())
         if query.kind is QueryKind.SURVEY:
             return pack(await self._reconciler.report_domains())
         raise Disconnected(f"this agent does not support the query {query.kind.value!r}")

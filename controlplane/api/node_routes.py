@@ -8,7 +8,15 @@ from msgspec import Struct
 
 from controlplane.api.route import Call, Route, delete, get, post
 from controlplane.services.cluster import usage
-from controlplane.services.node import drains, fencing, lost_nodes, nodes, off_plans, standby_copies
+from controlplane.services.node import (
+    drains,
+    fencing,
+    hardware,
+    lost_nodes,
+    nodes,
+    off_plans,
+    standby_copies,
+)
 from controlplane.services.schemas.requests import RemoveNodeQuery
 from controlplane.services.vm import adoption
 
@@ -51,6 +59,16 @@ ROUTES: tuple[Route, ...] = (
         "Taint a node: exclude VMs that do not tolerate it",
     ),
     post(f"{_ACTIONS}/untaint", nodes.untaint_node, "Remove a node's taint"),
+    get(
+        f"{_NODE}/hardware",
+        hardware.get_hardware,
+        "Get the health of a node's disks, memory and software RAID arrays",
+    ),
+    post(
+        f"{_ACTIONS}/accept-fault",
+        hardware.accept_fault,
+        "Accept the fault of a node's part: only further growth warns again",
+    ),
     delete(
         _NODE,
         nodes.remove_node,

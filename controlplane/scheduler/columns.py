@@ -75,6 +75,8 @@ class Columns:
         self._repelling: dict[GroupKey, int] = {}
         self._counts: dict[GroupKey, Floats] = {}
         self._avoided: dict[tuple[Toleration, ...], Floats] = {}
+        # 1 for each node with failing hardware. Replaced and never mutated, so copies share it.
+        self.failing = np.array([view.is_failing for view in self.views], dtype=np.float64)
         # The domain of each node, by label: a number, 0 without the label.
         self._domains: dict[str, Rows] = {}
         # Labels by which VMs keep others out of their domain. None is taken out again.
@@ -95,6 +97,7 @@ class Columns:
         self._own_groups, other._own_groups = set(), set()
         other._repelling = dict(self._repelling)
         other._counts, other._avoided = {}, dict(self._avoided)
+        other.failing = self.failing
         other._domains, other.guarded_labels = dict(self._domains), self.guarded_labels
         return other
 
@@ -115,6 +118,9 @@ class Columns:
             self._pools, self._sharing = {}, {}
         if before.taints != view.taints:
             self._avoided = {}
+        if before.is_failing != view.is_failing:
+            self.failing = self.failing.copy()
+            self.failing[row] = view.is_failing
         if before.labels != view.labels:
             self._domains = {}
         if not has_same_facts(before, view):
@@ -305,6 +311,15 @@ class Nodes:
     def avoided(self) -> Floats:
         """Return for how many taints the VM should avoid each node."""
         return self._of_these(self._columns.avoided(self._request.tolerations))
+
+    def failing(self) -> Floats:
+        """Return 1 for each node with failing hardware."""
+        return self._of_these(self._columns.failing)
+
+    def not_avoided(self) -> Mask:
+        """Return which nodes have neither failing hardware nor a taint that the VM should avoid."""
+        mask: Mask = self.avoided() + self.failing() == 0
+        return mask
 
     def busy(self) -> Floats:
         """Return how busy each node is, from 0 to 1; 0 where the request does not say so."""

@@ -157,10 +157,15 @@ def runs_under(vm: Vm, node: Node) -> str:
 
 
 def avoiding(decision: Plan, copies_on: Collection[str]) -> Plan:
-    """Return a plan that chooses a node with the VM's standby copies only if no other one fits."""
+    """Return a plan that chooses a node with the VM's standby copies only if no other one fits,
+    or only one with failing hardware.
+    """
     if decision.node not in copies_on:
         return decision
-    ranked = sorted(decision.candidates, key=lambda each: (not each.fits, each.node in copies_on))
+    ranked = sorted(
+        decision.candidates,
+        key=lambda node: (not node.fits, node.is_failing, node.node in copies_on),
+    )
     best = ranked[0]
     return replace(decision, node=best.node, node_name=best.node_name, candidates=tuple(ranked))
 

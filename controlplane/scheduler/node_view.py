@@ -83,6 +83,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     cordoned: bool = False
     cordon_reason: str = ""
     taints: tuple[Taint, ...] = ()
+    is_failing: bool = False
     known: bool = False
     cpus: int = 0
     vcpus_limit: int = 0
@@ -161,6 +162,7 @@ def empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         cordoned=node.cordoned,
         cordon_reason=node.cordon_reason,
         taints=node.taints,
+        is_failing=bool(node.failing_parts),
     )
     inventory = node.inventory
     if inventory is None:

@@ -19,7 +19,7 @@ from controlplane.scheduler.planner import ordered
 from controlplane.scheduler.policies import decided, policy_of
 from controlplane.scheduler.reasons import Check, PlacementContext, Reason, ReasonCode, context_of
 from controlplane.scheduler.request import PlacementRequest
-from controlplane.scheduler.scores import SCORE_DIGITS, scores_for, total
+from controlplane.scheduler.scores import HARDWARE, SCORE_DIGITS, scores_for, total
 from controlplane.scheduler.snapshot import Snapshot
 from shared.parts.placement_policies import PlacementPolicy
 
@@ -45,6 +45,11 @@ class Candidate(Struct, frozen=True, kw_only=True):
     score: float = 0.0
     scores: tuple[ScoreTerm, ...] = ()
     reasons: tuple[Reason, ...] = ()
+
+    @property
+    def is_failing(self) -> bool:
+        """Whether the node's score was lowered for failing hardware."""
+        return any(term.name == HARDWARE and not term.value for term in self.scores)
 
     @property
     def is_reserved(self) -> bool:

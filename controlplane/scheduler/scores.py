@@ -21,6 +21,7 @@ from shared.parts.placement_policies import PlacementPolicy
 # Sums of floats differ in their last digits by the order of their terms. Such a difference must not
 # decide, so scores are compared to nine digits.
 SCORE_DIGITS = 9
+HARDWARE = "hardware"
 
 
 class Score(NamedTuple):
@@ -123,6 +124,11 @@ def taints(request: PlacementRequest, nodes: Nodes) -> Floats:
     return ONE / (ONE + nodes.avoided())
 
 
+def hardware(request: PlacementRequest, nodes: Nodes) -> Floats:
+    """Prefer nodes without failing hardware."""
+    return ONE - nodes.failing()
+
+
 def pool_room(request: PlacementRequest, nodes: Nodes) -> Floats:
     """Prefer free space in the fullest pool of the VM's disks."""
     shares = [nodes.free_fraction(name, size_gib) for name, size_gib in request.disks_gib.items()]
@@ -221,6 +227,15 @@ SCORES: tuple[Score, ...] = (
         _always,
         "how few taints the node has that the VM should avoid",
         is_used=lambda columns: bool(columns.avoided(()).any()),
+    ),
+    # Outweighs all other scores together: a failing node gets only VMs that fit nowhere else.
+    Score(
+        HARDWARE,
+        10.0,
+        hardware,
+        _always,
+        "whether the node has no failing hardware",
+        is_used=lambda columns: bool(columns.failing.any()),
     ),
     Score("pool_room", 0.1, pool_room, lambda r: _has_disks(r) and not _is_tight(r), _POOL_SPACE),
     # Some policies differ by little from node to node, which no pool may outweigh.

@@ -59,8 +59,8 @@ def place_standby(
     """Return the best node other than ``own`` that can store the VM's copies and could run it.
 
     Nodes that could start the VM at this moment come first, but a copy on a full node is worth more
-    than none. Then the preferred node comes first, then those in other racks. Free space breaks
-    ties.
+    than none. Then the preferred node comes first, then those without failing hardware, then those
+    in other racks. Free space breaks ties.
     """
     snapshot, home = planner.snapshot, planner.snapshot.nodes.get(own)
     if home is None:
@@ -76,11 +76,12 @@ def place_standby(
     def left_gib(view: NodeView) -> float:
         return min(snapshot.free_gib(view, pool) - gib for pool, gib in request.disks_gib.items())
 
-    def rank(found: tuple[NodeView, bool]) -> tuple[bool, bool, bool, float]:
+    def rank(found: tuple[NodeView, bool]) -> tuple[bool, bool, bool, bool, float]:
         view, fits = found
         return (
             fits,
             view.id == preference.node,
+            not view.is_failing,
             not share_rack(home.labels, view.labels),
             min(left_gib(view), *(view.pools[p].reported_free_gib for p in request.disks_gib)),
         )

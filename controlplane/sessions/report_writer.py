@@ -87,5 +87,6 @@ class ReportWriter:
                 inventory=queued.inventory,
                 foreign_domains=queued.foreign_domains,
                 faults=queued.faults,
+                hardware=queued.hardware,
             )
         )

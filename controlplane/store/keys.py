@@ -12,6 +12,7 @@ from shared.records.cloud_init import SealedSeed
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import LoginLink, Preferences, Session, Share, SigningKey
 from shared.records.ledger_head import LedgerHead
+from shared.records.node_hardware import NodeHardware
 from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
 from shared.records.routers import ProtectedHosts
@@ -61,6 +62,7 @@ _FOLDERS: dict[type[Record], str] = {
     Dismissals: f"{LIBRARY}dismissals/",
     PublicCertificate: f"{LIBRARY}certificates/",
     ProtectedHosts: f"{LIBRARY}protected-hosts/",
+    NodeHardware: f"{LIBRARY}node-hardware/",
     LedgerHead: f"{LIBRARY}ledger/",
     Positions: f"{LIBRARY}positions/",
     Backlog: f"{LIBRARY}backlogs/",

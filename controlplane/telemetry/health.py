@@ -23,12 +23,14 @@ from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.standby_coverage import StandbyWatch
 from controlplane.telemetry.stuck_vms import VmHealth, VmWatch, is_unreachable
 from controlplane.telemetry.windows import Windows
+from shared.derived.hardware_signs import FAILING, WORDS
 from shared.model import Cluster, Node, NodeState
 from shared.parts.node_power import NodeLossSettings
 from shared.parts.ovn import OvnState
 from shared.parts.pools import DEFAULT_LIMITS
 from shared.records.coordination import Replica
 from shared.records.imports import Import
+from shared.records.node_hardware import NodeHardware
 from shared.records.pools import Pool
 from shared.runtime.clock import Clock
 from shared.text.units import GIB
@@ -45,6 +47,7 @@ KEY_ENDS_LEVEL = 5
 
 OF_NODE = ("node", "node_id")
 OF_POOL = ("node", "pool")
+OF_SIGN = ("node", "kind", "part", "counter", "before")
 # The labels of each figure, and its meaning. ``/metrics`` has the figures without one from
 # elsewhere: there they are of this replica alone.
 FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
@@ -67,6 +70,14 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
     "novacron_node_cannot_run_guests": (
         OF_NODE,
         "1 if libvirt on the connected node does not respond or cannot start guests.",
+    ),
+    "novacron_hardware_failing": (
+        OF_SIGN,
+        "Value of each counter whose growth shows that a part of a node is failing.",
+    ),
+    "novacron_hardware_worn": (
+        OF_SIGN,
+        "Value of each counter whose growth shows that a part of a node is worn or degraded.",
     ),
     "novacron_stuck_vms": (
         ("phase",),
@@ -238,6 +249,7 @@ class HealthFigures:
             (stored.record.name,): int(stored.record.old_runs_since is not None)
             for stored in self._state.all_of(Import)
         }
+        rows |= await self._hardware_signs()
         for source in self._sources.features:
             rows |= source(now)
         rows |= {name: {(): value} for name, value in self._of_cell()}
@@ -292,6 +304,20 @@ class HealthFigures:
                 stored.record for stored in self._state.all_of(Pool)
             ),
         }
+
+    async def _hardware_signs(self) -> dict[str, Rows]:
+        failing: Rows = {}
+        worn: Rows = {}
+        for position, stored in enumerate(list(self._state.all_of(NodeHardware)), start=1):
+            signs = [(part, sign) for part in stored.record.parts for sign in part.signs]
+            if signs and (node := self._state.find(Node, stored.record.id)) is not None:
+                for part, sign in signs:
+                    counter = WORDS.get(sign.counter, sign.counter)
+                    key = (node.name, part.kind.value, part.id, counter, str(sign.before))
+                    (failing if sign.counter in FAILING else worn)[key] = sign.now
+            if position % NODES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        return {"novacron_hardware_failing": failing, "novacron_hardware_worn": worn}
 
     def _of_cell(self) -> Iterator[tuple[str, float]]:
         yield "novacron_is_leader", int(self._sources.has_leader())

@@ -14,6 +14,7 @@ from .. import inputs
 from ..calls import OperationOptions, Resource, WriteOptions, segment
 from ..transport import Page
 from ..views.node import NodeRow, NodeView, PowerView
+from ..views.node_hardware import NodeHardwareView
 from ..views.operation import OperationView
 from ..views.plan import PlanView
 from ..views.usage import SeriesView
@@ -137,6 +138,30 @@ class NodesResource(Resource):
         """
         return self._calls.send(
             "POST", f"/api/v1/nodes/{segment(node)}/actions/untaint", None, {"key": key}, **options
+        ).decode(NodeView)
+
+    def get_hardware(self, node: str) -> NodeHardwareView:
+        """Get the health of a node's disks, memory and software RAID arrays.
+
+        ``GET /api/v1/nodes/{node}/hardware``
+        """
+        return self._calls.send("GET", f"/api/v1/nodes/{segment(node)}/hardware").decode(
+            NodeHardwareView
+        )
+
+    def accept_fault(self, node: str, *, part: str, **options: Unpack[WriteOptions]) -> NodeView:
+        """Accept the fault of a node's part: only further growth warns again.
+
+        ``part`` is a part's id, such as a disk's serial number, or its device.
+
+        ``POST /api/v1/nodes/{node}/actions/accept-fault``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/nodes/{segment(node)}/actions/accept-fault",
+            None,
+            {"part": part},
+            **options,
         ).decode(NodeView)
 
     def delete(

@@ -210,6 +210,7 @@ class NodeView(Struct, frozen=True):
     cordon_reason: str = ""
     hands_off: bool = False
     taints: tuple[Taint, ...] = ()
+    failing_parts: tuple[str, ...] = ()
     state: str = ""
     state_since: datetime | None = None
     left_at: datetime | None = None

@@ -72,7 +72,8 @@ CLUSTER_EVENTS = _kinds(
     "network: created deleted shared",
     """node:
         admitted booted came_back cannot_run_guests cordoned declared_gone drain_requested
-        drained fence_requested joined lost not_switched_off off ovn_changed power_changed
+        drained fault_accepted fence_requested hardware_failing hardware_repaired hardware_worn
+        joined lost not_switched_off off ovn_changed power_changed
         power_failed power_proven power_reachable power_says_off power_test_requested
         power_unreachable ready removed revoked runs_guests_again shared silent stays_off
         switched_on switching_off tainted uncordoned unrecorded_vms untainted
@@ -112,8 +113,8 @@ AUDIT_ACTIONS = _kinds(
     "login_link: create",
     "network: create delete share",
     """node:
-        admitted confirm_off cordoned drain fence power_test remove_lost removed revoked
-        set_power share tainted uncordoned untainted waits_for_approval""",
+        accept_fault admitted confirm_off cordoned drain fence power_test remove_lost removed
+        revoked set_power share tainted uncordoned untainted waits_for_approval""",
     "operation: cancel",
     "placement_rule: create delete",
     "pool: change create delete share",

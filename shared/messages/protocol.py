@@ -12,6 +12,7 @@ from msgspec import Struct
 from shared.errors import FieldError
 from shared.firmware.variable_store import PACKED_BYTES_MAX_IN_0_6
 from shared.journals.migration import EndState, MigrationFigures, MigrationStage
+from shared.messages.hardware import HardwareReport
 from shared.messages.pools import DesiredPools
 from shared.messages.queries import Answer, Query
 from shared.model import ObservedPower, Problem, Term, VmSpec
@@ -261,12 +262,14 @@ class TermAccepted(Struct, frozen=True, kw_only=True, tag="term_accepted"):
 class InventoryReport(Struct, frozen=True, kw_only=True, tag="inventory"):
     """``faults`` keep the node from running guests; leaders of 0.4 ignore them.
 
-    While libvirt does not answer, the rest is what it said last.
+    While libvirt does not answer, the rest is what it said last. Leaders of 0.6 ignore
+    ``hardware``.
     """
 
     inventory: Inventory
     foreign_domains: tuple[str, ...] = ()
     faults: tuple[ReportedFault, ...] = ()
+    hardware: HardwareReport | None = None
 
 
 class Heartbeat(Struct, frozen=True, kw_only=True, tag="heartbeat"):

@@ -27,6 +27,7 @@ class QueryKind(OpenEnum):
     STANDBY = "standby"  # an order of ``shared/messages/standby_orders.py``; the same
     DISK_MOVE = "disk_move"  # a question of ``shared/messages/disk_move_queries.py``; the same
     POOL = "pool"  # a query of ``shared/messages/pools.py``; from schema level 6 on
+    HARDWARE = "hardware"  # answered with a ``HardwareReport``; agents of 0.6 do not know it
     UNKNOWN = "unknown"
 
 

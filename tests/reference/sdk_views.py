@@ -43,6 +43,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     ),
     "plan": ("PlanView",),
     "node": ("NodeView", "NodeRow", "AdmissionView", "JoinTokenView", "NewJoinTokenView"),
+    "node_hardware": ("NodeHardwareView",),
     "cluster": ("ClusterView", "FindingList", "SettingsView"),
     "certificate": ("CertificateView",),
     "capacity": ("CapacityView", "FitView", "SummaryView"),

@@ -39,7 +39,7 @@ from tests.release.parts import (
 DIST_DIR = REPOSITORY / "dist"
 # What the wheel of the whole project is made of.
 WHOLE = ("agent", "controlplane", "sdk", "shared", "standalone", "vault")
-HELPER_UNITS = {"novacron-agent": ("novacron-bridge-firewall",)}
+HELPER_UNITS = {"novacron-agent": ("novacron-bridge-firewall", "novacron-hardware")}
 
 
 def archive_name(part: Part, version: str = VERSION) -> str:

@@ -28,7 +28,7 @@ DEPENDS = ("python3", "python3-venv", "libvirt0")
 # What `novacron up` needs. A workstation that only runs playbooks does not.
 RECOMMENDS = (
     *("libvirt-daemon-system", "qemu-system-x86", "qemu-utils", "ovmf", "etcd-server"),
-    *("dnsmasq-base", "ebtables", "nftables", "iproute2"),
+    *("dnsmasq-base", "ebtables", "nftables", "iproute2", "smartmontools"),
     *("borgbackup", "openssh-client", "ldap-utils", "ca-certificates", "swtpm", "swtpm-tools"),
 )
 PYTHON = {"12": "3.11", "13": "3.13"}

@@ -143,7 +143,8 @@ def test_archive_of_a_part_holds_its_systemd_files(part: Part, archives: Path) -
     with tarfile.open(archives / archive_name(part)) as archive:
         units = {name for name in archive.getnames() if name.startswith("systemd/")}
     kinds = ("service", "sysusers", "tmpfiles")
-    helpers = {"systemd/novacron-bridge-firewall.service"} if part.name == "agent" else set()
+    names = ("bridge-firewall.service", "hardware.service", "hardware.timer", "hardware.sh")
+    helpers = {f"systemd/novacron-{name}" for name in names if part.name == "agent"}
     assert units == {f"systemd/{part.distribution}.{kind}" for kind in kinds} | helpers
 
 

@@ -58,6 +58,7 @@ EXAMPLES = {
     },
     "node drain": {"Empty a node for maintenance": "n1 --reason 'new memory'"},
     "node uncordon": {"End the maintenance": "n1"},
+    "node accept-fault": {"Keep using a disk with bad sectors": "n1 ZC1A2B3C"},
     "node join-token": {"Create the token for a new node": "--node n4"},
     "node power set": {
         "Set up fencing over IPMI": "n1 --device fence_ipmilan,address=10.0.0.11,user=admin"

@@ -49,7 +49,7 @@ SECTIONS = {
     },
     "novacron node": {
         "Basics": "ls show top events",
-        "Maintenance": "drain cordon uncordon taint untaint",
+        "Maintenance": "drain cordon uncordon taint untaint hardware accept-fault",
         "Add and remove": "join-token join-tokens withdraw-token admissions approve revoke rm",
         "High availability (HA) and fencing": "power fence confirm-off declare-gone",
         "Existing libvirt domains": "adopt release",

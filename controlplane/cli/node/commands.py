@@ -26,6 +26,7 @@ from controlplane.cli.node import join as node_join
 from controlplane.cli.node import off as node_off
 from controlplane.cli.node.drain import drain
 from controlplane.cli.node.fence import fence
+from controlplane.cli.node.hardware import accept_fault, hardware
 from controlplane.cli.node.power import fencing_detail, fencing_word, power
 from controlplane.cli.node.remove import remove
 from controlplane.cli.node.taint import shown, taint, untaint
@@ -109,6 +110,8 @@ def uncordon(invocation: Invocation, nodes: tuple[str, ...], form: str | None) -
 
 node.add_command(taint)
 node.add_command(untaint)
+node.add_command(hardware)
+node.add_command(accept_fault)
 node.add_command(drain)
 node.add_command(power)
 node.add_command(fence)
@@ -226,6 +229,7 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         ),
         ("Cordoned", _cordon(seen)),
         ("Taints", shown(seen.taints)),
+        *([("Failing parts", ", ".join(seen.failing_parts))] if seen.failing_parts else []),
         ("Can be fenced", fencing_detail(seen.power)),
         *_since_restore(seen),
         ("Address", seen.address or out.NOTHING),

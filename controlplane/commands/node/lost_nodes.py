@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.node.admission import revoke_certificates
+from controlplane.commands.node.hardware import forget_hardware
 from controlplane.commands.operations import put_vm, vm_removed
 from controlplane.commands.resources.shares import forget_share
 from controlplane.commands.resources.volumes import leave_node, volumes_on
@@ -101,6 +102,7 @@ class ClearLostNode(Struct, frozen=True, kw_only=True):
         transaction.event("node.removed", node.id, self.by, name=node.name)
         transaction.delete(Node, node.id)
         forget_share(transaction, node.id)
+        forget_hardware(transaction, node.id)
         return False
 
 

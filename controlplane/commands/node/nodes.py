@@ -6,6 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.node.admission import refusal_of, revoke_certificates
+from controlplane.commands.node.hardware import forget_hardware, record_hardware
 from controlplane.commands.node.replacement import check_replacement
 from controlplane.commands.pool_markers import record_markers
 from controlplane.commands.resources.shares import forget_share
@@ -22,6 +23,7 @@ from controlplane.commands.upgrade import (
 from shared.derived.problems import named
 from shared.errors import StateConflict, Unauthenticated
 from shared.journals.migration import DrainJournal
+from shared.messages.hardware import HardwareReport
 from shared.model import Node, NodeState, Vm
 from shared.parts.inventory import Inventory
 from shared.parts.node_faults import NodeFault, ReportedFault
@@ -113,6 +115,7 @@ class ReportInventory(Struct, frozen=True, kw_only=True):
     inventory: Inventory
     foreign_domains: tuple[str, ...]
     faults: tuple[ReportedFault, ...] = ()
+    hardware: HardwareReport | None = None
 
     def decide(self, transaction: Transaction) -> None:
         node = transaction.node(self.node_id)
@@ -127,6 +130,8 @@ class ReportInventory(Struct, frozen=True, kw_only=True):
             transaction.put(replace(changed, updated_at=transaction.now))
         if has_level(transaction, TOPOLOGY_LEVEL):
             record_markers(transaction, changed)
+        if self.hardware is not None:
+            record_hardware(transaction, node.id, self.hardware)
 
 
 class TouchNode(Struct, frozen=True, kw_only=True):
@@ -246,6 +251,7 @@ class RemoveNode(Struct, frozen=True, kw_only=True, tag="remove_node"):
         revoke_certificates(transaction, node.name, "removed")
         transaction.delete(Node, node.id)
         forget_share(transaction, node.id)
+        forget_hardware(transaction, node.id)
         return node.id
 
 

@@ -183,6 +183,15 @@ RULES: tuple[AlertRule, ...] = (
         summary="Another program has changed NovaCron's keys in etcd",
     ),
     AlertRule(
+        name="hardware_failing",
+        figure="novacron_hardware_failing",
+        by=("node", "kind", "part", "counter", "before"),
+        above=0,
+        for_s=0,
+        severity=Severity.CRITICAL,
+        summary="The {kind} {part} of {node} is failing: {counter} rose from {before} to {value}",
+    ),
+    AlertRule(
         name="node_cannot_run_guests",
         figure="novacron_node_cannot_run_guests",
         by=("node",),
@@ -316,6 +325,15 @@ RULES: tuple[AlertRule, ...] = (
         for_s=5 * MINUTE_S,
         severity=Severity.WARNING,
         summary="VMs on {node} that use slow emulation although KVM is available: {value}",
+    ),
+    AlertRule(
+        name="hardware_worn",
+        figure="novacron_hardware_worn",
+        by=("node", "kind", "part", "counter", "before"),
+        above=0,
+        for_s=0,
+        severity=Severity.WARNING,
+        summary="The {kind} {part} of {node} is worn: {counter} rose from {before} to {value}",
     ),
     AlertRule(
         name="node_not_fenceable",

@@ -65,7 +65,7 @@ class Draft:
             if key not in self._able:
                 nodes = self.planner.nodes(request)
                 able = self.planner.could_take(request) & self.loads.takes_part
-                self._able[key] = able & (nodes.avoided() == 0) & (nodes.cpus >= request.vcpus)
+                self._able[key] = able & nodes.not_avoided() & (nodes.cpus >= request.vcpus)
             self._able_of[number] = self._able[key]
         return self._able_of[number]
 

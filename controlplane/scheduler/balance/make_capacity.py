@@ -228,7 +228,7 @@ class _Search:
             vm, request = each.vm, self._situation.ruled(each.vm, each.request)
             planner.remove(vm)
             nodes = planner.nodes(request)
-            able = planner.fitting(request) & self._take_part & (nodes.avoided() == 0)
+            able = planner.fitting(request) & self._take_part & nodes.not_avoided()
             able &= self._rules.allowed_nodes(planner, vm, nodes)
             if not able.any():
                 return

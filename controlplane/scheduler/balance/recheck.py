@@ -41,6 +41,8 @@ def why_dropped(situation: Situation, move: PlannedMove) -> str:
         return WORDS[why]
     if destination is None or not takes_part(destination):
         return "its destination was removed, is unreachable or cordoned, or cannot run guests"
+    if destination.failing_parts:
+        return "its destination has failing hardware"
     if destination.id in situation.copies_on.get(vm.id, ()):
         return "its destination stores the VM's standby copies"
     request = situation.ruled(vm, situation.move_request(vm))

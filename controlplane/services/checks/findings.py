@@ -12,6 +12,7 @@ from controlplane.services.checks.control_plane import (
     check_control_plane,
     check_replica_certificates,
 )
+from controlplane.services.checks.hardware import check_hardware
 from controlplane.services.checks.key_expiry import check_key_ends
 from controlplane.services.checks.nodes import (
     check_admissions,
@@ -149,6 +150,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_untrusted_proxies(context),
         *_of_features(context, now),
         *check_nodes(state, versions),
+        *check_hardware(state),
         *check_pools(state, nodes),
         *check_cpu_models(settings),
         *_restarts(settings),

@@ -174,6 +174,7 @@ def node_view(state: ClusterState, versioned: Versioned[Node]) -> NodeView:
         cordon_reason=node.cordon_reason,
         hands_off=node.hands_off,
         taints=node.taints,
+        failing_parts=node.failing_parts,
         state=node.state,
         state_since=node.state_since,
         left_at=node.left_at,

@@ -93,6 +93,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     cordon_reason: str
     hands_off: bool
     taints: tuple[Taint, ...]
+    failing_parts: tuple[str, ...] = ()
     state: NodeState
     state_since: datetime
     left_at: datetime | None

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
+from datetime import UTC, datetime
+from functools import partial
 
 from controlplane.power.agents import identity
 from controlplane.power.port import NoteSwitched, note_nothing
@@ -10,6 +12,7 @@ from controlplane.telemetry import health
 from shared.messages.samples import Sample
 from shared.model import Node
 from standalone.demo.builder import HISTORY_DAYS, Builder, Step
+from standalone.demo.topics.hardware import sample_hardware
 from standalone.simulated_node import SimulatedNode
 
 RACKS = {"n1": "a", "n2": "a", "n3": "b", "n4": "b"}
@@ -24,6 +27,7 @@ def machines(measure: Callable[[Sample], Sample]) -> tuple[SimulatedNode, ...]:
             pool_gib=4096,
             labels={"rack": rack},
             measure=measure,
+            read_hardware=partial(sample_hardware, name, datetime.now(UTC)),
         )
         for name, rack in RACKS.items()
     )

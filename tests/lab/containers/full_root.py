@@ -20,7 +20,7 @@ PACKAGES = (
     *("libvirt-daemon-system", "libvirt-clients", "qemu-system-x86", "qemu-utils"),
     *("ebtables", "dnsmasq-base", "ovmf", "swtpm", "swtpm-tools"),
     *("etcd-server", "etcd-client"),
-    *("prometheus", "prometheus-alertmanager", "borgbackup", "openssh-client"),
+    *("prometheus", "prometheus-alertmanager", "borgbackup", "openssh-client", "smartmontools"),
     *("ethtool", "ldap-utils"),
 )
 # Debian 13 has these apart: disk leases need them.

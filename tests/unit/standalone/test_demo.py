@@ -76,6 +76,7 @@ def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
 def check_health(demo: Demo) -> None:
     findings = {item["code"]: item["verdict"] for item in get(demo, "findings")["items"]}
     assert findings["backup_one_target"] == "warning"
+    assert findings["hardware_worn"] == "warning"
     assert "failed" not in findings.values()
     assert get(demo, "operations?state=failed")["items"] == []
     assert [pool["status"]["state"] for pool in get(demo, "pools")["items"]] == ["ready"] * 4

@@ -95,6 +95,7 @@ def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
         units: {
             "CURRENT": tmp_path / "current",
             "TMPFILES": tmp_path / "tmpfiles",
+            "HARDWARE_SCRIPT": tmp_path / "lib/novacron-hardware.sh",
             "systemctl": made.systemctl,
         },
         service: {
@@ -232,3 +233,17 @@ def test_ctrl_c_waits_for_the_end_of_a_restore(monkeypatch) -> None:
     client.collect.side_effect = [RESTORING, RESTORING, CliError("busy"), Mock(items=[])]
     up.await_vault_unused(client, programs, FakeTerminal())
     assert programs.supervise.call_count == 2
+
+
+def test_hardware_timer_comes_with_the_agent_and_goes_with_a_rollback(machine: Machine) -> None:
+    newer = machine.environment("9.0.0")
+    for suffix in ("sh", "service", "timer"):
+        (units.package_of(newer) / f"units/novacron-hardware.{suffix}").write_text(suffix)
+    timer = machine.root / "novacron-hardware.timer"
+
+    units.place(AGENT, newer)
+    assert (timer.read_text(), units.HARDWARE_SCRIPT.read_text()) == ("timer", "sh")
+
+    units.place(AGENT, machine.root / OLD / "up")
+    assert not list(machine.root.glob("novacron-hardware.*"))
+    assert not units.HARDWARE_SCRIPT.exists()

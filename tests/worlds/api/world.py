@@ -52,6 +52,7 @@ from controlplane.telemetry.windows import Windows
 from controlplane.tokens import Token, digest
 from shared.errors import NodeUnreachable
 from shared.messages.foreign_domains import ForeignDomain, ForeignDomains
+from shared.messages.hardware import HardwareReport
 from shared.messages.protocol import VmReport
 from shared.messages.queries import Query, QueryKind
 from shared.model import ApiKey, Cluster, NodeState, ObservedPower
@@ -272,6 +273,8 @@ class World:
             return pack(ForeignDomains(self.foreign_domains))
         if query.kind is QueryKind.POOL:
             return self.pools.answer(self.state.nodes[node_id].record.name, query.payload)
+        if query.kind is QueryKind.HARDWARE:
+            return pack(HardwareReport(boot_id="boot-1"))
         if query.kind is QueryKind.GUEST:
             return pack(GuestAnswer(facts=GuestFacts(hostname="guest")))
         return self.console

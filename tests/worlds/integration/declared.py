@@ -23,9 +23,11 @@ _TENANTS = itertools.count(1)
 
 
 @contextmanager
-def simulated_cluster():
-    """Yield the environment variables of an administrator of three large nodes."""
-    nodes = tuple(SimulatedNode(name=f"n{n}", cpus=256, memory_mib=2**20) for n in (1, 2, 3))
+def simulated_cluster(nodes=()):
+    """Yield an administrator's environment variables; by default there are three large nodes."""
+    nodes = nodes or tuple(
+        SimulatedNode(name=f"n{n}", cpus=256, memory_mib=2**20) for n in (1, 2, 3)
+    )
     setup = ClusterSetup(nodes=nodes, adapters=notifications.adapters())
     loop, stop, logins = asyncio.new_event_loop(), asyncio.Event(), queue.Queue()
     serving = serve_cluster(setup, stop, logins.put)

@@ -55,6 +55,7 @@ from shared.records import (
     volumes,
     webhooks,
 )
+from shared.records.node_hardware import KnownPart, NodeHardware, PartKind, WarningSign
 from shared.records.public_certificate import (
     AcmeOrder,
     AcmeState,
@@ -224,6 +225,27 @@ LIBRARY: tuple[Struct, ...] = (
     ),
     Dismissals(
         id="vm-1", tenant="default", kinds={"idle": Dismissal(at=AT, by="ada", reason="a spare")}
+    ),
+    NodeHardware(
+        id="node-1",
+        boot_id="boot-1",
+        parts=(
+            KnownPart(
+                kind=PartKind.DISK,
+                id="ZC1",
+                device="/dev/sda",
+                model="ST4000",
+                size_bytes=4096,
+                as_of=AT,
+                counters={"pending_sectors": 8},
+                baseline={"pending_sectors": 2},
+                signs=(WarningSign(counter="pending_sectors", before=2, now=8, since=AT),),
+                missing=True,
+                accepted_by="ada",
+                accepted_at=AT,
+            ),
+        ),
+        unreadable=("/dev/sdb: smartctl timed out",),
     ),
     Guesses(
         id="guesses-1", count=1, names=("5e1f",), spare_used=True, waits_until=AT, expires_at=AT
@@ -508,6 +530,7 @@ NODE_FIELDS: dict[str, Any] = {
     "faults": (NodeFault(kind=NodeFaultKind.STARTS_NO_GUESTS, why="no memory", since=AT),),
     "standby_gib": {"fast": 5},
     "ovn_behind_since": AT,
+    "failing_parts": ("ZC1",),
 }
 
 CATALOG_ENTRY = CatalogEntry(

@@ -24,6 +24,7 @@ from controlplane.telemetry.windows import Rates, Series
 from shared import model
 from shared.errors import FieldError
 from shared.messages import protocol, queries, telemetry
+from shared.messages.hardware import HardwareReport, PartReading, ReadState
 from shared.messages.samples import Sample
 from shared.parts import (
     attachments,
@@ -35,6 +36,7 @@ from shared.parts import (
 )
 from shared.records import backups, coordination
 from shared.records.idempotency import IdempotencyRecord
+from shared.records.node_hardware import PartKind
 from shared.runtime.codec import pack
 from shared.version import VERSION
 from tests.source_tree import ROOT
@@ -179,7 +181,30 @@ SAMPLES: tuple[Struct, ...] = (
     protocol.TermAccepted(term=TERM),
     REPORT,
     protocol.ReportsTogether(reports=(REPORT,)),
-    protocol.InventoryReport(inventory=INVENTORY, foreign_domains=("theirs",), faults=FAULTS),
+    protocol.InventoryReport(
+        inventory=INVENTORY,
+        foreign_domains=("theirs",),
+        faults=FAULTS,
+        hardware=HardwareReport(
+            boot_id="boot-1",
+            uptime_h=2,
+            smart_as_of=AT,
+            smart_error="stale",
+            parts=(
+                PartReading(
+                    kind=PartKind.DISK,
+                    id="ZC1",
+                    device="/dev/sda",
+                    model="ST4000",
+                    size_bytes=4096,
+                    state=ReadState.ASLEEP,
+                    note="asleep",
+                    counters={"pending_sectors": 8},
+                    as_of=AT,
+                ),
+            ),
+        ),
+    ),
     protocol.Heartbeat(number=9, commit=True),
     queries.Answer(query_id="query-1", data=b"boot", problem=PROBLEM),
     protocol.Welcome(

@@ -3,7 +3,7 @@
     settings cpu_overcommit=4 memory_reserve_mib=512 [policy=pack]     first line, optional
     node n1 cpus=8 memory=16384 [state=silent] [cordon=WHY] [labels=zone:a,…] [networks=lan,…]
             [artefacts=k,…] [pools=default:100:80,san:100:80:shared,…] [inventory=none]
-            [faults=libvirt_silent,…]
+            [faults=libvirt_silent,…] [failing=PART,…]
             [taints=gpu:yes:refuse,…] [migration=tls|plain|none] [virt=kvm] [qemu=7.2.0]
             [devices=gpu:4,…] [hugepages=2:512,1024:4]
     vm db-1 on=n1 vcpus=2 memory=4096 [power=stopped] [disks=default:20] [apart=web!] [with=db]
@@ -119,6 +119,7 @@ def make_node(name: str, **options: str) -> Node:
         cordoned="cordon" in options,
         cordon_reason=options.get("cordon", ""),
         taints=tuple(map(_taint, _words(options.get("taints", "")))),
+        failing_parts=tuple(_words(options.get("failing", ""))),
         faults=tuple(
             NodeFault(kind=NodeFaultKind(kind), why=f"because of {kind}", since=EPOCH)
             for kind in _words(options.get("faults", ""))

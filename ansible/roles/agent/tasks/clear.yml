@@ -50,6 +50,9 @@
     - novacron-agent
     - novacron-firewall
 
+- name: Remove the hardware timer
+  ansible.builtin.include_tasks: hardware_remove.yml
+
 - name: Remove the node's certificates and state
   ansible.builtin.file:
     path: "{{ item }}"

@@ -89,6 +89,9 @@
     - name: Configure the bridge firewall
       ansible.builtin.include_tasks: bridge_firewall.yml
 
+    - name: Set up the hardware timer
+      ansible.builtin.include_tasks: hardware.yml
+
     # After the node has its certificate and its firewall, and before its agent asks for VMs with overlay networks.
     - name: Set up OVN
       ansible.builtin.include_tasks: ovn.yml

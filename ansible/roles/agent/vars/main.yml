@@ -9,6 +9,10 @@ agent_all_settings: >-
   | combine(agent_settings.metrics | default({}))}) if agent_firewall and agent_monitors else agent_settings }}
 # The program of the version in the inventory, which may not be the current one.
 agent_program_of_version: /opt/novacron/{{ novacron_version }}/agent/environment/bin/novacron-agent
+agent_hardware_files:
+  - /usr/local/lib/novacron/novacron-hardware.sh
+  - /etc/systemd/system/novacron-hardware.service
+  - /etc/systemd/system/novacron-hardware.timer
 # What the role has done for OVN on this machine; while this file exists, the node has OVN.
 agent_ovn_record: /etc/novacron/ovn.json
 # The role's own services beside OVN, and the names of the one that is `agent_ovn_service`.

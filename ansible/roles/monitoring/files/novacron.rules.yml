@@ -20,6 +20,8 @@ groups:
         expr: max by (node, pool) (last_over_time(novacron_pool_capacity_bytes[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:stuck_vms
         expr: max by (phase) (last_over_time(novacron_stuck_vms[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:hardware_failing
+        expr: max by (node, kind, part, counter, before) (last_over_time(novacron_hardware_failing[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:node_cannot_run_guests
         expr: max by (node) (last_over_time(novacron_node_cannot_run_guests[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:overlay_changes_wait
@@ -42,6 +44,8 @@ groups:
         expr: max by (node) (last_over_time(novacron_node_clock_difference_seconds[3m]))
       - record: novacron:node_emulated_vms
         expr: max by (node) (last_over_time(novacron_node_emulated_vms[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:hardware_worn
+        expr: max by (node, kind, part, counter, before) (last_over_time(novacron_hardware_worn[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:node_power_unreachable
         expr: max by (node) (last_over_time(novacron_node_power_unreachable[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:certificate_end_timestamp_seconds
@@ -124,6 +128,13 @@ groups:
         annotations:
           summary: "Another program has changed NovaCron's keys in etcd"
           runbook_url: docs/runbooks/foreign-writes.md
+      - alert: NovaCronHardwareFailing
+        expr: novacron:hardware_failing > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.part }} of {{ $labels.node }} is failing: {{ $labels.counter }} rose from {{ $labels.before }} to {{ $value | printf `%.0f` }}"
+          runbook_url: docs/runbooks/hardware-failing.md
       - alert: NovaCronNodeCannotRunGuests
         expr: novacron:node_cannot_run_guests > 0
         for: 1m
@@ -233,6 +244,13 @@ groups:
         annotations:
           summary: "VMs on {{ $labels.node }} that use slow emulation although KVM is available: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/guests-emulated.md
+      - alert: NovaCronHardwareWorn
+        expr: novacron:hardware_worn > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.part }} of {{ $labels.node }} is worn: {{ $labels.counter }} rose from {{ $labels.before }} to {{ $value | printf `%.0f` }}"
+          runbook_url: docs/runbooks/hardware-worn.md
       - alert: NovaCronNodeNotFenceable
         expr: novacron:node_power_unreachable > 0
         for: 15m

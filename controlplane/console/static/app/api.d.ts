@@ -42,6 +42,8 @@ export interface Answers {
   "POST /nodes/{}/actions/uncordon": NodeView;
   "POST /nodes/{}/actions/taint": NodeView;
   "POST /nodes/{}/actions/untaint": NodeView;
+  "GET /nodes/{}/hardware": NodeHardwareView;
+  "POST /nodes/{}/actions/accept-fault": NodeView;
   "POST /nodes/{}/actions/fence": OperationView | PlanView;
   "POST /nodes/{}/actions/confirm-off": NodeView | PlanView;
   "POST /nodes/{}/actions/declare-gone": NodeView;
@@ -338,6 +340,7 @@ export interface Bodies {
   "POST /nodes/{}/actions/uncordon": CordonOrderInput;
   "POST /nodes/{}/actions/taint": TaintInput;
   "POST /nodes/{}/actions/untaint": TaintKeyInput;
+  "POST /nodes/{}/actions/accept-fault": FaultAcceptanceInput;
   "POST /nodes/{}/actions/adopt": AdoptOrderInput;
   "POST /nodes/{}/actions/drain": DrainOrderInput;
   "POST /images": NewImageInput;
@@ -1754,6 +1757,11 @@ export interface FailedStarts {
   detail: string;
 }
 
+/** `part` is a part's id, such as a disk's serial number, or its device. */
+export interface FaultAcceptanceInput {
+  part: string;
+}
+
 /**
  * `asked`: fencing was requested manually, which lifts some of the rules. `hold` is the rule
  * that currently prevents it. The leader of `term` has begun an attempt to power off the node,
@@ -2222,6 +2230,30 @@ export interface Handover {
   asked_at: string | null;
   is_off: boolean;
   stamp: string;
+}
+
+/**
+ * A disk, memory controller or software RAID array, as it was at `as_of`. `id` is a disk's
+ * serial number, a controller's name or an array's UUID; empty if unknown. `bad_sectors` are
+ * reallocated and unreadable sectors, or an NVMe disk's media errors. A figure that could not be
+ * read is null, or absent from `counters`.
+ */
+export interface HardwarePartView {
+  kind: PartKind;
+  id: string;
+  device: string;
+  model: string;
+  size_bytes: number | null;
+  health: PartHealth;
+  verdict: SmartVerdict | null;
+  bad_sectors: number | null;
+  wear_percent: number | null;
+  counters: Record<string, number>;
+  signs: WarningSignView[];
+  note: string;
+  as_of: string | null;
+  accepted_by: string;
+  accepted_at: string | null;
 }
 
 export interface HardwarePatch {
@@ -3869,6 +3901,15 @@ export interface NodeFault {
  */
 export type NodeFaultKind = "libvirt_silent" | "starts_no_guests" | "unknown";
 
+/** `unknown` says what could not be read at all. `as_of` is the time of the SMART data. */
+export interface NodeHardwareView {
+  node: string;
+  node_name: string;
+  as_of: string | null;
+  unknown: string[];
+  parts: HardwarePartView[];
+}
+
 export interface NodeList {
   items: NodeView[];
   next_cursor: string | null;
@@ -4017,6 +4058,7 @@ export interface NodeView {
   cordon_reason: string;
   hands_off: boolean;
   taints: Taint[];
+  failing_parts: string[];
   state: NodeState;
   state_since: string;
   left_at: string | null;
@@ -4154,6 +4196,11 @@ export interface OvnService {
 
 /** Whether the leader serves OVN's databases to the nodes. If not, changes wait. */
 export type OvnState = "failed" | "not_installed" | "recovering" | "serving" | "starting" | "too_new" | "unknown";
+
+/** `accepted`: an operator has accepted the part's fault, and it has not grown since. */
+export type PartHealth = "accepted" | "failing" | "ok" | "unknown" | "worn";
+
+export type PartKind = "array" | "disk" | "memory" | "unknown";
 
 /** A part of a VM, such as a disk, before and after the import. */
 export interface PartView {
@@ -5620,6 +5667,8 @@ export interface SkipOrderInput {
   undo?: boolean;
 }
 
+export type SmartVerdict = "failed" | "passed" | "unknown";
+
 export interface SnapshotList {
   items: SnapshotView[];
 }
@@ -6642,6 +6691,14 @@ export interface WaitingVmView {
   since: string;
   reason: string;
   fits_after: RoomMovesView | null;
+}
+
+export interface WarningSignView {
+  counter: string;
+  before: number;
+  now: number;
+  since: string;
+  message: string;
 }
 
 /**

@@ -142,7 +142,9 @@ def test_a_vm_stays_for_its_owner_and_rests_for_its_time() -> None:
     assert WORDS.keys() == set(StayReason)
 
 
-@pytest.mark.parametrize("odd", [{"state": "silent"}, {"cordon": "x"}, {"taints": "old:x:avoid"}])
+@pytest.mark.parametrize(
+    "odd", [{"state": "silent"}, {"cordon": "x"}, {"taints": "old:x:avoid"}, {"failing": "A"}]
+)
 def test_silent_cordoned_and_avoided_nodes_get_no_vm(odd: dict[str, str]) -> None:
     plan = plan_balance(situation_of([node("a"), node("b", 64, **odd)], many(8)))
 
@@ -316,6 +318,7 @@ def test_room_is_made_for_a_waiting_vm() -> None:
         (vm("a0", power="stopped"), "not running"),
         (node("b", cordon="work"), "unreachable or cordoned"),
         (node("b", taints="old:yes:avoid"), "should avoid"),
+        (node("b", failing="A"), "failing hardware"),
         (vm("new", "b", 61), "more than the node has free"),
         (vm("new", "b", 30), "no longer improve the balance"),
         (vm("new", "b", 1, apart="cache"), "less well"),

@@ -7,6 +7,7 @@ import pytest
 
 from controlplane.scheduler import scores
 from controlplane.scheduler.columns import Columns, Measure, Nodes
+from controlplane.scheduler.moves import avoiding
 from controlplane.scheduler.place import Plan, plan
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
@@ -46,6 +47,19 @@ def test_groups_follow_soft_rules_only() -> None:
     assert measure(scores.groups, {"apart": "web"}) == 1.0
     assert measure(scores.groups, {"apart": "web"}, here) == 0.5
     assert measure(scores.groups, {"with": "db", "apart": "web"}, here) == 0.75
+
+
+def test_failing_node_loses_to_any_other_that_fits_and_still_takes_the_rest() -> None:
+    failing = make_node("n1", failing="A", cpus="10", memory="3170")
+    tainted = make_node("n2", taints="old:yes:avoid", cpus="10", memory="3170")
+    partner = make_vm("b", on="n1", **{"with": "db"}, **SMALL)
+    request = request_of(make_vm("a", **{"with": "db"}, **SMALL))
+
+    decision = plan(build_snapshot([failing, tainted], [partner], SETTINGS), request)
+
+    assert decision.node_name == "n2"
+    assert avoiding(decision, copies_on={tainted.id}).node_name == "n2"
+    assert plan(build_snapshot([failing], [], SETTINGS), request).node_name == "n1"
 
 
 def test_nodes_to_avoid_are_left_to_vms_that_tolerate_it() -> None:

@@ -28,6 +28,7 @@ from shared.records.images import Image
 from shared.records.imports import Import, ImportSource
 from shared.records.ledger_head import LedgerHead
 from shared.records.networks import Network
+from shared.records.node_hardware import NodeHardware
 from shared.records.placement_rules import PlacementRule
 from shared.records.pools import Pool
 from shared.records.price_lists import PriceList
@@ -89,7 +90,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known += [IdentityProvider, Guesses, LogOut, TpmState, SavedFirmware]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Pool, VmGroup]
-    known += [VmSchedule]
+    known += [VmSchedule, NodeHardware]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

@@ -35,6 +35,10 @@ from tests.worlds.features.alert_series import (
 RUNBOOKS = ROOT / "docs" / "runbooks"
 # The labels that name the objects of rules.
 NAMES = {
+    "kind": "disk",
+    "part": "ZC1",
+    "counter": "sectors",
+    "before": "8",
     "vm_group": "web",
     "node": "n1",
     "pool": "default",

@@ -13,6 +13,7 @@ import { openMenu } from "../parts/overlay.js";
 import { Band, Card, Loading, PageHead, ProblemBand, Tabs } from "../parts/page.js";
 import { Adopt } from "./node/adopt.js";
 import { Attention } from "./node/attention.js";
+import { Hardware } from "./node/hardware.js";
 import { Operations } from "./node/operations.js";
 import { Power } from "./node/power.js";
 import { Storage } from "./node/storage.js";
@@ -29,6 +30,7 @@ const TABS = {
   summary: ["Summary", Summary],
   vms: ["VMs", NodeVms],
   storage: ["Storage and networks", Storage],
+  hardware: ["Hardware", Hardware],
   power: ["Fencing", Power],
   adopt: ["Adopt", Adopt],
   activity: ["Activity", Activity],

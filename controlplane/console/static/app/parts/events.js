@@ -131,6 +131,10 @@ const NODES = {
       ? `is avoided by VMs that do not tolerate ${data.taint}`
       : `accepts only new VMs that tolerate ${data.taint}`,
   untainted: (data) => `no longer has the taint ${data.taint}`,
+  hardware_failing: (data) => `has the failing part ${data.part}: ${data.reason}`,
+  hardware_worn: (data) => `has the worn part ${data.part}: ${data.reason}`,
+  hardware_repaired: (data) => `had its part ${data.part} replaced or repaired`,
+  fault_accepted: (data) => `had the fault of its part ${data.part} accepted`,
   drained: () => "is drained: no VMs are left on it",
   came_back: () => "is back online",
   was_not_off: () => "was recorded as off, but was still running",

@@ -80,7 +80,13 @@ def test_a_bound_vm_gets_room_elsewhere_only_if_it_can_leave(disks: str, node: s
 
 
 @pytest.mark.parametrize(
-    "options", [{"taints": "old:yes:avoid"}, {"cordon": "why"}, {"state": "silent"}]
+    "options",
+    [
+        {"taints": "old:yes:avoid"},
+        {"failing": "A", "gib": 7},
+        {"cordon": "why"},
+        {"state": "silent"},
+    ],
 )
 def test_nodes_that_are_avoided_or_away_get_no_vm(options: dict[str, Any]) -> None:
     nodes = [a_node("a"), a_node("b", **options), a_node("c", gib=8)]

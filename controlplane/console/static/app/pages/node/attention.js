@@ -17,6 +17,7 @@ import { isEnded } from "../../core/stream.js";
 import { Button } from "../../parts/button.js";
 import { Icon } from "../../parts/icon.js";
 import { Ago, Band, Card } from "../../parts/page.js";
+import { FailingHardware } from "./hardware.js";
 import { OverlayTrouble } from "./overlays.js";
 
 /** @import { Children } from "../../../vendor/ui.js" */
@@ -32,6 +33,7 @@ export function Attention({ row, node }) {
   const latest = latestDrain(row);
   return [
     ...row.faults.map((fault) => h(Fault, { key: fault.kind, fault })),
+    node && h(FailingHardware, { key: "hardware", row, node }),
     node && h(OverlayTrouble, { key: "overlays", node }),
     row.must_tell &&
       h(

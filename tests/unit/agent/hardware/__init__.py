@@ -1,0 +1,1 @@
+"""Tests how the agent reads hardware health."""
