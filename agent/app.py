@@ -93,7 +93,8 @@ class AgentPorts(Struct, frozen=True):
     them.
 
     Without ``guests`` the agent manages VMs, but offers no consoles and no data of guests; without
-    ``backups`` it refuses backups, and without ``standbys`` standbys.
+    ``backups`` it refuses backups, and without ``standbys`` standbys. Without ``read_hardware`` it
+    reports no hardware health.
     """
 
     hypervisor: Hypervisor
@@ -232,9 +233,8 @@ class Agent:
         self._guest_monitor: GuestMonitor | None = None
         self._guests = guests = ports.guests
         self._probes: ReadinessProbes | None = None
-        others: dict[QueryKind, Answering] = {
-            QueryKind.RELAY_PORT: partial(answer_probe, ports.reach)
-        }
+        others: dict[QueryKind, Answering] = {}
+        others[QueryKind.RELAY_PORT] = partial(answer_probe, ports.reach)
         if guests is not None:
             self._consoles = ConsoleStreams(guests.consoles, guests.dial)
             self._guest_monitor = GuestMonitor(

@@ -131,5 +131,6 @@ def test_removal_of_ovn_takes_the_uplink_along(lab: FullLab) -> None:
     node.run("ovs-vsctl --if-exists del-br br-phy")
     with undisturbed(lab):
         play(lab, {}, ovn=False)
-    assert node.attempt(f"{TRACES}; ls /usr/local/lib/novacron; which ovs-vsctl").stdout == ""
+    left = node.attempt(f"{TRACES}; ls /usr/local/lib/novacron; which ovs-vsctl").stdout
+    assert left.split() == ["novacron-hardware.sh"]
     assert main_pids(node, *UNITS) == ["0"] * 3
