@@ -165,9 +165,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
     )
     agent = Agent(node, config.controlplane, ports)
     sampler = _sampler(config, agent, hypervisor, buffer, sampling)
-    telemetry = SampleUploader(
-        config.controlplane, dialler.telemetry, buffer, agent.telemetry_hello, clock, rng
-    )
+    telemetry = _uploader(config, agent, dialler, buffer, rng)
     figures = AgentMetrics(agent, sampler, buffer, telemetry)
     metrics = MetricsServer(figures.render, CONTENT_TYPE)
     await metrics.start(*host_and_port(config.metrics.listen))
@@ -204,6 +202,15 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
 
 def _guest_ports(hypervisor: Driver, dialler: Dialler) -> GuestPorts:
     return GuestPorts(hypervisor.consoles, hypervisor.guest_agents, dialler.console, check_service)
+
+
+def _uploader(
+    config: AgentConfig, agent: Agent, dialler: Dialler, buffer: SampleBuffer, rng: random.Random
+) -> SampleUploader:
+    hello, spans = agent.telemetry_hello, agent.reconciler.spans
+    return SampleUploader(
+        config.controlplane, dialler.telemetry, buffer, hello, SystemClock(), rng, spans
+    )
 
 
 def _sampler(

@@ -32,6 +32,7 @@ from controlplane.features.ovn.port import Databases
 from controlplane.features.routers.host_lookup import HostLookup, SystemHostLookup
 from controlplane.features.sign_on.network import NetworkTransport
 from controlplane.features.sign_on.port import ProviderTransport
+from controlplane.features.traces.settings import TraceExport, trace_export
 from controlplane.features.webhooks.port import WebhookTransport
 from controlplane.features.webhooks.sink_port import SinkTransport
 from controlplane.features.webhooks.sink_transport import NetworkSinks
@@ -107,7 +108,9 @@ def main() -> None:
 
 
 def _load(path: Path) -> ControlPlaneConfig:
-    return load_config(path, ControlPlaneConfig, os.environ)
+    config = load_config(path, ControlPlaneConfig, os.environ)
+    trace_export(config.traces, os.environ, str(path))  # so that `config check` reports its errors
+    return config
 
 
 def _run(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfig]) -> None:
@@ -198,6 +201,7 @@ def _adapters(
     ports[ProviderTransport] = NetworkTransport()
     ports[AcmeTransport] = HttpsTransport()
     ports[ChallengeResponder] = ChallengeResponder(_api_listen(config)[0])
+    ports[TraceExport] = trace_export(config.traces, os.environ, "of the control plane")
     ledger_files = LedgerFolder(ledger_directory(config.data_dir))
     ports[LedgerStorage] = LedgerStorage(ledger_files, ledger_thread)
     return ports

@@ -19,6 +19,7 @@ from controlplane.operation_log import log_end, log_progress
 from controlplane.ports.faults import FaultExchange
 from controlplane.ports.ledger import LedgerReplication
 from controlplane.ports.registry import Ports
+from controlplane.ports.tracing import Tracing
 from controlplane.reconcilers import loop
 from controlplane.reconcilers.cluster.history import CopyHistory, ForgetHistory
 from controlplane.reconcilers.identity.key_uses import RecordKeyUses
@@ -96,13 +97,14 @@ class ControlPlane:
         self.windows = ports.windows
         self.progress = ProgressBoard(ports.clock)
         self._loads = NodeLoads(ports.windows, self._cpus)
-        self.telemetry = TelemetryServer(self.state, self.windows, ports.clock)
         self._reads = PeerReads(
             ports.windows, ports.metrics_history, self._peer_addresses, ports.peers
         )
         self._cpu_week, self._cpu_use = self._cpu_figures()
         self._copy = CopyHistory(self.state, ports.history, self._reads)
         self._features = self._set_up_features()
+        tracing = self._features.ports[Tracing]
+        self.telemetry = TelemetryServer(self.state, self.windows, ports.clock, tracing)
         filed_seq = self._features.ports[LedgerReplication].filed_seq
         self._forget = ForgetHistory(self.state, ports.history, ports.clock, filed_seq)
         self._me = LeaderKey(
@@ -205,6 +207,7 @@ class ControlPlane:
             self._freshness.is_current,
             self._cpu_week,
             self._features.ports[LedgerReplication].day_file,
+            self._features.ports[Tracing],
         )
 
     def _follower_sync(self) -> Following:

@@ -11,6 +11,7 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectionSettings
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.ovn.settings import OvnSettings
+from controlplane.features.traces.settings import TraceSettings
 from controlplane.images.settings import ImageSettings
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
@@ -109,4 +110,5 @@ class ControlPlaneConfig(Struct, frozen=True, kw_only=True, forbid_unknown_field
     ovn: OvnSettings = OvnSettings()
     alerts: AlertSettings = AlertSettings()
     prometheus: PrometheusSettings | None = None
+    traces: TraceSettings = TraceSettings()
     backups: BackupsConfig = BackupsConfig()

@@ -44,6 +44,7 @@ from controlplane.feature import ReplicaSetup, TermSetup
 from controlplane.features.installed import FEATURES
 from controlplane.fencing.ports import Fencing
 from controlplane.ports.registry import Ports
+from controlplane.ports.tracing import Tracing
 from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.reconcilers import loop
@@ -102,6 +103,7 @@ from shared.model import Cluster, Term
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
 from shared.runtime.ids import IdSource
+from shared.runtime.spans import span
 
 log = logging.getLogger(__name__)
 
@@ -146,6 +148,7 @@ class Leader:
 
     def __init__(self, parts: LeaderDependencies) -> None:
         self._parts = parts
+        self._tracing = parts.replica.ports[Tracing]
         self._applier: Applier | None = None
         self.agent_sessions: AgentSessions | None = None
         self.terms_led = 0
@@ -171,7 +174,8 @@ class Leader:
         """Commit a command under the present term. Raises NoLeader when there is none here."""
         if self._applier is None:
             raise NoLeader("this replica is not the leader: try again in a few seconds")
-        return await self._applier.submit(command, limit_s)
+        with span("commit", if_refused=False):
+            return await self._applier.submit(command, limit_s)
 
     async def ask(self, node_id: str, query: Query) -> bytes:
         if self.agent_sessions is None:
@@ -237,6 +241,7 @@ class Leader:
         finally:
             self._applier, self.agent_sessions = None, None
             parts.metrics.leading(False)
+            self._tracing.end_term()
             if applier is not None:
                 applier.close(LeadershipLost(f"term {applier.term} has ended"))
             if sessions is not None:
@@ -254,8 +259,16 @@ class Leader:
             raise unfit
         epoch = (known or parts.bootstrap.cluster).epoch
         term = Term(epoch, elected.leader_revision)
+        self._tracing.begin_term()
         return Applier(
-            parts.store, parts.state, term, marker, parts.ids, parts.clock, elected.until_writable
+            parts.store,
+            parts.state,
+            term,
+            marker,
+            parts.ids,
+            parts.clock,
+            elected.until_writable,
+            annotator=self._tracing.annotator,
         )
 
     async def _bootstrap(self, applier: Applier) -> Cluster:

@@ -51,6 +51,7 @@ from shared.parts.next_size import EarlierSize, NextSize
 from shared.parts.nic_places import NicPlaces
 from shared.parts.node_faults import NodeFault, NodeFaultKind
 from shared.parts.node_power import NodeLossSettings, NodeOff, NodePower, ended_boot
+from shared.parts.operation_spans import OperationSpans
 from shared.parts.ovn import OvnService
 from shared.parts.rebalance_settings import RebalanceSettings
 from shared.parts.restores import NodeRecovery, Restored, Unproven
@@ -509,7 +510,8 @@ class Operation(Record, frozen=True, kw_only=True):
     steps with undo; ``undoing`` is its direction. ``parent`` is the operation that started this
     one. ``notes`` are sentences for the user about work that was skipped on purpose.
     ``target_name`` is the target's name at the start; empty below schema level 4. ``trace`` is the
-    trace id of the request that started it, which the log lines about it have.
+    trace id of the request that started it, which the log lines about it have. ``spans`` is
+    set while traces are exported, from schema level 6 on.
     """
 
     kind: str
@@ -531,6 +533,7 @@ class Operation(Record, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     target_name: str = ""
     trace: str = ""
+    spans: OperationSpans | None = None
 
 
 class ApiKey(Record, frozen=True, kw_only=True):

@@ -63,6 +63,18 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.telemetry.vm_days",
         "shared",
     ),
+    # Spans are made of records, and sent to a collector.
+    "controlplane/features/traces": (
+        # Pure: reads ``Retry-After``.
+        "controlplane.features.alerts.webhook",
+        "controlplane.http_client",
+        "controlplane.http_connection",
+        "controlplane.ports.tracing",
+        "controlplane.state",
+        "controlplane.store.history",
+        "controlplane.telemetry.exporter",
+        "shared",
+    ),
     # The port to the machine's addresses and to DNS.
     "controlplane/features/routers": ("controlplane.features.alerts.lookups", "shared"),
     # Pure: the count follows from the load, and a suggested schedule from past counts.
@@ -96,6 +108,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     "controlplane/store": (
         "controlplane.commands",
+        "controlplane.ports.tracing",
         "controlplane.record_kinds",
         "controlplane.state",
         "shared",
@@ -122,6 +135,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/sessions": (
         # What followers tell the leader for alerts.
         "controlplane.ports.faults",
+        "controlplane.ports.tracing",
         "controlplane.commands",
         # What nodes and peers are sent.
         "controlplane.images.contents",
@@ -312,6 +326,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.commands.cluster.settings",
         "controlplane.commands.vm.vm_patch",
         "controlplane.console",
+        "controlplane.ports.tracing",
         "controlplane.services",
         # Only to wait for a revision or a change; what is in it is read by the services.
         "controlplane.state",

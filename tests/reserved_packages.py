@@ -17,6 +17,7 @@ RESERVED: dict[str, dict[str, str]] = {
     "time": {
         "sdk/retries.py": "the SDK's own clock",
         "shared/runtime/clock.py": "the port's adapter",
+        "shared/runtime/spans.py": "dates spans, which no decision reads",
         "controlplane/cli/core/terminal.py": "the command line's own clock, a port of its client",
         "agent/libvirt/probe.py": "runs in a thread of the driver, beside any loop",
         "agent/libvirt/connection_pool.py": "runs in threads of the driver, beside any loop",
@@ -99,7 +100,9 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/requirements.py": "tries whether libvirt is there",
         "standalone/machine.py": "asks what the machine is called",
     },
+    "opentelemetry": {"controlplane/features/traces/otlp.py": "loaded only while traces are on"},
     "ssl": {
+        "controlplane/features/traces/": "a collector has a certificate",
         "controlplane/features/certificate/": "serves the public certificate, and verifies its CA",
         "sdk/connection.py": "repeats a handshake without SNI",
         "controlplane/features/webhooks/": "webhooks and sinks have certificates",

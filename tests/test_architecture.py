@@ -250,6 +250,7 @@ def test_reserved_packages_are_spelled_right() -> None:
     known = set(sys.stdlib_module_names) | {
         "grpc",
         "nats",
+        "opentelemetry",
         "httpx",
         "httpcore",
         "libvirt",

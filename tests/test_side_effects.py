@@ -24,6 +24,7 @@ DRAWS: dict[str, str] = {
     "controlplane/__main__.py": "a replica's wiring",
     "controlplane/cli/main.py": "the command line's wiring",
     "controlplane/store/etcd_pool.py": "``connect`` wires the store; only for jitter",
+    "shared/runtime/spans.py": "ids of spans, which no decision reads",
     "standalone/simulated.py": "the wiring of a simulated cluster",
     "standalone/cell.py": "what `novacron init` makes, by another command",
     "standalone/welcome.py": "the wiring of a client",

@@ -24,6 +24,7 @@ import libvirt
 import libvirt_qemu
 from msgspec import Struct
 
+from agent.libvirt.call_spans import libvirt_span
 from agent.libvirt.connection_pool import (
     ConnectionPool,
     LibvirtCall,
@@ -232,6 +233,10 @@ class LibvirtLink:
 
         Raises HypervisorUnavailable when libvirtd dies, or stops answering, during the call.
         """
+        with libvirt_span():
+            return await self._run_long(function)
+
+    async def _run_long(self, function: LibvirtCall[T]) -> T:
         watched = self._watched
         if watched is None or watched.lost.is_set():
             raise HypervisorUnavailable("libvirtd is unreachable")
@@ -249,6 +254,10 @@ class LibvirtLink:
 
     async def call(self, pool: ConnectionPool, function: LibvirtCall[T], timeout_s: float) -> T:
         """Run ``function`` in a pool's thread. Raises HypervisorUnavailable as ``act`` does."""
+        with libvirt_span():
+            return await self._call(pool, function, timeout_s)
+
+    async def _call(self, pool: ConnectionPool, function: LibvirtCall[T], timeout_s: float) -> T:
         watched = self._watched
         if watched is None or watched.lost.is_set():
             raise HypervisorUnavailable("libvirtd is unreachable")

@@ -70,6 +70,7 @@ from shared.messages.queries import (
 from shared.model import Term
 from shared.runtime.codec import pack, unpack
 from shared.runtime.retry import Backoff
+from shared.runtime.spans import below
 from shared.runtime.tasks import until_one_ends
 from shared.runtime.tracing import bind
 from shared.transport.channel import Channel
@@ -445,7 +446,8 @@ class Session:
         bind(trace=query.trace, vm=query.vm_id)  # in a task of its own
         other = self._others.get(query.kind)
         try:
-            data = await (self._serialized(query) if other is None else other(query))
+            with below(self._reconciler.spans.parent(query.trace, query.span)):
+                data = await (self._serialized(query) if other is None else other(query))
             answer = Answer(query_id=query.id, data=data)
         except NovacronError as error:
             answer = Answer(query_id=query.id, problem=problem_of(error))

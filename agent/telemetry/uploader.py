@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import Protocol
 
 from agent.telemetry.sample_buffer import SampleBuffer
+from agent.telemetry.span_buffer import SpanBuffer
 from shared.errors import Disconnected, NovacronError
 from shared.messages.telemetry import (
     BatchSeen,
@@ -52,6 +53,7 @@ class SampleUploader:
         hello: Callable[[], TelemetryHello | None],
         clock: Clock,
         rng: random.Random,
+        spans: SpanBuffer | None = None,
     ) -> None:
         """``hello`` returns None until this node has joined.
 
@@ -61,6 +63,8 @@ class SampleUploader:
         self._replicas = replicas
         self._dial = dial
         self._buffer = buffer
+        self._spans = spans or SpanBuffer()
+        self._wants_spans = False
         self._hello = hello
         self._rng = rng
         self._clock = clock
@@ -89,6 +93,8 @@ class SampleUploader:
 
     async def _serve(self, channel: TelemetryChannel, hello: TelemetryHello) -> None:
         self._buffer.rewind()
+        self._spans.rewind()
+        self._wants_spans = False
         try:
             await until_one_ends(self._send(channel, hello), self._receive(channel))
         finally:
@@ -97,7 +103,8 @@ class SampleUploader:
     async def _send(self, channel: TelemetryChannel, hello: TelemetryHello) -> None:
         await channel.send(hello)
         while True:
-            await channel.send(await self._buffer.next_batch())
+            batch = await self._buffer.next_batch()
+            await channel.send(self._spans.attach(batch) if self._wants_spans else batch)
 
     async def _receive(self, channel: TelemetryChannel) -> None:
         while True:
@@ -108,3 +115,5 @@ class SampleUploader:
                 self._acknowledged = True
                 self.last_acknowledged_at = self._clock.now().timestamp()
                 self._buffer.acknowledge(answer.number)
+                self._spans.acknowledge(answer.number)
+                self._wants_spans = answer.wants_spans

@@ -34,6 +34,7 @@ from agent.migration_order import may_have_written
 from agent.node_health import NodeHealth
 from agent.storage.disk_changes import DISKS_PERIOD_S
 from agent.storage.disks import Disks
+from agent.telemetry.span_buffer import SpanBuffer
 from agent.vm.actions import VmActions
 from agent.vm.adoption import ADOPTION_INTENTS, Adoptions
 from agent.vm.adoption_reports import AdoptionReports
@@ -67,6 +68,7 @@ from shared.messages.queries import Survey
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.runtime.ids import looks_like_id
+from shared.runtime.spans import Parent, below
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 if TYPE_CHECKING:
@@ -141,8 +143,11 @@ class VmReconciler:
         self._vm_of_domain: dict[str, str] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
         self._operations: dict[str, dict[str, str]] = {}
+        self.spans = SpanBuffer()
+        # The parents of their spans, for as long.
+        self._parents: dict[str, Parent | None] = {}
         self._workers = VmWorkers(
-            queue, self._desired, self._operations, self._reconcile, rng, hypervisor.pools
+            queue, self._desired, self._operations, self._reconcile_traced, rng, hypervisor.pools
         )
         self._adoption_reports = AdoptionReports(
             hypervisor, self._adoptions, self._reports, self._reporter.send
@@ -183,6 +188,7 @@ class VmReconciler:
         self.own_reboots.take(desired)
         self._strays.forget(desired.domain_name)
         self._operations[desired.vm_id] = {"operation": desired.operation, "trace": desired.trace}
+        self._parents[desired.vm_id] = self.spans.parent(desired.trace, desired.span)
         self._vm_of_domain[desired.domain_name] = desired.vm_id
         self._queue.add(desired.vm_id)
 
@@ -294,6 +300,10 @@ class VmReconciler:
             return
         for vm_id in sorted(self._desired):
             self._queue.add(vm_id)
+
+    async def _reconcile_traced(self, desired: Desired) -> None:
+        with below(self._parents.get(desired.vm_id)):
+            await self._reconcile(desired)
 
     async def _reconcile(self, desired: Desired) -> None:
         await self._fence.accept_revision(desired.term, desired.vm_id, desired.revision)
@@ -441,6 +451,7 @@ class VmReconciler:
         """Stop tagging a VM's log lines with its operation, once the desired state is reached."""
         if self._desired.get(desired.vm_id) is desired and not desired.disks_change:
             self._operations.pop(desired.vm_id, None)
+            self._parents.pop(desired.vm_id, None)
 
     async def _change_disks(self, desired: Desired, domain: DomainInfo | None) -> None:
         self._fence.check(desired.term, desired.vm_id, desired.revision)
@@ -509,7 +520,7 @@ class VmReconciler:
         self._tpms.forget(vm_id)
         if self._firewalls is not None:
             self._firewalls.forget(vm_id)
-        for known in (self._starts.faults, self._reporter.powers, self._operations):
+        for known in (self._starts.faults, self._reporter.powers, self._operations, self._parents):
             known.pop(vm_id, None)
         self._adoption_reports.forget(vm_id)
         self._networks.note_vm_removed()

@@ -19,6 +19,7 @@ from controlplane.api.answer import EXCHANGE, Exchange, Response, send_answer
 from controlplane.api.client_address import client_address, resolve_client
 from controlplane.api.problems import answer_to_error
 from controlplane.api.rate_limits import RateLimiter
+from controlplane.ports.tracing import Tracing
 from controlplane.services.authentication import TENANT_HEADER
 from controlplane.services.context import Context
 from controlplane.services.refusals import Sender, is_refusal
@@ -88,6 +89,7 @@ class AccessLayer:
         self._limiter = pacer
         self._context = context
         self._metrics = metrics
+        self._tracing = context.ports[Tracing]
         self._ids = (f"{id_prefix}-{number}" for number in itertools.count(1))
         self._seen = (-1, -1)
         self._revision_header = (b"x-novacron-revision", b"")
@@ -141,6 +143,7 @@ class AccessLayer:
         A limit refuses no access: its refusals would push real ones out of the audit records.
         """
         answer = answer_to_error(error, exchange.request_id)
+        exchange.error = error.code if isinstance(error, NovacronError) else NovacronError.code
         if isinstance(error, NovacronError) and not isinstance(error, TooManyRequests):
             self._note_refusal(scope, exchange, answer.status, error.code)
         # A replica that cannot serve says so at once, so that the client asks another.
@@ -148,6 +151,7 @@ class AccessLayer:
             try:
                 await self._limiter.admit(exchange, client_address(scope))
             except TooManyRequests as refusal:
+                exchange.error = refusal.code
                 return answer_to_error(refusal, exchange.request_id)
         return answer
 
@@ -181,6 +185,8 @@ class AccessLayer:
         status = exchange.status or CLIENT_GONE
         method = scope["method"]
         self._metrics.http_request(exchange.route, method, status, duration_s)
+        if self._tracing.is_on:
+            self._tracing.end_request(exchange, method, duration_s)
         if not access_log.isEnabledFor(logging.INFO):
             return
         line = AccessLine(

@@ -42,7 +42,8 @@ class Exchange(Struct):
 
     ``account`` and ``tenant`` are the principal's. ``status`` is 0 until an answer has begun.
     ``traceparent`` is the answered header of W3C Trace Context. ``is_counted``: the pacer has seen
-    the request.
+    the request. ``error`` is the code of its problem. ``waits``: it takes long by the client's
+    choice, as a stream or a long poll does. ``span`` belongs to ``Tracing``.
     """
 
     request_id: str
@@ -54,6 +55,9 @@ class Exchange(Struct):
     status: int = 0
     sent_bytes: int = 0
     is_counted: bool = False
+    error: str = ""
+    waits: bool = False
+    span: object = None
 
 
 def json_answer(status: int, view: object, headers: Headers = ()) -> Response:

@@ -38,6 +38,7 @@ from controlplane.api.rate_limits import RateClass, RateLimiter
 from controlplane.api.route import BASE, Call, Route
 from controlplane.api.stream import EVENT_STREAM, SEND_TIMEOUT_S, EventStreams
 from controlplane.commands.preconditions import Expected, RequestKey
+from controlplane.ports.tracing import Tracing
 from controlplane.services.authentication import (
     Authenticator,
     Shown,
@@ -72,6 +73,7 @@ from shared.errors import (
     ValidationFailed,
 )
 from shared.runtime.codec import to_json
+from shared.runtime.spans import below
 from shared.runtime.tracing import bind, fields_about
 
 T = TypeVar("T")
@@ -205,6 +207,7 @@ class Endpoint:
                 raise
             principal = self._principal(route, scope, sent, exchange)
         if await self._limiter.admit(exchange, principal.address, route.rate_class):
+            exchange.waits = True
             # A right may have ended while the request waited.
             principal = self._principal(route, scope, sent, exchange)
         query = prepared.query.query(scope["query_string"])
@@ -214,10 +217,12 @@ class Endpoint:
             assert isinstance(query, EventQuery), "only the list of events can be followed"
             if sent.last_event_id:
                 query = replace(query, since=sent.last_event_id.decode("latin-1"))
+            exchange.waits = True
             await self._streams.follow(principal, query, receive, send, scope.get(ABORT))
             return
         request = _Request(prepared, principal, scope, query, sent)
         if route.streams:
+            exchange.waits = True
             await self._stream(request, receive, send)
             return
         if method in ("GET", "HEAD"):
@@ -269,6 +274,7 @@ class Endpoint:
         body = request.prepared.body.body(b"")
         handling = self._tagged(request.route.handler(self._call(self._context, request, body)))
         if isinstance(request.query, WaitQuery):
+            request.scope[EXCHANGE].waits |= request.query.wait > 0
             handling = self._streams.unless_closing(handling)
         result, etag = await handling
         rows = getattr(result, "items", result)
@@ -288,6 +294,15 @@ class Endpoint:
             raise Unauthenticated("the session ended while the request was waiting: log in again")
 
     async def _write(self, request: _Request, raw: bytes, body: object) -> Response:
+        tracing, parent = self._context.ports[Tracing], None
+        if tracing.is_on and request.route.permission is not None:
+            exchange: Exchange = request.scope[EXCHANGE]
+            exchange.waits = preferred_wait_s(request.sent.prefer) is not None
+            parent = tracing.begin_write(exchange, request.route.method)
+        with below(parent):
+            return await self._change(request, raw, body)
+
+    async def _change(self, request: _Request, raw: bytes, body: object) -> Response:
         context, principal = self._context, request.principal
         key = self._key(request, _without_secrets(request.route, raw, body))
         if principal.plan_only:

@@ -7,7 +7,7 @@ when the group is finalized. The underlying state is never modified.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any, Protocol, TypeVar
 
@@ -119,6 +119,8 @@ class Transaction:
         self._ids = ids
         self.now = now
         self.term = term
+        # Set by the applier while traces are exported: completes each operation that is written.
+        self.annotate: Callable[[Transaction, Operation], Operation] | None = None
 
     # Reads.
 
@@ -373,6 +375,8 @@ class Transaction:
     # Writes.
 
     def put(self, record: Record) -> None:
+        if self.annotate is not None and isinstance(record, Operation):
+            record = self.annotate(self, record)
         self._changes[type(record), record.id] = record
         self._kinds.add(type(record))
         if isinstance(record, Vm):
@@ -463,6 +467,8 @@ class Transaction:
 
     def finish(self, operation: Operation) -> None:
         """Move an operation that has ended from the records into history."""
+        if self.annotate is not None:
+            operation = self.annotate(self, operation)
         self.delete(Operation, operation.id)
         self._history.append(FinishedOperation(seq=0, operation=operation))
 

@@ -20,6 +20,7 @@ from controlplane.features.security_groups.feature import FEATURE as SECURITY_GR
 from controlplane.features.selftest.feature import FEATURE as SELFTEST
 from controlplane.features.sign_on.feature import FEATURE as SIGN_ON
 from controlplane.features.standbys.feature import FEATURE as STANDBYS
+from controlplane.features.traces.feature import FEATURE as TRACES
 from controlplane.features.vm_groups.feature import FEATURE as VM_GROUPS
 from controlplane.features.webhooks.feature import FEATURE as WEBHOOKS
 
@@ -43,4 +44,5 @@ FEATURES: tuple[Feature, ...] = (
     ROUTERS,
     VM_GROUPS,
     SCHEDULES,
+    TRACES,
 )

@@ -65,7 +65,7 @@ from shared.records.volumes import Volume
 from shared.runtime.ids import IdSource
 from shared.runtime.tasks import until_one_ends
 from shared.runtime.timeouts import TIMEOUT_FACTOR
-from shared.runtime.tracing import trace
+from shared.runtime.tracing import log_fields, trace
 from shared.transport.tls import Identity
 
 log = logging.getLogger(__name__)
@@ -189,6 +189,13 @@ class AgentSessions:
         session = self._sessions.get(node_id)
         return None if session is None else session.migrations.get(vm_id)
 
+    def _span(self) -> str:
+        """Return the span of the saga step that asks; empty for a request, or without traces."""
+        stored = self._state.operations.get(log_fields().get("operation", ""))
+        if stored is None or stored.record.spans is None or stored.record.trace != trace():
+            return ""
+        return stored.record.spans.current(stored.record.id)
+
     async def ask(self, node_id: str, query: Query) -> bytes:
         """Return an agent's answer. Raises NodeUnreachable, Overloaded, or the agent's problem."""
         session = self._sessions.get(node_id)
@@ -202,7 +209,7 @@ class AgentSessions:
         session.queries[query.id] = answer
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
-                await session.channel.send(replace(query, trace=trace()))
+                await session.channel.send(replace(query, trace=trace(), span=self._span()))
                 return await answer
         except TimeoutError:
             raise NodeUnreachable(

@@ -65,7 +65,8 @@ def desired_of(
     desired = _desired_of(versioned, node, term, name_of)
     if desired is None or operation is None:
         return desired
-    return replace(desired, operation=operation.id, trace=operation.trace)
+    span = "" if operation.spans is None else operation.spans.current(operation.id)
+    return replace(desired, operation=operation.id, trace=operation.trace, span=span)
 
 
 def _desired_of(
@@ -110,8 +111,8 @@ def is_repeated(sent: Desired | None, desired: Desired) -> bool:
     """
     if sent is None:
         return False
-    operation, trace = desired.operation, desired.trace
-    return replace(sent, revision=desired.revision, operation=operation, trace=trace) == desired
+    sent = replace(sent, operation=desired.operation, trace=desired.trace, span=desired.span)
+    return replace(sent, revision=desired.revision) == desired
 
 
 def _owned(versioned: Versioned[Vm], node: Node, term: Term) -> Desired:

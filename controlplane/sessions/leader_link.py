@@ -35,6 +35,8 @@ from shared.errors import (
     Unavailable,
 )
 from shared.messages.queries import Query
+from shared.runtime.span_data import SpanKind
+from shared.runtime.spans import NO_SPAN, current_parent, span
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 Result = TypeVar("Result")
@@ -117,8 +119,11 @@ class LeaderLink:
     async def _execute_once(self, command: Command[Result], limit_s: float) -> Result:
         if self._here.leads:
             return await self._here.apply(command, limit_s)
-        request = _forwarded(command, limit_s)
-        done = await self._at_leader(request, limit_s + ANSWER_MARGIN_S, CommandResult)
+        # While there is no leader, the attempts would be a hundred spans.
+        is_led = self._leader_address() is not None
+        with span("forward", SpanKind.CLIENT, if_refused=False) if is_led else NO_SPAN:
+            request = _forwarded(command, limit_s)
+            done = await self._at_leader(request, limit_s + ANSWER_MARGIN_S, CommandResult)
         if not await self._has_seen(done.revision):
             raise OutcomeUnknown(
                 "the change was made, but this replica has not read it yet: read the object again"
@@ -208,4 +213,8 @@ def _forwarded(command: Command[Any], limit_s: float) -> ForwardedCommand:
     if isinstance(command, Conditional):
         key, expected, command = command.key, command.expected, command.command
     assert isinstance(command, FORWARDABLE), f"{type(command).__name__} never leaves its process"
-    return ForwardedCommand(command=command, key=key, expected=expected, limit_s=limit_s)
+    parent = current_parent()
+    spans = None if parent is None else (parent.span, parent.request)
+    return ForwardedCommand(
+        command=command, key=key, expected=expected, limit_s=limit_s, spans=spans
+    )

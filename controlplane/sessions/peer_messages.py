@@ -38,12 +38,16 @@ OBJECTS_MAX = 1_000
 
 
 class ForwardedCommand(Struct, frozen=True, kw_only=True, tag="submit"):
-    """Commit a client's command under its preconditions; refuse it if not begun in ``limit_s``."""
+    """Commit a client's command under its preconditions; refuse it if not begun in ``limit_s``.
+
+    ``spans`` are the ids of the follower's spans of this call and of the request; 0.6 ignores them.
+    """
 
     command: Forwardable
     key: RequestKey | None = None
     expected: Expected | None = None
     limit_s: float
+    spans: tuple[str, str] | None = None
 
 
 class AskNode(Struct, frozen=True, kw_only=True, tag="ask_node"):

@@ -16,6 +16,7 @@ from datetime import date
 from controlplane.commands.preconditions import Conditional
 from controlplane.images.contents import ImageContents
 from controlplane.ports.faults import FaultExchange
+from controlplane.ports.tracing import Tracing
 from controlplane.sessions.leader_link import Here
 from controlplane.sessions.peer_cpu_use import answer_cpu_use
 from controlplane.sessions.peer_messages import (
@@ -60,6 +61,7 @@ from shared.derived.problems import problem_of
 from shared.errors import Forbidden, NoLeader, NovacronError
 from shared.messages.consoles import ConsolePass
 from shared.runtime.codec import pack
+from shared.runtime.spans import below
 from shared.transport.tls import Identity, ProcessRole
 
 log = logging.getLogger(__name__)
@@ -96,12 +98,14 @@ class PeerAnswers:
         can_write: Callable[[], bool],
         cpu_week: CpuWeek,
         ledger_file: Callable[[date], Awaitable[bytes]],
+        tracing: Tracing | None = None,
     ) -> None:
         """``redeem`` uses up a ticket of this replica at a time of the event loop.
 
         ``can_write`` returns whether etcd answers this replica.
         """
         self._can_write = can_write
+        self._tracing = tracing or Tracing()
         self._cell = cell
         self._here = here
         self._state = state
@@ -156,7 +160,8 @@ class PeerAnswers:
 
     async def _apply(self, request: ForwardedCommand) -> CommandResult:
         command = Conditional(command=request.command, key=request.key, expected=request.expected)
-        decided = await self._here.apply(command, request.limit_s)
+        with below(None if request.spans is None else self._tracing.continue_write(*request.spans)):
+            decided = await self._here.apply(command, request.limit_s)
         return CommandResult(
             result=decided.result, replayed=decided.replayed, revision=self._state.revision
         )

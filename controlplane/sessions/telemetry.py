@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 
+from controlplane.ports.tracing import Tracing
 from controlplane.sessions.revocation import check_admitted
 from controlplane.state import ClusterState
 from controlplane.telemetry.windows import Windows
@@ -32,7 +33,10 @@ ACKNOWLEDGED_TOGETHER = 2
 
 
 class TelemetryServer:
-    def __init__(self, state: ClusterState, windows: Windows, clock: Clock) -> None:
+    def __init__(
+        self, state: ClusterState, windows: Windows, clock: Clock, tracing: Tracing | None = None
+    ) -> None:
+        self._tracing = tracing or Tracing()
         self._state = state
         self._windows = windows
         self._clock = clock
@@ -53,15 +57,17 @@ class TelemetryServer:
         except NovacronError as error:
             await channel.send(TelemetryRefused(problem=problem_of(error)))
             raise
-        received = 0
+        received, tracing = 0, self._tracing
         while True:
             message = await channel.receive()
             check_admitted(self._state, identity.name, serial)
             if isinstance(message, Batch):
                 self._take(node_id, message)
+                if message.spans or message.spans_dropped:
+                    tracing.take_from_agent(identity.name, message.spans, message.spans_dropped)
                 # The first answer tells the agent that its samples are taken here.
                 if received % ACKNOWLEDGED_TOGETHER == 0:
-                    await channel.send(BatchSeen(number=message.number))
+                    await channel.send(BatchSeen(number=message.number, wants_spans=tracing.is_on))
                 received += 1
 
     def _take(self, node_id: str, batch: Batch) -> None:

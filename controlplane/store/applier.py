@@ -27,6 +27,7 @@ from typing import Any, TypeVar
 from msgspec import Struct
 
 from controlplane.commands.transaction import Command, PreparedTransaction, Transaction
+from controlplane.ports.tracing import Annotate
 from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.port import (
@@ -85,6 +86,7 @@ class _QueuedCommand(Struct, eq=False):
     command: Command[Any]
     result: asyncio.Future[Any]
     log_fields: Mapping[str, str]
+    annotate: Annotate | None
 
 
 class _Refused(Struct, frozen=True):
@@ -97,7 +99,8 @@ class Applier:
     """Commits the changes of one leader's term; each term has a new applier.
 
     ``until_writable`` is awaited before each commit, and blocks while the lease is stale.
-    ``group_writes_max`` limits the writes in one transaction.
+    ``group_writes_max`` limits the writes in one transaction. ``annotator`` is called in the
+    context of each command's caller: see ``Transaction.annotate``.
     """
 
     def __init__(
@@ -110,7 +113,9 @@ class Applier:
         clock: Clock,
         until_writable: Callable[[], Awaitable[None]],
         group_writes_max: int = GROUP_WRITES_MAX,
+        annotator: Callable[[], Annotate | None] = lambda: None,
     ) -> None:
+        self._annotator = annotator
         self._store = store
         self._state = state
         self._term = term
@@ -151,7 +156,7 @@ class Applier:
                 f"{WAITING_COMMANDS_MAX} changes are already waiting for etcd: try again later"
             )
         result: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        waiting = _QueuedCommand(command, result, log_fields())
+        waiting = _QueuedCommand(command, result, log_fields(), self._annotator())
         self._waiting.append(waiting)
         self._wake.set()
         try:
@@ -199,6 +204,7 @@ class Applier:
         while self._waiting and not (group and self._one_by_one):
             savepoint = transaction.savepoint()
             waiting = self._waiting[0]
+            transaction.annotate = waiting.annotate
             try:
                 decided = waiting.command.decide(transaction)
                 if transaction.size() > writes_max and not group:

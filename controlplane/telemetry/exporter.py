@@ -69,6 +69,7 @@ class Metrics:
         self._etcd_children: dict[str, Callable[[float], None]] = {}
         self._register(registry)
         self._register_store(registry)
+        self._register_spans(registry)
         self._build_info.labels(replica, version).set(1)
 
     def leading(self, leads: bool) -> None:
@@ -129,6 +130,12 @@ class Metrics:
         for member, (size_bytes, in_use_bytes) in sizes.items():
             self._store_size.labels(member).set(size_bytes)
             self._store_in_use.labels(member).set(in_use_bytes)
+
+    def spans_exported(self, count: int) -> None:
+        self._spans_exported.inc(count)
+
+    def spans_dropped(self, reason: str, count: int) -> None:
+        self._spans_dropped.labels(reason).inc(count)
 
     def loop_stalled(self, late_s: float) -> None:
         """Count one measurement of the event loop's delay."""
@@ -215,6 +222,17 @@ class Metrics:
             "Delay of the event loop, measured 20 times a second.",
             registry=registry,
             buckets=STALL_BUCKETS_S,
+        )
+
+    def _register_spans(self, registry: CollectorRegistry) -> None:
+        self._spans_exported = Counter(
+            "novacron_spans_exported", "Spans that the collector accepted.", registry=registry
+        )
+        self._spans_dropped = Counter(
+            "novacron_spans_dropped",
+            "Spans that were sampled, but did not reach the collector.",
+            ("reason",),
+            registry=registry,
         )
 
     def _register_store(self, registry: CollectorRegistry) -> None:

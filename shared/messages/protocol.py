@@ -367,7 +367,8 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     has cloud-init data; the ``seed`` itself comes only with an imminent start. ``adopted``: the
     domain keeps its original definition; ``autostart`` is restored when it is released. ``cpu`` is
     the model for its next start; empty for qemu64. ``operation`` is the open operation on the VM,
-    and ``trace`` its trace id, for log lines; agents of 0.4 ignore both.
+    and ``trace`` its trace id, for log lines; agents of 0.4 ignore both. ``span`` is the parent
+    of the agent's spans while traces are exported; agents of 0.6 ignore it.
 
     ``uefi_sum`` is the CRC-32 of the recorded UEFI variables; these come only with a start permit.
     ``uefi_restored``: until the VM has started, they count, and not those that the node has.
@@ -412,6 +413,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     cpu: str = ""
     operation: str = ""
     trace: str = ""
+    span: str = ""
     uefi_sum: int = 0
     uefi_variables: bytes = b""
     uefi_restored: bool = False

@@ -125,6 +125,7 @@ class Query(Struct, frozen=True, kw_only=True, tag="query"):
     """A question with one answer, mostly a read; a negative ``offset`` counts from the end.
 
     ``trace`` is the trace id of the request that asks, for log lines; agents of 0.4 ignore it.
+    ``span`` is as in ``Desired``.
     """
 
     id: str
@@ -135,3 +136,4 @@ class Query(Struct, frozen=True, kw_only=True, tag="query"):
     limit_bytes: int = 65536
     payload: bytes = b""
     trace: str = ""
+    span: str = ""

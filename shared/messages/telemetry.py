@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from shared.messages.samples import Sample
 from shared.model import Problem
+from shared.runtime.span_data import Span
 
 TELEMETRY_METHOD = "/novacron.Agents/Telemetry"
 
@@ -18,21 +19,24 @@ class TelemetryHello(Struct, frozen=True, kw_only=True, tag="telemetry_hello"):
 
 class Batch(Struct, frozen=True, kw_only=True, tag="batch"):
     """Samples in order of time; ``dropped`` counts those that the agent has dropped since its
-    start.
+    start. ``spans_dropped`` counts spans since the last batch; replicas of 0.6 never ask for spans.
     """
 
     number: int
     samples: tuple[Sample, ...]
     dropped: int = 0
+    spans: tuple[Span, ...] = ()
+    spans_dropped: int = 0
 
 
 TelemetryMessage = TelemetryHello | Batch
 
 
 class BatchSeen(Struct, frozen=True, kw_only=True, tag="batch_seen"):
-    """The replica has accepted every batch up to ``number``."""
+    """The replica has accepted every batch up to ``number``. ``wants_spans``: it exports traces."""
 
     number: int
+    wants_spans: bool = False
 
 
 class TelemetryRefused(Struct, frozen=True, kw_only=True, tag="telemetry_refused"):

@@ -34,12 +34,19 @@ class LeaderKey(Struct, frozen=True, kw_only=True):
     since: datetime | None = None
 
 
+class SpanExport(Struct, frozen=True, kw_only=True):
+    """The state of a replica's export of traces; ``fault`` is why it loses spans, if it does."""
+
+    fault: str = ""
+    remedy: str = ""
+
+
 class Replica(Struct, frozen=True, kw_only=True):
     """A replica's registration, under its lease. ``boot_id`` is its machine's; empty before 0.5.
 
     ``certificate_ends_at`` is of the one that it shows to clients, agents and peers. Others copy
     OVN's south database from its ``ovn_port``. ``has_ovn_copy``: its own one is current.
-    ``addresses`` are the IPv4 addresses of its machine.
+    ``addresses`` are the IPv4 addresses of its machine. ``span_export`` is None without traces.
     """
 
     name: str
@@ -53,3 +60,4 @@ class Replica(Struct, frozen=True, kw_only=True):
     ovn_port: int = 0
     has_ovn_copy: bool = False
     addresses: tuple[str, ...] = ()
+    span_export: SpanExport | None = None

@@ -11,6 +11,8 @@ from collections.abc import Iterator, Mapping
 from datetime import timedelta
 from functools import partial
 
+from msgspec.structs import replace
+
 from controlplane.cli.core.context import (
     ClientContext,
     ConfigFile,
@@ -24,6 +26,8 @@ from controlplane.cli.core.context import (
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.login_link import browser_step
 from controlplane.cli.core.terminal import Terminal
+from controlplane.features.traces.settings import TraceExport, TraceSettings, trace_export
+from shared.errors import ConfigInvalid
 from standalone.demo.builder import HISTORY_DAYS
 from standalone.demo.clock import DemoClock, SkippingLoop
 from standalone.demo.cluster import CELL, sample_setup
@@ -66,12 +70,19 @@ def run(terminal: Terminal, environ: Mapping[str, str], port: int) -> None:
             "novacron demo --port 0, which picks a free port",
         )
     load_config(config_path(environ))  # reports an invalid file before the slow part
+    try:
+        traces = trace_export(TraceSettings(), environ, "in the environment")
+    except ConfigInvalid as error:
+        raise CliError(str(error), "correct these variables, or unset them") from error
+    is_ready = False
     terminal.tell("creating the sample cluster and six months of history")
     logging.disable(logging.WARNING)
     clock, password = DemoClock(timedelta(days=HISTORY_DAYS)), secrets.token_hex(8)
     with contextlib.ExitStack() as cleanup:
 
         def ready(login: Login) -> None:
+            nonlocal is_ready
+            is_ready = True
             context = context_of(login)
             selection = cleanup.enter_context(temporary_login(environ, context))
             with client_of(context, terminal) as client:
@@ -88,7 +99,9 @@ def run(terminal: Terminal, environ: Mapping[str, str], port: int) -> None:
             )
 
         async def serve() -> None:
-            await serve_cluster(sample_setup(clock, port, password), stop_on_signal(), ready)
+            setup = sample_setup(clock, port, password)
+            setup.adapters[TraceExport] = replace(traces, is_paused=lambda: not is_ready)
+            await serve_cluster(setup, stop_on_signal(), ready)
 
         with asyncio.Runner(loop_factory=partial(SkippingLoop, clock)) as runner:
             runner.run(serve())

@@ -39,6 +39,7 @@ from tests.bench import (
     bench_scrape,
     bench_storage,
     bench_telemetry,
+    bench_traces,
 )
 from tests.bench.result import BenchResult
 
@@ -59,6 +60,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "metrics": bench_metrics.run,
     "scrape": bench_scrape.run,
     "telemetry": bench_telemetry.run,
+    "traces": bench_traces.run,
     "footprint": bench_footprint.run,
     "images": bench_images.run,
     "migrate": bench_migrate.run,

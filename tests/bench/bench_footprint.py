@@ -31,7 +31,7 @@ def run() -> list[BenchResult]:
     """Measure one node's agent and one replica, and hold them against their gates."""
     with Lab(LabPlan(nodes=1, cpus=8, memory_mib=8192)) as lab:
         api = lab.api()
-        for operation in [api.create_vm(_body(number)) for number in range(VMS)]:
+        for operation in [api.create_vm(small_vm(number)) for number in range(VMS)]:
             ended = api.wait(operation)
             assert ended.state == "succeeded", f"a create ended {ended.state}: {ended.error}"
         api.close()
@@ -44,7 +44,7 @@ def run() -> list[BenchResult]:
         time.sleep(MEASURE_S)
         agent_percent = (_cpu_s(agent_pid) - agent_cpu_s) / MEASURE_S * 100
         replica_percent = (_cpu_s(replica_pid) - replica_cpu_s) / MEASURE_S * 100
-        agent_mib, replica_mib = _resident_mib(agent_pid), _resident_mib(replica_pid)
+        agent_mib, replica_mib = resident_mib(agent_pid), resident_mib(replica_pid)
     return [
         at_most("footprint.agent_memory", agent_mib, "MiB", AGENT_MEMORY_MAX_MIB),
         at_most("footprint.agent_cpu", agent_percent, "% of a CPU", AGENT_CPU_MAX_PERCENT),
@@ -53,7 +53,7 @@ def run() -> list[BenchResult]:
     ]
 
 
-def _body(number: int) -> VmBody:
+def small_vm(number: int) -> VmBody:
     return VmBody(
         name=f"rest-{number}",
         spec=VmSpec(
@@ -70,6 +70,6 @@ def _cpu_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / _TICKS_PER_S
 
 
-def _resident_mib(pid: int) -> float:
+def resident_mib(pid: int) -> float:
     pages = int(Path(f"/proc/{pid}/statm").read_text().split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE") / MIB

@@ -24,9 +24,9 @@ from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import PlacementRequest, SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.model import Node
-from tests.bench import bench_binds
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure, none, percentile
+from tests.bench.rigs import placement_binds
 from tests.worlds.core import slow_placement
 from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
@@ -63,7 +63,7 @@ def run() -> list[BenchResult]:
             at_least(f"{name}.to_bare_pass", ratio, "ratio", RATIO_MIN, bound),
             none(f"{name}.unlike_slow_way", different, f"of {TURNS * compared}"),
         ]
-    return results + bench_binds.run()
+    return results + placement_binds.run()
 
 
 def _measure(nodes: int, compared: int) -> tuple[list[Turn], int]:

@@ -55,7 +55,8 @@ class LabPlan(Struct, frozen=True, kw_only=True):
 
     ``disk_leases``: virtlockd runs on each node, as the role ``agent`` has it with a shared pool.
     ``previous`` names replicas, and nodes whose agents, begin as the previous release.
-    ``webhook``: the ``host:port`` to which replicas may send alerts.
+    ``webhook``: the ``host:port`` to which replicas may send alerts. ``collector``: the URL to
+    which they export traces.
     ``vault``: a machine that keeps backups belongs to the cell. ``guest_agent``: the tiny guest has
     a qemu-guest-agent (`tests/contract/agent_guest.py`). ``ovn``: the nodes have Open vSwitch and
     ovn-controller, for overlay networks, and their bridge for guests is the uplink ``UPLINK``.
@@ -70,6 +71,7 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     disk_leases: bool = True
     previous: frozenset[str] = frozenset()
     webhook: str = ""
+    collector: str = ""
     vault: bool = False
     guest_agent: bool = False
     ovn: bool = False
@@ -292,7 +294,7 @@ class Lab:
 
     def _write_replica(self, replica: Replica) -> None:
         endpoints = [member.endpoint for member in self.members]
-        configs.write_replica(replica, endpoints, self.plan.webhook)
+        configs.write_replica(replica, endpoints, self.plan.webhook, self.plan.collector)
 
     def _start_replica(self, replica: Replica) -> None:
         self.link.start(_replica_program(replica, self.release_of(replica.name)))

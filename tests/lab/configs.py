@@ -134,10 +134,13 @@ class Replica(Struct, frozen=True, kw_only=True):
         return self.directory / "controlplane.toml"
 
 
-def write_replica(replica: Replica, etcd: Sequence[str], webhook: str = "") -> None:
+def write_replica(
+    replica: Replica, etcd: Sequence[str], webhook: str = "", collector: str = ""
+) -> None:
     """Write a replica's configuration and hand it its certificate, key and first admin key.
 
-    It may send alerts to ``webhook``, a ``host:port``, if there is one.
+    It may send alerts to ``webhook``, a ``host:port``, if there is one, and spans to
+    ``collector``, a URL.
     """
     directory = replica.directory
     (directory / "data").mkdir(parents=True, exist_ok=True)
@@ -170,6 +173,7 @@ def write_replica(replica: Replica, etcd: Sequence[str], webhook: str = "") -> N
         )
         + sealing
         + (ALERTS.format(hosts=_toml([webhook])) if webhook else "")
+        + (f"\n[traces]\nurl = {_toml(collector)}\n" if collector else "")
     )
     os.chown(directory / "data", REPLICA_UID, REPLICA_UID)
     os.chown(directory, REPLICA_UID, REPLICA_UID)

@@ -151,6 +151,7 @@ async def _replica_text() -> str:
     metrics.operation_entered("vm.create", OperationState.SUCCEEDED)
     metrics.placement(0.001, {"cordoned": 1})
     metrics.http_request("/api/v1/vms", "GET", 200, 0.001)
+    metrics.spans_dropped("queue_full", 1)
     metrics.etcd_request("txn", 0.001)
     metrics.store_space(False, 1, {"m1": (1, 1)})
     usage = windows.latest("node-1")

@@ -115,7 +115,7 @@ def message_headers(
 
 def pause_after(status: int, retry_after: str, now: datetime) -> float:
     """Return the seconds to wait after an error response with this ``Retry-After`` header."""
-    pause_s = _pause_s(retry_after, now)
+    pause_s = retry_after_s(retry_after, now)
     return max(pause_s, SLOW_PAUSE_S) if status in _OVERLOADED else pause_s
 
 
@@ -129,7 +129,7 @@ def allowed_origin(entry: str) -> tuple[str, int]:
     return parts.hostname or "", parts.port or PORTS["https"]
 
 
-def _pause_s(text: str, now: datetime) -> float:
+def retry_after_s(text: str, now: datetime) -> float:
     """Return the seconds that a header ``Retry-After`` asks for; 0 if it has none."""
     if text.isascii() and text.isdigit():
         return min(float(text[:9]), PAUSE_MAX_S)

@@ -28,6 +28,8 @@ class FindingCode(enum.StrEnum):
     PUBLIC_CERTIFICATE_NOT_SERVED = "public_certificate_not_served"
     REPLICA_CERTIFICATE_EXPIRED = "replica_certificate_expired"
     REPLICA_CERTIFICATE_EXPIRES = "replica_certificate_expires"
+    SPANS_DROPPED = "spans_dropped"
+    TRACES_INCOMPLETE = "traces_incomplete"
     HISTORY_UNAVAILABLE = "history_unavailable"
     ETCD_UNREACHABLE = "etcd_unreachable"
     ETCD_MEMBER_UNREACHABLE = "etcd_member_unreachable"

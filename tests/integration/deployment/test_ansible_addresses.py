@@ -14,6 +14,7 @@ import pytest
 from agent.__main__ import _load as load_agent
 from controlplane.config import ControlPlaneConfig
 from controlplane.features.alerts.settings import MailSettings
+from controlplane.features.traces.settings import TraceSettings
 from shared.runtime.config import load_config
 from shared.text.machine_addresses import address_fault
 from tests.ansible_play import COLLECTION, run_playbook
@@ -69,6 +70,12 @@ def test_machines_of_both_families_get_files_that_are_valid(play: Play, tmp_path
     mail = {"server": "mail.example.com:587", "sender": "novacron@example.com"}
     alerts = {"hosts": ["hooks.example.com", "10.0.0.5:8443"], "mail": mail}
     settings = {"controlplane_settings": {"alerts": alerts, "scheduler": {"cpu_overcommit": 2.0}}}
+    settings |= {
+        "controlplane_traces_url": "https://[fd00::7]:4318",
+        "controlplane_traces_ca": "-----BEGIN CERTIFICATE-----\n",
+        "controlplane_traces_headers": {"Authorization": "Bearer secret"},
+        "controlplane_traces_sample_reads": "0.25",
+    }
     book = [shown | {"tasks": [{"ansible.builtin.debug": {"msg": rendered}, "vars": settings}]}]
     machines = {
         "kvm1": {"novacron_address": "FD00:0::11"},
@@ -90,6 +97,12 @@ def test_machines_of_both_families_get_files_that_are_valid(play: Play, tmp_path
     assert replica.alerts.hosts == ("hooks.example.com", "10.0.0.5:8443")
     assert replica.alerts.mail == MailSettings(**mail)
     assert replica.scheduler.cpu_overcommit == 2.0
+    assert replica.traces == TraceSettings(
+        url="https://[fd00::7]:4318",
+        ca=Path("/etc/novacron/traces-ca.crt"),
+        headers_file=Path("/etc/novacron/traces-headers"),
+        sample_reads=0.25,
+    )
     assert replica.etcd.endpoints == ("[fd00::11]:2379", "10.0.0.12:2379")
     etcd = (tmp_path / "etcd").read_text().splitlines()
     assert "ETCD_LISTEN_PEER_URLS=https://[fd00::11]:2380" in etcd

@@ -46,7 +46,7 @@ INSIDE_OTHERS = frozenset(
     | {"ProviderLogin", "SignedOn", "Trust", "Directory", "GroupRole", "Person"}
     | {"Backup", "BackupFailure", "Verification", "Keep", "Schedule"}
     | {"Holding", "PoolRoom", "NodeCapacity", "Line", "Gap", "Day", "Closing"}
-    | {"Seen", "Dismissal", "Premise", "AddedNic"}
+    | {"Seen", "Dismissal", "Premise", "AddedNic", "SpanExport"}
     | {"Position", "Subscription", "ReceiverOutage", "FailedDelivery", "ScheduleRun"}
 )
 MODULES = (

@@ -11,6 +11,7 @@ from controlplane.commands.transaction import Author, Command, Transaction
 from controlplane.commands.vm.attempts import BindVm, PermitStart
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import ActOnVm, CreateVm
+from controlplane.ports.tracing import Tracing
 from controlplane.state import ClusterState
 from controlplane.store.applier import apply_writes
 from shared.derived.states import VmAction
@@ -68,10 +69,12 @@ class CoreWorld:
         self.ids = IdSource(CELL, self.clock, random.Random(1))
         self.state = ClusterState()
         self.audit: ChainEnd | None = None
+        self.tracing = Tracing()
         self.node_id = self.join("n1")
 
     def apply(self, command: Command[R]) -> R:
         transaction = Transaction(self.state, self.ids, self.clock.now())
+        transaction.annotate = self.tracing.annotator()
         result = command.decide(transaction)
         sealed = transaction.prepare(self.state.last_seq, self.audit)
         self.audit = sealed.audit

@@ -30,10 +30,11 @@ class Demo(Struct, frozen=True):
 
 
 @contextmanager
-def running_demo(home: Path) -> Iterator[Demo]:
+def running_demo(home: Path, **variables: str) -> Iterator[Demo]:
     """Run the demo on a free port, with all its files in ``home``, then press Ctrl-C."""
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.defpath}"
     environ = {"HOME": str(home), "TMPDIR": str(home), "PATH": path, "PYTHONPATH": str(ROOT)}
+    environ |= variables
     command = (sys.executable, "-m", "controlplane.cli.main", "demo", "--port", "0")
     with subprocess.Popen(command, env=environ, stdout=subprocess.PIPE, text=True) as process:
         try:

@@ -10,6 +10,7 @@ from controlplane.sessions import peer_messages
 from shared import model
 from shared.journals import migration
 from shared.parts.audit import ChainEnd, FieldChange
+from shared.parts.operation_spans import OperationSpans, RequestOrigin, StepRun
 from shared.records import coordination, ledger, webhooks
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation
 from shared.records.ledger_head import LedgerHead
@@ -64,6 +65,17 @@ OPERATION = model.Operation(
     notes=("volume 'vm-1-root.qcow2' in pool 'default' stays: domain 'other' has it",),
     target_name="web-1",
     trace=TRACE,
+    spans=OperationSpans(
+        parent="b7ad6b7169203331",
+        request=RequestOrigin(
+            parent="00f067aa0ba902b7",
+            method="POST",
+            route="/api/v1/vms/{vm}/actions/migrate",
+            start_ns=1_767_323_045_000_000_000,
+            waits=True,
+        ),
+        runs=(StepRun(step="prepare", is_undo=True, began_at=AT, ended_at=AT, error="cancelled"),),
+    ),
 )
 
 HISTORY: tuple[Struct, ...] = (

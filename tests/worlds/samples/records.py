@@ -38,6 +38,7 @@ from shared.records import backups, coordination
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.node_hardware import PartKind
 from shared.runtime.codec import pack
+from shared.runtime.span_data import Span, SpanKind
 from shared.version import VERSION
 from tests.source_tree import ROOT
 from tests.worlds.samples.backups import BACKUPS
@@ -114,6 +115,10 @@ QUERY = queries.Query(
     limit_bytes=4096,
     payload=b"question",
     trace=TRACE,
+    span="b7ad6b7169203331",
+)
+SPAN = Span(
+    TRACE, "00f067aa0ba902b7", QUERY.span, "libvirt start", SpanKind.CLIENT, 1, 2, {"a": 1}, "full"
 )
 AUTHOR = Author("admin", "req-1", "user-7", "10.0.0.9", TRACE)
 PROGRESS = ProgressFrame(
@@ -162,6 +167,7 @@ SAMPLES: tuple[Struct, ...] = (
         ovn_port=6651,
         has_ovn_copy=True,
         addresses=("10.0.0.1",),
+        span_export=coordination.SpanExport(fault="it refuses connections", remedy="start it"),
     ),
     protocol.Hello(
         protocol=1,
@@ -280,8 +286,8 @@ SAMPLES: tuple[Struct, ...] = (
         silence="none",
     ),
     telemetry.TelemetryHello(node_name="kvm1", node_id="node-1", incarnation="abc"),
-    telemetry.Batch(number=4, samples=(SAMPLE,), dropped=2),
-    telemetry.BatchSeen(number=4),
+    telemetry.Batch(number=4, samples=(SAMPLE,), dropped=2, spans=(SPAN,), spans_dropped=3),
+    telemetry.BatchSeen(number=4, wants_spans=True),
     telemetry.TelemetryRefused(problem=PROBLEM),
     peer_messages.ForwardedCommand(
         command=CreateVm(
@@ -295,6 +301,7 @@ SAMPLES: tuple[Struct, ...] = (
         key=RequestKey(id="hash", principal="admin", fingerprint="what", plain="before"),
         expected=Expected(object=VM.id, revisions=(7,), whatever=True),
         limit_s=5.5,
+        spans=("00f067aa0ba902b7", "b7ad6b7169203331"),
     ),
     peer_messages.AskNode(node_id="node-1", query=QUERY),
     peer_messages.Exchange(

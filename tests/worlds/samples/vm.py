@@ -308,6 +308,7 @@ DESIRED = protocol.Desired(
     seed=cloud_init.Seed(hostname="web", user_data="#cloud-config"),
     operation="op-k3f9q2000000000000000000cc",
     trace=TRACE,
+    span="b7ad6b7169203331",
     uefi_sum=3406482302,
     uefi_bytes_max=49152,
     uefi_variables=b"entries",

@@ -11,6 +11,14 @@ controlplane_etcd_quota_bytes: 2147483648
 controlplane_settings: {}
 # The SMTP password for [alerts.mail]; the role writes it to /etc/novacron/mail-password, for password_file.
 controlplane_mail_password: ""
+# The OTLP/HTTP collector for traces, such as https://tempo.example.net:4318; empty for none.
+controlplane_traces_url: ""
+# The certificate of its CA in PEM format, unless the system trusts it.
+controlplane_traces_ca: ""
+# Headers for the collector, such as {Authorization: "Bearer ..."}.
+controlplane_traces_headers: {}
+# The share of ordinary reads that get a span, from 0 to 1.
+controlplane_traces_sample_reads: 0.0
 # Installs the fence agents, which this replica needs to fence nodes through their power devices.
 controlplane_power_devices: false
 # Installs the OVN database packages, for overlay networks; by default if any node has OVN.

@@ -34,6 +34,22 @@ argument_specs:
           - It is written to C(/etc/novacron/mail-password), which C(password_file) in C([alerts.mail]) must point to.
         type: str
         default: ""
+      controlplane_traces_url:
+        description: The OTLP/HTTP collector for traces, such as C(https://tempo.example.net:4318); empty for none.
+        type: str
+        default: ""
+      controlplane_traces_ca:
+        description: The certificate of the collector's CA in PEM format, unless the system trusts it.
+        type: str
+        default: ""
+      controlplane_traces_headers:
+        description: Headers for the collector, by name. They are written to C(/etc/novacron/traces-headers).
+        type: dict
+        default: {}
+      controlplane_traces_sample_reads:
+        description: The share of ordinary reads that get a span, from 0 to 1.
+        type: float
+        default: 0.0
       controlplane_power_devices:
         description: Whether to install the fence agents, which power off nodes through their power devices.
         type: bool

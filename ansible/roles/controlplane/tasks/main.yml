@@ -58,6 +58,26 @@
       when: controlplane_mail_password | length > 0
       no_log: true
 
+    # Replicas read it for each export, so new headers need no restart.
+    - name: Write the headers for the collector of traces
+      ansible.builtin.copy:
+        content: "{% for name, value in controlplane_traces_headers | dictsort %}{{ name }}: {{ value }}\n{% endfor %}"
+        dest: /etc/novacron/traces-headers
+        owner: root
+        group: novacron
+        mode: "0640"
+      when: controlplane_traces_headers | length > 0
+      no_log: true
+
+    - name: Write the CA of the collector of traces
+      ansible.builtin.copy:
+        content: "{{ controlplane_traces_ca }}"
+        dest: /etc/novacron/traces-ca.crt
+        owner: root
+        group: root
+        mode: "0644"
+      when: controlplane_traces_ca | length > 0
+
     - name: Write the replica's configuration
       ansible.builtin.template:
         src: controlplane.toml.j2

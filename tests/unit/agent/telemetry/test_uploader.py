@@ -8,12 +8,14 @@ import random
 import pytest
 
 from agent.telemetry.sample_buffer import SampleBuffer
+from agent.telemetry.span_buffer import SpanBuffer
 from agent.telemetry.uploader import RECONNECT_BACKOFF, SampleUploader
 from shared.derived.problems import problem_of
 from shared.errors import Disconnected, Forbidden
 from shared.messages.samples import Sample
 from shared.messages.telemetry import Batch, BatchSeen, TelemetryHello, TelemetryRefused
 from shared.runtime.rendezvous import in_order
+from shared.runtime.spans import below, span
 from tests.worlds.agent.agent_world import StillClock
 from tests.worlds.agent.pipes import PipeEnd, pipe
 
@@ -25,6 +27,7 @@ HELLO = TelemetryHello(node_name="n1", node_id="node-1", incarnation="i1")
 class Site:
     def __init__(self) -> None:
         self.outbox = SampleBuffer(1.0)
+        self.spans = SpanBuffer()
         self.dialled: list[float] = []
         self.addresses: list[str] = []
         self.refusing = False
@@ -37,6 +40,7 @@ class Site:
             lambda: HELLO if self.joined else None,
             StillClock(),
             random.Random(1),
+            self.spans,
         )
         self.running = asyncio.ensure_future(self.telemetry.run())
 
@@ -73,6 +77,21 @@ async def test_unacknowledged_samples_are_sent_again_after_a_reconnect() -> None
     stream = await it.accept()
     assert (await stream.expect(Batch)).number == 3
     assert len(it.outbox) == 1
+
+
+async def test_spans_are_sent_only_to_a_replica_that_asks_for_them() -> None:
+    it = Site()
+    with below(it.spans.parent("ab" * 16, "cd" * 8)), span("libvirt start"):
+        it.sample()
+    stream, counts = await it.accept(), []
+    for wants_spans in (False, True, True):
+        batch = await stream.expect(Batch)
+        counts.append(len(batch.spans))
+        await stream.send(BatchSeen(number=batch.number, wants_spans=wants_spans))
+        await asyncio.sleep(1)
+        it.sample()
+
+    assert counts == [0, 0, 1]
 
 
 async def test_outbox_dials_no_replica_before_the_node_has_joined() -> None:

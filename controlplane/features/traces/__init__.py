@@ -1,0 +1,1 @@
+"""Exports traces to an OpenTelemetry collector."""
