@@ -14,8 +14,8 @@ from tests.source_tree import PACKAGES, dotted, files, files_of_layer, imports, 
 
 CODE = files(*PACKAGES)
 
-# Where processes are started; they are to outlive the one that does.
-SPAWNS = {"agent/relay/spawn.py"}
+# Where processes are started; they are to outlive the one that does, or to replace it.
+SPAWNS = {"agent/relay/spawn.py", "controlplane/cli/core/plugins.py"}
 # Where randomness comes from; everybody else is handed a ``random.Random``.
 DRAWS: dict[str, str] = {
     "agent/__main__.py": "the agent's wiring",
@@ -24,6 +24,7 @@ DRAWS: dict[str, str] = {
     "controlplane/__main__.py": "a replica's wiring",
     "controlplane/cli/main.py": "the command line's wiring",
     "controlplane/store/etcd_pool.py": "``connect`` wires the store; only for jitter",
+    "sdk/transport.py": "the default for a program that hands in none; only for jitter",
     "shared/runtime/spans.py": "ids of spans, which no decision reads",
     "standalone/simulated.py": "the wiring of a simulated cluster",
     "standalone/cell.py": "what `novacron init` makes, by another command",
@@ -260,6 +261,8 @@ def test_only_wiring_reads_the_environment() -> None:
         "agent/__main__.py",
         "controlplane/__main__.py",
         "controlplane/cli/main.py",
+        # A script's wiring: ``Client.from_environment``.
+        "sdk/client.py",
         # Time limits are constants, so their factor is read as modules load.
         "shared/runtime/timeouts.py",
         "standalone/login.py",

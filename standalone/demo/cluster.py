@@ -51,7 +51,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
     async def populate(cluster: SimulatedCluster) -> None:
         await Builder(cluster, clock, usage).replay(steps, present)
 
-    machines, adapters = nodes.machines(usage.measure), notifications.adapters()
+    machines, adapters = nodes.machines(usage.measure, present), notifications.adapters()
     adapters[LedgerTimes] = LEDGER_TIMES
     return ClusterSetup(
         nodes=machines,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from datetime import UTC, datetime
+from datetime import datetime
 from functools import partial
 
 from controlplane.power.agents import identity
@@ -18,7 +18,7 @@ from standalone.simulated_node import SimulatedNode
 RACKS = {"n1": "a", "n2": "a", "n3": "b", "n4": "b"}
 
 
-def machines(measure: Callable[[Sample], Sample]) -> tuple[SimulatedNode, ...]:
+def machines(measure: Callable[[Sample], Sample], present: datetime) -> tuple[SimulatedNode, ...]:
     return tuple(
         SimulatedNode(
             name=name,
@@ -27,7 +27,7 @@ def machines(measure: Callable[[Sample], Sample]) -> tuple[SimulatedNode, ...]:
             pool_gib=4096,
             labels={"rack": rack},
             measure=measure,
-            read_hardware=partial(sample_hardware, name, datetime.now(UTC)),
+            read_hardware=partial(sample_hardware, name, present),
         )
         for name, rack in RACKS.items()
     )
