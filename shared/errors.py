@@ -24,6 +24,8 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── ChangeTooLarge             more writes than one transaction may hold
     │   ├── SignOnPending              nobody has confirmed a device's code yet; also SlowDown
     │   ├── InUse                      another object needs it
+    │   ├── CellTooOld                 another cell's release lacks what was asked
+    │   ├── CellRefused                another cell does not accept the hub's assertion
     │   ├── QuotaExceeded              the tenant would use more than it may
     │   └── UpgradeUnfinished          it needs a schema level that the cluster has not reached
     ├── UpgradeBlocked            409  lists the replicas and agents of an older release
@@ -45,6 +47,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── ReleaseTooNew              the cluster's schema level is below this replica's lowest
     │   ├── StoreUnavailable
     │   ├── NodeUnreachable
+    │   ├── CellUnreachable            another cell of the federation does not answer
     │   └── Overloaded
     ├── OutcomeUnknown            503  the change may or may not have happened: read back
     ├── StoreError                500
@@ -230,6 +233,14 @@ class InUse(Conflict):
     code = "in_use"
 
 
+class CellTooOld(Conflict):
+    code = "cell_too_old"
+
+
+class CellRefused(Conflict):
+    code = "cell_refused"
+
+
 class QuotaExceeded(Conflict):
     code = "quota_exceeded"
 
@@ -342,6 +353,10 @@ class StoreUnavailable(Unavailable):
 
 class NodeUnreachable(Unavailable):
     code = "node_unreachable"
+
+
+class CellUnreachable(Unavailable):
+    code = "cell_unreachable"
 
 
 class SourceUnreachable(Unavailable):

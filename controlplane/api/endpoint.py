@@ -32,6 +32,7 @@ from controlplane.api.auth import cell_of, is_own_page, shown_by
 from controlplane.api.body import Reader, body_pieces, read_body
 from controlplane.api.client_address import FROM_UNTRUSTED_PROXY, client_address
 from controlplane.api.compression import compressed, is_list
+from controlplane.api.other_cells import ForeignRequest, OtherCells
 from controlplane.api.preconditions import check_patch_type, preferred_wait_s, request_key
 from controlplane.api.problems import WrongMethod
 from controlplane.api.rate_limits import RateClass, RateLimiter
@@ -104,6 +105,7 @@ class _Sent(Struct):
     origin: bytes | None = None
     host: bytes | None = None
     console: bytes | None = None
+    cell: bytes | None = None
 
 
 _HEADERS = {
@@ -123,6 +125,7 @@ _HEADERS = {
     b"origin": "origin",
     b"host": "host",
     b"x-novacron-console": "console",
+    b"x-novacron-cell": "cell",
 }
 # Headers with a list, which a client or a proxy may split over several lines.
 _LISTS = frozenset({"accept", "accept_encoding", "if_match", "if_none_match", "prefer"})
@@ -180,6 +183,7 @@ class Endpoint:
         self._metrics = metrics
         self._streams = streams
         self._streaming = 0
+        self._cells = context.ports[OtherCells]
         self._methods = {
             route.method: _Prepared(
                 route, _reader(route.query), _reader(route.body, route.immutable)
@@ -199,17 +203,22 @@ class Endpoint:
         route = prepared.route
         sent = _read_headers(scope)
         exchange.is_counted = route.rate_class is RateClass.FREE
+        cell = self._cells.destination(self._context.state, route, sent.cell, scope["path_params"])
+        identify = self._sender if cell else self._principal
         try:
-            principal = self._principal(route, scope, sent, exchange)
+            principal = identify(route, scope, sent, exchange)
         except Unauthenticated:
             # Behind a proxy, another replica may have opened this login a moment ago.
             if not await self._awaited_login(sent):
                 raise
-            principal = self._principal(route, scope, sent, exchange)
+            principal = identify(route, scope, sent, exchange)
         if await self._limiter.admit(exchange, principal.address, route.rate_class):
             exchange.waits = True
             # A right may have ended while the request waited.
-            principal = self._principal(route, scope, sent, exchange)
+            principal = identify(route, scope, sent, exchange)
+        if cell:
+            await self._hand_on(route, cell, principal, sent, (scope, receive, send))
+            return
         query = prepared.query.query(scope["query_string"])
         if sent.min_revision is not None:
             await self._catch_up(sent.min_revision)
@@ -243,6 +252,29 @@ class Endpoint:
         is_joined = ONE_WRITE in scope and len(answer.body) <= ONE_WRITE_BYTES_MAX
         with scope[ONE_WRITE](scope) if is_joined else nullcontext():
             await send_answer(send, answer, with_body=method != "HEAD")
+
+    async def _hand_on(
+        self,
+        route: Route,
+        cell: str,
+        principal: Principal,
+        sent: _Sent,
+        connection: tuple[Scope, Receive, Send],
+    ) -> None:
+        scope, receive, send = connection
+        request = ForeignRequest(
+            context=self._context,
+            route=route,
+            cell=cell,
+            principal=principal,
+            tenant=(sent.tenant or b"").decode("latin-1").strip(),
+            scope=scope,
+            receive=receive,
+            send=send,
+            unless_closing=self._streams.unless_closing,
+        )
+        if (answer := await self._cells.serve(request)) is not None:
+            await send_answer(send, answer, with_body=scope["method"] != "HEAD")
 
     async def _stream(self, request: _Request, receive: Receive, send: Send) -> None:
         """Send a streamed answer; few at a time, since each reads all records."""
@@ -387,16 +419,7 @@ class Endpoint:
             return Principal(
                 "anonymous", frozenset(), tenancy, exchange.request_id, address=address
             )
-        shown = shown_by(
-            route.method,
-            authorization=sent.authorization,
-            cookie=sent.cookie,
-            tenant=sent.tenant,
-            origin=sent.origin,
-            host=sent.host,
-            console=sent.console,
-            cell=cell_of(self._context.state),
-        )
+        shown = self._shown(route, sent)
         try:
             principal = self._authenticator.authenticate(
                 shown, address, exchange.request_id, route.permission
@@ -414,6 +437,27 @@ class Endpoint:
             plan_only.check_route(route)
         authorize(principal, route.permission, route.or_permission)
         return principal
+
+    def _sender(self, route: Route, scope: Scope, sent: _Sent, exchange: Exchange) -> Principal:
+        """Return who sends a request for another cell, which decides about tenant and rights."""
+        shown, address = replace(self._shown(route, sent), tenant=""), client_address(scope)
+        principal = self._authenticator.authenticate(
+            shown, address, exchange.request_id, Permission.ME_READ
+        )
+        _identify(exchange, principal)
+        return principal
+
+    def _shown(self, route: Route, sent: _Sent) -> Shown:
+        return shown_by(
+            route.method,
+            authorization=sent.authorization,
+            cookie=sent.cookie,
+            tenant=sent.tenant,
+            origin=sent.origin,
+            host=sent.host,
+            console=sent.console,
+            cell=cell_of(self._context.state),
+        )
 
     async def _awaited_login(self, sent: _Sent) -> bool:
         """Wait for a later revision that a client with a credential has seen; False without one.

@@ -8,6 +8,7 @@ from controlplane.features.backups.feature import FEATURE as BACKUPS
 from controlplane.features.certificate.feature import FEATURE as CERTIFICATE
 from controlplane.features.costs.feature import FEATURE as COSTS
 from controlplane.features.expiry.feature import FEATURE as EXPIRY
+from controlplane.features.federation.feature import FEATURE as FEDERATION
 from controlplane.features.forecast.feature import FEATURE as FORECAST
 from controlplane.features.imports.feature import FEATURE as IMPORTS
 from controlplane.features.ledger.feature import FEATURE as LEDGER
@@ -45,4 +46,5 @@ FEATURES: tuple[Feature, ...] = (
     VM_GROUPS,
     SCHEDULES,
     TRACES,
+    FEDERATION,
 )

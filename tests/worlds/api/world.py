@@ -130,14 +130,14 @@ class OneMember:
 
 
 @functools.cache
-def an_issuer() -> Issuer:
+def an_issuer(cell: str = CELL) -> Issuer:
     """Return an issuer of the cell, with CAs made for these tests."""
     clock = SystemClock()
     ca, agents, qemu = (
         make_authority(title, new_key(), clock.now()) for title in ("cell", "agents", "QEMUs")
     )
     trust = Trust(*(each.certificate_pem() for each in (ca, agents, qemu)))
-    return Issuer(CELL, agents, qemu, trust, timedelta(days=7), clock)
+    return Issuer(cell, agents, qemu, trust, timedelta(days=7), clock)
 
 
 class HandSpace:
@@ -157,10 +157,10 @@ class HandSpace:
 class World:
     """One replica that leads, with an admin's token."""
 
-    def __init__(self, clock: SteppedClock | None = None) -> None:
+    def __init__(self, clock: SteppedClock | None = None, cell: str = CELL) -> None:
         self.clock = clock or SteppedClock()
         self.rng = random.Random(1)
-        self.ids = IdSource(CELL, self.clock, self.rng)
+        self.ids = IdSource(cell, self.clock, self.rng)
         self.state = ClusterState()
         self.audit: ChainEnd | None = None
         self.history = History(None, inline)
@@ -181,7 +181,7 @@ class World:
         self.token = str(Token(self.ids.new("key"), SECRET))
         self.apply(
             BootstrapCluster(
-                cluster=Cluster(id=self.ids.new("cluster"), cell=CELL, epoch=1, created_at=BORN),
+                cluster=Cluster(id=self.ids.new("cluster"), cell=cell, epoch=1, created_at=BORN),
                 admin_key=self.key(self.token.split("_")[1]),
                 by=SYSTEM,
             )
@@ -211,7 +211,7 @@ class World:
             consoles=Consoles(
                 ConsoleTickets(), self.consoles.open, "https://r1:8443", NO_TICKETS.redeem
             ),
-            issuer=an_issuer(),
+            issuer=an_issuer() if cell == CELL else an_issuer(cell),
             encryptor=KeyRing([bytes(KEY_BYTES)]),
             replica="r1",
             images=ImageContents(self.images, inline, ImageSettings()),

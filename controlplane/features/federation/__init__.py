@@ -1,0 +1,1 @@
+"""Federation: several clusters with one login and one endpoint."""
