@@ -10,6 +10,7 @@ from shared.records.alerts import Alert, AlertRoute, Silence
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.records.cloud_init import SealedSeed, SshKey
 from shared.records.event_sinks import EventSink
+from shared.records.federation import Cell, CellToken, HubCopy, HubKey, Membership
 from shared.records.flavors import Flavor
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import (
@@ -110,6 +111,7 @@ REGISTERED: dict[type[Record], Registration] = {
     VmGroup: Registration("vm-group", _VIEWERS, _OPERATORS),
     VmSchedule: Registration("schedule", _VIEWERS, _OPERATORS),
     Pool: Registration("pool", _VIEWERS, _CELL_ADMINS),
+    Cell: Registration("cell", _VIEWERS, _CELL_ADMINS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (
@@ -142,6 +144,10 @@ OTHERS: tuple[type[Record], ...] = (
     PublicCertificate,
     ProtectedHosts,
     NodeHardware,
+    HubKey,
+    CellToken,
+    Membership,
+    HubCopy,
 )
 
 # The records for which the leader sends history.
@@ -150,6 +156,7 @@ SUBSCRIPTIONS: tuple[type[Subscription], ...] = (Webhook, EventSink)
 # The records that decide who may do what; the cluster's says for how long.
 IDENTITY: frozenset[type[Record]] = frozenset(
     {ApiKey, Tenant, User, ServiceAccount, Session, SigningKey, IdentityProvider, Cluster}
+    | {Membership, HubCopy}
 )
 
 # The records that are listed page by page.

@@ -132,6 +132,12 @@ class Unauthenticated(NovacronError):
     http_status = 401
 
 
+class NotMember(Unauthenticated):
+    """The cluster is not a member of the hub that has sent an assertion."""
+
+    code = "not_member"
+
+
 class SecondFactorNeeded(Unauthenticated):
     code = "second_factor_needed"
 

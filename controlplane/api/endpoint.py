@@ -16,7 +16,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
 from starlette.types import Receive, Scope, Send
 
-from controlplane.api import plan_only
+from controlplane.api import hub_access, plan_only
 from controlplane.api.answer import (
     EXCHANGE,
     ONE_WRITE,
@@ -435,6 +435,8 @@ class Endpoint:
             self._context.untrusted_proxies.note(address, self._context.clock.now())
         if principal.plan_only:
             plan_only.check_route(route)
+        if principal.asserted:
+            hub_access.check_route(route, principal)
         authorize(principal, route.permission, route.or_permission)
         return principal
 

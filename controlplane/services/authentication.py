@@ -1,8 +1,8 @@
 """Finds out who sends a request, and what they may do in which tenant.
 
-A request shows an API key, an access token, or the cookie of a browser's session. What was verified
-once is remembered until a record changes that decides about access, so a revoked credential fails
-as soon as this replica knows of it.
+A request shows an API key, an access token, the cookie of a browser's session, or an assertion of
+this cluster's hub. What was verified once is remembered until a record changes that decides about
+access, so a revoked credential fails as soon as this replica knows of it.
 """
 
 from __future__ import annotations
@@ -12,24 +12,41 @@ from datetime import UTC, datetime
 from ipaddress import ip_address, ip_network
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
 from controlplane.commands.identity.api_keys import USE_PERIOD
-from controlplane.commands.identity.held_roles import keys_stop_at, roles_of
+from controlplane.commands.identity.held_roles import is_cell_place, keys_stop_at, roles_of
 from controlplane.commands.identity.logins import (
     ENDED,
     has_lost_provider,
     sign_on_settings,
     trust_of,
 )
+from controlplane.services import hub_assertions
 from controlplane.services.access_tokens import Claims, verify
-from controlplane.services.context import EVERY_TENANT, ROLES, Context, Permission, Principal, Scope
+from controlplane.services.context import (
+    EVERY_TENANT,
+    ROLES,
+    Context,
+    Permission,
+    Principal,
+    Scope,
+    read_permission,
+)
 from controlplane.services.key_uses import KeyUses
-from controlplane.services.roles import IN_CLUSTER, IN_TENANT, WITHOUT_ROLE, role_within
+from controlplane.services.roles import IN_CLUSTER, IN_TENANT, OF_HUB, WITHOUT_ROLE, role_within
 from controlplane.state import ClusterState
 from controlplane.tokens import Token, matches, parse_token
-from shared.errors import FieldError, NotFound, Unauthenticated, Unavailable, ValidationFailed
+from shared.errors import (
+    FieldError,
+    Forbidden,
+    NotFound,
+    Unauthenticated,
+    Unavailable,
+    ValidationFailed,
+)
 from shared.model import DEFAULT_TENANT, ApiKey
+from shared.records.federation import Cell
 from shared.records.identity import (
     WHOLE_CLUSTER,
     Account,
@@ -103,10 +120,13 @@ class Rights(Struct, frozen=True):
 
 
 class _Known(Struct, frozen=True):
+    """``client`` is the address that the hub has asserted; None for other credentials."""
+
     version: int
     credential: str
     rights: Rights
     until: datetime
+    client: str | None = None
 
 
 class Authenticator:
@@ -143,7 +163,7 @@ class Authenticator:
         if known is None or known.version != state.identity_version or known.until <= now:
             try:
                 known = self._find(shown, now)
-            except (Unauthenticated, NotFound) as refused:
+            except (Unauthenticated, NotFound, Forbidden) as refused:
                 if self._is_current():
                     raise
                 # The credential, its tenant or its role may be newer than this replica's records.
@@ -162,18 +182,27 @@ class Authenticator:
             request_id=request_id,
             credential=known.credential,
             account=rights.account,
-            address=address,
+            address=known.client or address,
             plan_only=rights.plan_only,
+            asserted=known.client is not None,
         )
 
     def _find(self, shown: Shown, now: datetime) -> _Known:
-        credential, expires_at = self._credential(shown.token, now)
-        rights = rights_of(self._state, credential, shown.tenant)
+        tenant, client = shown.tenant, None
+        expires_at: datetime | None
+        if shown.token.startswith(hub_assertions.TOKEN_PREFIX):
+            credential, expires_at, client = astuple(
+                hub_assertions.verify(self._state, shown.token, now)
+            )
+            tenant = hub_assertions.local_tenant(self._state, tenant)
+        else:
+            credential, expires_at = self._credential(shown.token, now)
+        rights = rights_of(self._state, credential, tenant)
         if expires_at is not None:
             rights = _until(rights, expires_at)
         if credential in self._state.api_keys:
             self._uses.note(self._state.api_keys[credential].record, now)
-        known = _Known(self._state.identity_version, credential, rights, now + USE_PERIOD)
+        known = _Known(self._state.identity_version, credential, rights, now + USE_PERIOD, client)
         if len(self._known) >= REMEMBERED_MAX:
             self._known.clear()
         self._known[shown] = known
@@ -243,11 +272,13 @@ def find_api_key(state: ClusterState, given: Token) -> ApiKey:
 
 
 def rights_of(state: ClusterState, credential: str, tenant: str = "") -> Rights:
-    """Return what an API key or session allows at present, in a tenant given by id or name.
+    """Return what a credential allows at present, in a tenant given by id or name.
 
     Without one it is the only tenant of its account, or ``default``. Raises Unauthenticated,
-    NotFound.
+    NotFound; Forbidden for an assertion of somebody without access here.
     """
+    if credential.startswith(hub_assertions.CREDENTIAL_PREFIX):
+        return _rights_of_assertion(state, credential, tenant)
     if credential.startswith(SESSION_ID_PREFIX):
         return _rights_of_session(state, credential, tenant)
     stored = state.api_keys.get(credential)
@@ -274,7 +305,42 @@ def rights_of(state: ClusterState, credential: str, tenant: str = "") -> Rights:
     )
 
 
-def _limited(state: ClusterState, owner: Account, limits: ApiKey | Trust, tenant: str) -> Rights:
+def limits_of(state: ClusterState, credential: str) -> ApiKey | Trust | None:
+    """Return the API key or trust behind a key or session. Raises Unauthenticated."""
+    session = state.find(Session, credential)
+    if session is not None and not session.api_key and not session.trust:
+        return None
+    key = state.find(ApiKey, credential if session is None else session.api_key)
+    limits = key or (None if session is None else trust_of(state, session))
+    if limits is None:
+        raise Unauthenticated(ENDED)
+    return limits
+
+
+def _rights_of_assertion(state: ClusterState, credential: str, tenant: str) -> Rights:
+    asserted, membership = hub_assertions.asserted_by(state, credential)
+    if not asserted.sub:
+        scope = _scope(state, tenant) if tenant else Scope()
+        return Rights(f"hub {membership.hub_name}", "", OF_HUB, scope)
+    copy = account_of(state, hub_assertions.local_id(state, asserted.sub))
+    # Not Unauthenticated: the login at the hub is still valid.
+    if copy is None or copy.disabled or copy.hub_id != asserted.sub:
+        raise Forbidden(f"your account has no role in cell {membership.name}, or is disabled there")
+    limit = asserted.tenant and hub_assertions.local_id(state, asserted.tenant)
+    if asserted.tenant and not limit:
+        raise Forbidden(f"the tenant of this API key or trust is not in cell {membership.name}")
+    rights = _limited(state, copy, replace(asserted, tenant=limit), tenant)
+    if asserted.plan_only:
+        return replace(rights, permissions=rights.permissions - NOT_FOR_PLANS, plan_only=True)
+    return rights
+
+
+def _limited(
+    state: ClusterState,
+    owner: Account,
+    limits: ApiKey | Trust | hub_assertions.Asserted,
+    tenant: str,
+) -> Rights:
     """Return what an account may do by a key or a trust, in their tenant and with their scopes."""
     if limits.tenant and tenant and tenant_id(state, tenant) != limits.tenant:
         raise _no_tenant(tenant)
@@ -322,7 +388,7 @@ def still_allows(context: Context, credential: str, tenant: str, permission: Per
     """
     try:
         rights = rights_of(context.state, credential, tenant)
-    except (Unauthenticated, NotFound):
+    except (Unauthenticated, NotFound, Forbidden):
         return False
     now = context.clock.now()
     is_over = any(end is not None and end <= now for end in (rights.expires_at, rights.stops_at))
@@ -388,6 +454,8 @@ def _rights_of_account(state: ClusterState, account: Account, wanted: str) -> Ri
         # No object belongs to the tenant without a name.
         scope = Scope(mine[0] if mine else "")
     permissions = WITHOUT_ROLE | (in_cluster or frozenset())
+    if any(map(is_cell_place, roles)):
+        permissions |= {read_permission(Cell)}
     if scope.tenant in mine:
         permissions |= IN_TENANT.get(roles[scope.tenant], frozenset())
     return Rights(account.name, account.id, permissions, scope, choices=choices)

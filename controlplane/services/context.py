@@ -113,7 +113,8 @@ class Principal(Struct, frozen=True):
 
     ``credential`` is the id of the API key or session that was used, ``account`` that of the user
     or service account, empty for a key of ``novacron init``. ``address`` is the client's.
-    ``plan_only``: the credential's permissions to write count only for dry runs.
+    ``plan_only``: the credential's permissions to write count only for dry runs. ``asserted``: the
+    request comes from this cluster's hub; without an ``account`` from the hub itself.
     """
 
     name: str
@@ -124,6 +125,7 @@ class Principal(Struct, frozen=True):
     account: str = ""
     address: str = ""
     plan_only: bool = False
+    asserted: bool = False
 
     @property
     def sees_cell(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from controlplane.commands.identity.held_roles import is_cell_place
 from controlplane.record_kinds import REGISTERED
 from controlplane.services.context import Permission, Principal
 from shared.errors import Forbidden
@@ -47,6 +48,16 @@ IN_CLUSTER: dict[Role, frozenset[Permission]] = {
     | _resources(Role.OPERATOR, "in_cluster"),
     Role.CLUSTER_ADMIN: frozenset(Permission),
 }
+# What a hub may do in its own name in a member: list and follow, and ask where a VM would fit.
+OF_HUB = _can("read", "me", "vms", "nodes", "operations", "events", "metrics", "cluster") | _can(
+    "read", "cells", "tenants", "networks", "images", "flavors", "pools", "price-lists"
+)
+
+
+def permissions_at(place: str, role: Role) -> frozenset[Permission]:
+    """Return what a role allows in a tenant, in the whole cluster or in the whole of a cell."""
+    is_whole = place == WHOLE_CLUSTER or is_cell_place(place)
+    return (IN_CLUSTER if is_whole else IN_TENANT).get(role, frozenset())
 
 
 def role_within(roles: dict[str, Role], tenant: str) -> Role | None:
@@ -67,7 +78,10 @@ def check_not_above(principal: Principal, roles: dict[str, Role]) -> None:
     """
     given: set[Permission] = set()
     for where, role in roles.items():
-        given |= (IN_CLUSTER if where == WHOLE_CLUSTER else IN_TENANT).get(role, frozenset())
+        given |= permissions_at(where, role)
+        if is_cell_place(where):
+            # Only the hub's administrators give roles in other cells.
+            given.add(Permission.CLUSTER_WRITE)
     excess = given - principal.permissions - WITHOUT_ROLE
     if excess:
         raise Forbidden(

@@ -9,6 +9,7 @@ from shared.records.admission import Admission, JoinToken
 from shared.records.alerts import Alert
 from shared.records.backups import BackupSeries
 from shared.records.cloud_init import SealedSeed
+from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import LoginLink, Preferences, Session, Share, SigningKey
 from shared.records.ledger_head import LedgerHead
@@ -56,6 +57,10 @@ _FOLDERS: dict[type[Record], str] = {
     Preferences: f"{IDENTITY}preferences/",
     SigningKey: f"{IDENTITY}signing-keys/",
     Share: f"{IDENTITY}shares/",
+    HubKey: f"{IDENTITY}hub-keys/",
+    CellToken: f"{IDENTITY}cell-tokens/",
+    Membership: f"{IDENTITY}memberships/",
+    HubCopy: f"{IDENTITY}hub-copies/",
     Alert: f"{LIBRARY}alerts/",
     BackupSeries: f"{LIBRARY}backups/",
     StandbySeries: f"{LIBRARY}standby-series/",

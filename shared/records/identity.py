@@ -13,6 +13,10 @@ from shared.text.open_enum import OpenEnum
 
 # The key of an account's role in the whole cluster; its other roles are by tenant.
 WHOLE_CLUSTER = ""
+# At a hub, the key of a role in the whole of every cell; the id of a ``Cell`` stands for one.
+ALL_CELLS = "*"
+# Beside the keys of roles in ``Account.granted_in``: that the account is not disabled.
+ENABLED = "+"
 
 
 class Role(OpenEnum):
@@ -34,6 +38,9 @@ class Tenant(Record, frozen=True, kw_only=True):
 
     ``placement_policy`` counts for its VMs without one of their own. ``budget`` is a decimal
     number: what a month should cost at most, in the currency of its price list.
+
+    At a hub, ``cells`` has the other cells in which its roles count, each with the epoch in which
+    it was added. In a member, ``hub_id`` is its id at the hub; without one it is not the hub's.
     """
 
     name: str
@@ -43,6 +50,8 @@ class Tenant(Record, frozen=True, kw_only=True):
     quota: Quota = Quota()
     placement_policy: PlacementPolicy | None = None
     budget: str | None = None
+    cells: dict[str, int] = {}
+    hub_id: str = ""
 
 
 def default_tenant(now: datetime) -> Tenant:
@@ -71,7 +80,9 @@ class Totp(Struct, frozen=True, kw_only=True, gc=False):
 class Account(Record, frozen=True, kw_only=True):
     """A person or program. ``roles``: by tenant id, or for the whole cluster (WHOLE_CLUSTER).
 
-    These are the ones given by hand; ``held_roles.roles_of`` adds those of groups.
+    These are the ones given by hand; ``held_roles.roles_of`` adds those of groups. At a hub that was
+    restored, ``granted_in`` has the epoch in which each was given. In a member, a copy has its id
+    at the hub in ``hub_id``.
     """
 
     name: str
@@ -80,6 +91,8 @@ class Account(Record, frozen=True, kw_only=True):
     updated_at: datetime
     roles: dict[str, Role]
     disabled: bool = False
+    granted_in: dict[str, int] = {}
+    hub_id: str = ""
 
 
 class ProviderLogin(Struct, frozen=True, kw_only=True, gc=False):

@@ -27,13 +27,14 @@ class ProviderKind(OpenEnum):
 class GroupRole(Struct, frozen=True, kw_only=True, gc=False):
     """The role of a group's people in a ``tenant``, or in the whole cluster (WHOLE_CLUSTER).
 
-    ``label`` is for groups whose names are numbers.
+    ``label`` is for groups whose names are numbers. ``granted_in`` is as for an account.
     """
 
     group: str
     tenant: str
     role: Role
     label: str = ""
+    granted_in: int = 0
 
 
 class Directory(Struct, frozen=True, kw_only=True, gc=False):

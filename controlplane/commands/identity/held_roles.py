@@ -9,17 +9,54 @@ from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 
 from controlplane.commands.object_names import Records
+from controlplane.commands.transaction import Transaction
 from shared.model import DEFAULT_TENANT
 from shared.parts.cluster_settings import SignOnSettings
-from shared.records.identity import RANKS, WHOLE_CLUSTER, Account, ProviderLogin, Role, Tenant, User
+from shared.records.federation import HUB_KEY, MEMBERSHIP, Cell, HubKey, Membership
+from shared.records.identity import (
+    ALL_CELLS,
+    RANKS,
+    WHOLE_CLUSTER,
+    Account,
+    ProviderLogin,
+    Role,
+    Tenant,
+    User,
+)
 from shared.records.sign_on import GroupRole, IdentityProvider
 
 
 def roles_of(records: Records, account: Account) -> dict[str, Role]:
-    """Return an account's strongest role in each tenant, and in the whole cluster."""
-    if not isinstance(account, User) or not account.logins:
-        return account.roles
-    return strongest(account.roles, (rule for _, rule in rules_of(records, account)))
+    """Return an account's strongest role in each tenant, and in the whole cluster.
+
+    At a hub, also those in other cells. In a member, a copy's roles are cut to the cap.
+    """
+    roles = account.roles
+    if isinstance(account, User) and account.logins:
+        roles = strongest(roles, (rule for _, rule in rules_of(records, account)))
+    if _rank(roles.get(ALL_CELLS)) > _rank(roles.get(WHOLE_CLUSTER)):
+        roles = {**roles, WHOLE_CLUSTER: roles[ALL_CELLS]}
+    if not account.hub_id:
+        return roles
+    membership = records.find(Membership, MEMBERSHIP)
+    return {} if membership is None or membership.leaving else capped(roles, membership.at_most)
+
+
+def capped(roles: dict[str, Role], at_most: Role) -> dict[str, Role]:
+    """Return roles of which none is above a cap."""
+    return {place: min(role, at_most, key=_rank) for place, role in roles.items()}
+
+
+def is_cell_place(place: str) -> bool:
+    """Return whether the key of a role stands for cells of a federation."""
+    return place == ALL_CELLS or place.startswith("cell-")
+
+
+def grant_epoch(records: Transaction) -> int:
+    """Return the epoch to note with a grant; 0 unless this is a hub that has been restored."""
+    cluster = records.cluster()
+    is_restored = cluster is not None and cluster.epoch > 1
+    return cluster.epoch if cluster and is_restored and records.find(HubKey, HUB_KEY) else 0
 
 
 def strongest(roles: dict[str, Role], rules: Iterable[GroupRole]) -> dict[str, Role]:
@@ -43,7 +80,9 @@ def rules_of(records: Records, user: User) -> Iterator[tuple[IdentityProvider, G
 
 
 def is_place(records: Records, tenant: str) -> bool:
-    """Return whether a role in a tenant, or in the whole cluster, can still be held."""
+    """Return whether a role in a tenant, a cell or the whole cluster can still be held."""
+    if is_cell_place(tenant):
+        return tenant == ALL_CELLS or records.find(Cell, tenant) is not None
     return tenant in (WHOLE_CLUSTER, DEFAULT_TENANT) or records.find(Tenant, tenant) is not None
 
 
