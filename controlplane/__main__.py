@@ -26,6 +26,8 @@ from controlplane.features.backups.tls_calls import TlsVaults
 from controlplane.features.certificate.responder import ChallengeResponder
 from controlplane.features.certificate.serving import CertificateSelector
 from controlplane.features.certificate.transport import AcmeTransport, HttpsTransport
+from controlplane.features.federation.port import CellCalls
+from controlplane.features.federation.tls_cells import TlsCells
 from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
 from controlplane.features.ovn.databases import OvnDatabases
 from controlplane.features.ovn.port import Databases
@@ -199,6 +201,7 @@ def _adapters(
     ports[Databases] = _ovn(config, agents_ca, clock)
     ports[HostLookup] = SystemHostLookup([host_and_port(at)[0] for at in config.etcd.endpoints])
     ports[ProviderTransport] = NetworkTransport()
+    ports[CellCalls] = TlsCells()
     ports[AcmeTransport] = HttpsTransport()
     ports[ChallengeResponder] = ChallengeResponder(_api_listen(config)[0])
     ports[TraceExport] = trace_export(config.traces, os.environ, "of the control plane")

@@ -83,9 +83,7 @@ async def connect(
 
     Raises the OSError of the last one, and SSLCertVerificationError at once.
     """
-    if not _connection_class.cache_info().currsize:
-        # Importing httpx would block the event loop.
-        await asyncio.to_thread(_connection_class)
+    await load_httpx()
     failure = OSError("its name does not resolve")
     context = tls if url.scheme == "https" else None
     host = url.host if context else None
@@ -114,6 +112,12 @@ async def exchange(
     """
     with closing(connection):
         yield await connection.request(method, target, {**headers, "Connection": "close"}, body)
+
+
+async def load_httpx() -> None:
+    """Import ``http_connection`` in a thread: importing httpx would block the event loop."""
+    if not _connection_class.cache_info().currsize:
+        await asyncio.to_thread(_connection_class)
 
 
 @functools.cache

@@ -14,7 +14,7 @@ import asyncio
 import logging
 import ssl
 import sys
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterable, Mapping
 from http import HTTPStatus
 from typing import cast
 
@@ -29,6 +29,8 @@ READ_TIMEOUT_S = 30.0
 HEAD_BYTES_MAX = 64 * KIB
 # A body of tiny chunks lets other tasks run after this many.
 CHUNKS_PER_YIELD = 64
+# Of a request's body, so much is collected before it is sent.
+UNSENT_BYTES_MAX = 64 * KIB
 
 # httpx gets a placeholder, which leads nowhere. The request target is passed beside it, because
 # httpx would normalize the path, and so break the signature of a presigned URL.
@@ -44,14 +46,21 @@ logging.getLogger(httpcore.__name__).setLevel(logging.WARNING)
 
 
 class Connection:
-    """An open connection for one request at a time. Its owner closes it."""
+    """An open connection for one request at a time. Its owner closes it.
+
+    ``silence_s`` is the longest time without any progress, if it is not READ_TIMEOUT_S.
+    """
 
     def __init__(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, tls: ssl.SSLContext
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        tls: ssl.SSLContext,
+        silence_s: float = 0.0,
     ) -> None:
         self._reader = reader
         self._writer = writer
-        self._stream = _LimitedStream(reader, writer)
+        self._stream = _LimitedStream(reader, writer, silence_s)
         self._http = httpcore.AsyncHTTP11Connection(_ORIGIN, self._stream)
         self._transport = httpx.AsyncHTTPTransport(verify=tls, trust_env=False)
         self._transport._pool = cast("httpcore.AsyncConnectionPool", self._http)
@@ -61,7 +70,11 @@ class Connection:
         self._stream.bytes_max, self._stream.lines_max = bytes_max, lines_max
 
     async def request(
-        self, method: str, target: str, headers: Mapping[str, str], body: bytes = b""
+        self,
+        method: str,
+        target: str,
+        headers: Mapping[str, str],
+        body: bytes | AsyncIterable[bytes] = b"",
     ) -> HttpResponse:
         """Return the response once its head has arrived. ``headers`` must include ``Host``.
 
@@ -139,7 +152,10 @@ class HttpResponse:
 class _LimitedStream(httpcore.AsyncNetworkStream):
     """The socket as httpcore sees it. Enforces the limits before any byte is parsed."""
 
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    def __init__(
+        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, silence_s: float
+    ) -> None:
+        self._silence_s = silence_s
         self._reader = reader
         self._writer = writer
         self._unsent = b""
@@ -154,6 +170,17 @@ class _LimitedStream(httpcore.AsyncNetworkStream):
     async def write(self, buffer: bytes, timeout: float | None = None) -> None:
         # ``read`` sends head and body together, which saves a TLS record and a system call.
         self._unsent += buffer
+        if len(self._unsent) >= UNSENT_BYTES_MAX:
+            self._writer.write(self._unsent)
+            self._unsent = b""
+            try:
+                async with asyncio.timeout(self._silence_s or READ_TIMEOUT_S):
+                    await self._writer.drain()
+            except TimeoutError:
+                raise Disconnected("the server does not read the request") from None
+            except OSError as error:
+                # httpcore then reads the response, which may be an early refusal.
+                raise httpcore.WriteError from error
 
     async def read(self, max_bytes: int, timeout: float | None = None) -> bytes:
         if self._unsent:
@@ -180,11 +207,12 @@ class _LimitedStream(httpcore.AsyncNetworkStream):
         self._writer.transport.abort()
 
     async def _receive(self, size: int) -> bytes:
+        limit_s = self._silence_s or READ_TIMEOUT_S
         try:
-            async with asyncio.timeout(READ_TIMEOUT_S):
+            async with asyncio.timeout(limit_s):
                 data = await self._reader.read(size)
         except TimeoutError:
-            raise Disconnected(f"the server sent no data for {READ_TIMEOUT_S:g} s") from None
+            raise Disconnected(f"the server sent no data for {limit_s:g} s") from None
         except OSError as error:
             raise Disconnected(f"the connection was lost: {error}") from error
         if not data:

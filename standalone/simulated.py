@@ -32,6 +32,8 @@ from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.backups.commands.vaults import EnrolVault
 from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.features.federation.port import CellCalls
+from controlplane.features.federation.tls_cells import TlsCells
 from controlplane.features.ovn.port import Databases
 from controlplane.features.ovn.simulated import SimulatedOvn
 from controlplane.features.webhooks.port import WebhookTransport
@@ -325,5 +327,6 @@ def _adapters(encryptor: Encryptor | None, ovn: Databases) -> Ports:
     ports[Receivers] = ConfiguredReceivers(AlertSettings(), encryptor, SystemClock())
     ports[WebhookTransport] = HttpWebhooks(AlertSettings(), SystemClock())
     ports[SinkTransport] = NetworkSinks(AlertSettings())
+    ports[CellCalls] = TlsCells()
     ports[Databases] = ovn
     return ports

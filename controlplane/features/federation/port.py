@@ -22,11 +22,13 @@ class CellAddress(Struct, frozen=True):
     """The URLs of a cell's replicas, and its CA as PEM. ``name`` is for messages.
 
     With ``ca`` None the server is not verified: use that only to fetch the CA, and send no secret.
+    With a ``cell_id`` the replica's certificate must name that cell.
     """
 
     name: str
     endpoints: tuple[str, ...]
     ca: str | None
+    cell_id: str = ""
 
 
 class CellRequest(Struct, frozen=True):

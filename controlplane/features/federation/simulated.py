@@ -32,8 +32,8 @@ _LOST = "the connection was lost"
 class Link:
     """The way to one replica. ``app`` is None while the replica is down.
 
-    ``delay_s`` passes before each request arrives. The next ``answers_to_lose`` requests are carried
-    out, but not answered. ``requests`` counts those that have arrived.
+    ``delay_s`` passes before each request arrives. The next ``answers_to_lose`` requests are
+    carried out, but not answered. ``requests`` counts those that have arrived.
     """
 
     def __init__(self, app: App | None, ca: str) -> None:
