@@ -23,7 +23,8 @@ class Client(Resources):
 
     ``endpoints`` are the URLs of the replicas, as a list or separated by commas. ``token`` is an
     API key, or a function that returns the token for each request. ``ca`` is the file with the
-    cluster's CA certificate; without it the system's certificates are trusted.
+    cluster's CA certificate; without it the system's certificates are trusted. ``cell`` sends
+    the requests through this cluster, a federation's hub, to another one.
     """
 
     def __init__(
@@ -33,6 +34,7 @@ class Client(Resources):
         *,
         ca: str | os.PathLike[str] | None = None,
         tenant: str = "",
+        cell: str = "",
         response_timeout_s: float = RESPONSE_TIMEOUT_S,
     ) -> None:
         urls = endpoints.split(",") if isinstance(endpoints, str) else endpoints
@@ -41,6 +43,7 @@ class Client(Resources):
             token.strip() if isinstance(token, str) else token,
             ca_pem=_read_ca(Path(ca)) if ca else "",
             tenant=tenant,
+            cell=cell,
             response_timeout_s=response_timeout_s,
             notify=logging.getLogger("novacron_client").warning,
         )
@@ -48,7 +51,7 @@ class Client(Resources):
 
     @classmethod
     def from_environment(cls, environ: Mapping[str, str] = os.environ) -> Self:
-        """Return a client for NOVACRON_ENDPOINT, _TOKEN and, if they are set, _CA and _TENANT."""
+        """Return a client for NOVACRON_ENDPOINT, _TOKEN and, if set, _CA, _TENANT and _CELL."""
         needed = ("NOVACRON_ENDPOINT", "NOVACRON_TOKEN")
         if missing := [name for name in needed if not environ.get(name, "").strip()]:
             raise InvalidArgument(
@@ -60,6 +63,7 @@ class Client(Resources):
             environ["NOVACRON_TOKEN"],
             ca=environ.get("NOVACRON_CA"),
             tenant=environ.get("NOVACRON_TENANT", ""),
+            cell=environ.get("NOVACRON_CELL", ""),
         )
 
     def for_tenant(self, tenant: str) -> Self:

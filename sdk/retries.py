@@ -63,6 +63,11 @@ def is_temporary(error: ClientError) -> bool:
     return isinstance(error, Unreachable) and not isinstance(error, Untrusted)
 
 
+def is_cell_away(error: ClientError) -> bool:
+    """Return whether the hub has already tried each replica of another cell."""
+    return isinstance(error, ApiError) and error.problem.code == "cell_unreachable"
+
+
 def leaves_outcome_open(error: ClientError) -> bool:
     """Return whether a write may have been made despite this error."""
     if isinstance(error, ApiError):

@@ -39,6 +39,7 @@ from .route_facts import PREVIOUS_RELEASE, VERSION
 __all__ = ["BASE", "Page", "Query", "Response", "Transport"]
 
 BASE = "/api/v1"
+ALL_CELLS = "*"
 JSON = "application/json"
 BYTES = "application/octet-stream"
 CONNECT_TIMEOUT_S = 5.0
@@ -95,7 +96,8 @@ class Transport:
 
     ``token`` may be a function, which is called for each request. ``ca_pem`` is the only CA that is
     trusted; without it those of the system are. ``notify`` is told about retries. Paths are below
-    ``base``, and ``tenant`` of a method overrides the transport's.
+    ``base``, and ``tenant`` of a method overrides the transport's. ``cell`` names another cell of
+    the federation whose hub the endpoints are; ``*`` is all of them.
     """
 
     def __init__(
@@ -105,6 +107,7 @@ class Transport:
         *,
         ca_pem: str = "",
         tenant: str = "",
+        cell: str = "",
         traceparent: str = "",
         connect_timeout_s: float = CONNECT_TIMEOUT_S,
         response_timeout_s: float = RESPONSE_TIMEOUT_S,
@@ -114,6 +117,7 @@ class Transport:
     ) -> None:
         self.replicas = Replicas(endpoints, ca_pem, connect_timeout_s)
         self.tenant = tenant
+        self.cell = cell
         self.traceparent = traceparent or new_traceparent()
         self._token = token
         self._response_timeout_s = response_timeout_s
@@ -123,12 +127,33 @@ class Transport:
         self._lock = threading.Lock()
         self._token_lock = threading.RLock()
         self._revision = ""
+        # Of the last other cell that has responded, as ``CELL_ID:REVISION``.
+        self._cell_revision = ""
+        self._cell_id = ""
         self._has_reported_limit = False
 
     @property
     def revision(self) -> str:
-        """The cluster's latest revision in any response so far."""
-        return self._revision
+        """The latest revision of the cluster, or of its ``cell``, in any response so far."""
+        cell_id, _, revision = self._cell_revision.partition(":")
+        return revision if self._cell_id and cell_id == self._cell_id else self._revision
+
+    def cell_id(self) -> str:
+        """Return the id of the one ``cell``; empty without one. Raises as ``request``.
+
+        Raises UnsupportedServer for a release that would ignore the cell, and act on itself.
+        """
+        if self.cell not in ("", ALL_CELLS) and not self._cell_id:
+            response = self._request("GET", f"{BASE}/me", None, "", {})
+            if "x-novacron-cell" not in response.headers:
+                version = self.server_version()
+                raise UnsupportedServer(
+                    f"the cluster runs NovaCron {version}, which cannot reach the cell {self.cell}",
+                    "use the endpoints of the federation's hub",
+                    version,
+                )
+            self._cell_id = response.headers["x-novacron-cell"]
+        return self._cell_id
 
     def close(self) -> None:
         """Close the idle connections; a later request opens a new one."""
@@ -137,9 +162,20 @@ class Transport:
     def continue_after(self, response: Response) -> None:
         """Have each replica respond with at least the state of an earlier response."""
         revision = response.headers.get("x-novacron-revision")
+        cell_id, _, of_cell = response.headers.get("x-novacron-cell-revision", "").partition(":")
         with self._lock:
             if revision and _numbers(revision) >= _numbers(self._revision):
                 self._revision = revision
+            known_id, _, known = self._cell_revision.partition(":")
+            if of_cell and (cell_id != known_id or _numbers(of_cell) >= _numbers(known)):
+                self._cell_revision = f"{cell_id}:{of_cell}"
+
+    def continue_from(self, revision: str) -> None:
+        """Have each replica respond with at least a ``revision`` of an earlier transport."""
+        headers = {"x-novacron-revision": revision}
+        if self.cell_id() and self._cell_revision.startswith(self._cell_id):
+            headers = {"x-novacron-cell-revision": f"{self._cell_id}:{revision}"}
+        self.continue_after(Response(200, headers, b""))
 
     def request(
         self,
@@ -163,11 +199,26 @@ class Transport:
         """
         target = _target(base, path, query)
         data = body if body is None or isinstance(body, bytes) else msgspec.json.encode(body)
-        is_write, is_repeatable = method != "GET", retries.is_repeatable(method, target)
-        key = (key or new_key()) if is_write else ""
-        more = {"Idempotency-Key": key, "If-Match": if_match}
+        more = {"If-Match": if_match}
+        if method != "GET":
+            more["Idempotency-Key"] = key or new_key()
         if data is not None:
             more["Content-Type"] = media_type
+        self.cell_id()
+        return self._request(method, target, data, tenant, more, extra_timeout_s, attempts)
+
+    def _request(
+        self,
+        method: str,
+        target: str,
+        data: bytes | None,
+        tenant: str | None,
+        more: dict[str, str],
+        extra_timeout_s: float = 0.0,
+        attempts: int = retries.ATTEMPTS,
+    ) -> Response:
+        is_write, is_repeatable = method != "GET", retries.is_repeatable(method, target)
+        key = more.get("Idempotency-Key", "")
         timeout_s = self._response_timeout_s + extra_timeout_s
 
         def send() -> Response:
@@ -185,7 +236,8 @@ class Transport:
                 return self._within_limit(send)
             except (Unreachable, ApiError) as error:
                 is_open = is_open or (is_write and retries.leaves_outcome_open(error))
-                is_last = attempt == attempts or (is_open and not is_repeatable)
+                gives_up = not is_repeatable if is_open else retries.is_cell_away(error)
+                is_last = attempt == attempts or gives_up
                 if is_last or not retries.is_temporary(error):
                     if is_open and not _is_verdict(error):
                         raise OutcomeUnknown(error.message, key if is_repeatable else "") from error
@@ -323,6 +375,7 @@ class Transport:
         base: str = BASE,
     ) -> Response:
         """Send ``pieces`` once, with PUT. Raises ApiError, Unreachable, OutcomeUnknown."""
+        self.cell_id()
         headers = self._headers(tenant, {"Content-Type": BYTES, "Content-Length": str(size_bytes)})
         timeout_s = UPLOAD_TIMEOUT_S * max(1.0, self._response_timeout_s / RESPONSE_TIMEOUT_S)
         try:
@@ -337,7 +390,8 @@ class Transport:
     def server_version(self) -> str:
         """Return the version of the replica that responds."""
         # Unlike /cluster, it needs no permission and no etcd.
-        return self.request("GET", "/openapi.json").decode(_Document).info.version
+        response = self._request("GET", f"{BASE}/openapi.json", None, None, {})
+        return response.decode(_Document).info.version
 
     def check_version(self) -> str:
         """Return the server's version. Raises UnsupportedServer unless it is this or the last."""
@@ -355,6 +409,7 @@ class Transport:
     def _open(
         self, target: str, media_type: str, tenant: str | None, more: dict[str, str]
     ) -> Stream:
+        self.cell_id()
         return self._within_limit(
             lambda: self.replicas.open(target, self._headers(tenant, more), media_type)
         )
@@ -383,7 +438,9 @@ class Transport:
             "traceparent": self.traceparent,
             "Authorization": token and f"Bearer {token}",
             "X-Novacron-Tenant": self.tenant if tenant is None else tenant,
+            "X-Novacron-Cell": self.cell,
             "X-Novacron-Min-Revision": self._revision,
+            "X-Novacron-Min-Cell-Revision": self._cell_revision,
             **more,
         }
         for name, value in headers.items():

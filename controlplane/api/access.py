@@ -165,6 +165,7 @@ class AccessLayer:
         own = dict(headers)
         return [
             *headers,
+            *exchange.headers,
             *[header for header in SECURITY_HEADERS if header[0] not in own],
             (b"x-request-id", exchange.request_id.encode()),
             (TRACEPARENT, exchange.traceparent.encode()),

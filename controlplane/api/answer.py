@@ -43,7 +43,8 @@ class Exchange(Struct):
     ``account`` and ``tenant`` are the principal's. ``status`` is 0 until an answer has begun.
     ``traceparent`` is the answered header of W3C Trace Context. ``is_counted``: the pacer has seen
     the request. ``error`` is the code of its problem. ``waits``: it takes long by the client's
-    choice, as a stream or a long poll does. ``span`` belongs to ``Tracing``.
+    choice, as a stream or a long poll does. ``span`` belongs to ``Tracing``. ``headers`` are added
+    to its answer, also to an error.
     """
 
     request_id: str
@@ -58,6 +59,7 @@ class Exchange(Struct):
     error: str = ""
     waits: bool = False
     span: object = None
+    headers: Headers = ()
 
 
 def json_answer(status: int, view: object, headers: Headers = ()) -> Response:

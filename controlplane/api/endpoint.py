@@ -204,7 +204,7 @@ class Endpoint:
         sent = _read_headers(scope)
         exchange.is_counted = route.rate_class is RateClass.FREE
         cell = self._cells.destination(self._context.state, route, sent.cell, scope["path_params"])
-        identify = self._sender if cell else self._principal
+        identify = self._sender if cell or route.all_cells else self._principal
         try:
             principal = identify(route, scope, sent, exchange)
         except Unauthenticated:
@@ -219,6 +219,8 @@ class Endpoint:
         if cell:
             await self._hand_on(route, cell, principal, sent, (scope, receive, send))
             return
+        if sent.cell is not None:
+            exchange.headers = ((b"x-novacron-cell", cell_of(self._context.state).encode()),)
         query = prepared.query.query(scope["query_string"])
         if sent.min_revision is not None:
             await self._catch_up(sent.min_revision)
@@ -388,7 +390,9 @@ class Endpoint:
         sent = request.sent
         own_page = is_own_page(sent.origin, sent.host, sent.console)
         principal, query = request.principal, request.query
-        return Call(context, self._metrics, principal, path, query, body, own_page, sent.host)
+        return Call(
+            context, self._metrics, principal, path, query, body, own_page, sent.host, sent.tenant
+        )
 
     def _key(self, request: _Request, raw: bytes) -> RequestKey | None:
         if not request.route.changes or request.route.answers_once:

@@ -22,6 +22,7 @@ from controlplane.cli.core.global_options import refuse_repeats
 from controlplane.cli.core.invocation import (
     Invocation,
     choose_all_tenants,
+    choose_cell,
     choose_context,
     choose_tenant,
 )
@@ -124,7 +125,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
 }
 # What the scripts of `novacron completion` call.
 COMPLETE = "__complete"
-_EPILOG = """--context, --tenant and --all-tenants also work after the command.
+_EPILOG = """--context, --cell, --tenant and --all-tenants also work after the command.
 
 Exit codes: 0 success, 1 error, 2 invalid usage, 3 not found, 4 conflict, 5 authentication,
 6 timeout (the operation continues), 7 no node fits, 8 control plane unavailable, 9 some of several
@@ -144,6 +145,13 @@ targets failed, 10 the dry run of apply found changes.
     expose_value=False,
     callback=choose_context,
     help="Use this saved login.",
+)
+@click.option(
+    "--cell",
+    metavar="NAME",
+    expose_value=False,
+    callback=choose_cell,
+    help="Work in this cell of a federation, through its hub.",
 )
 @click.option(
     "--tenant",
@@ -254,6 +262,10 @@ def _scan(arguments: Sequence[str], invocation: Invocation) -> list[str]:
         if any("--output" in parameter.opts for parameter in level.given):
             invocation.error_format = level.values.get("form")
         refuse_repeats(level.context, level.given)
+    if any("/" in word for word in words):
+        from controlplane.cli.core.cell_prefixes import without_cell_prefixes
+
+        return without_cell_prefixes(level, words, invocation)
     return words
 
 

@@ -28,4 +28,10 @@ options:
       - "Defaults to C(NOVACRON_TENANT) from the environment."
     type: str
     version_added: 0.5.0
+  cell:
+    description:
+      - The cell of a federation to work in. The endpoints are then those of its hub.
+      - "Defaults to C(NOVACRON_CELL) from the environment."
+    type: str
+    version_added: 0.7.0
 """

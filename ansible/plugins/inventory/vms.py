@@ -39,6 +39,11 @@ options:
     type: str
     env: [{name: NOVACRON_TENANT}]
     version_added: 0.5.0
+  cell:
+    description: The cell of a federation whose VMs to list, through its hub.
+    type: str
+    env: [{name: NOVACRON_CELL}]
+    version_added: 0.7.0
   phases:
     description: Include only VMs in one of these phases; an empty list includes all.
     type: list
@@ -75,7 +80,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
     def parse(self, inventory, loader, path, cache=True):
         super().parse(inventory, loader, path, cache)
         self._read_config_data(path)
-        api = Api(*(self.get_option(name) for name in (*REQUIRED, "tenant")))
+        api = Api(*(self.get_option(name) for name in (*REQUIRED, "tenant", "cell")))
         try:
             vms = api.items("vms")
             nodes = self._nodes(api)

@@ -22,6 +22,7 @@ ARGUMENTS = {
     "ca": {"type": "path", "fallback": (env_fallback, ["NOVACRON_CA"])},
     "token": {"type": "str", "no_log": True, "fallback": (env_fallback, ["NOVACRON_TOKEN"])},
     "tenant": {"type": "str", "fallback": (env_fallback, ["NOVACRON_TENANT"])},
+    "cell": {"type": "str", "fallback": (env_fallback, ["NOVACRON_CELL"])},
 }
 REQUIRED = ("endpoint", "ca", "token")
 
@@ -54,17 +55,22 @@ class ApiError(Exception):
 class Api:
     """Sends requests to the replicas; ``endpoints`` are base URLs without a path.
 
-    Without a ``tenant`` the API takes the token's own.
+    Without a ``tenant`` the API takes the token's own. ``cell`` is another cell of the federation
+    whose hub the endpoints are.
     """
 
-    def __init__(self, endpoints, ca, token, tenant=None):
+    def __init__(self, endpoints, ca, token, tenant=None, cell=None):
         self._endpoints = [url.rstrip("/") for url in endpoints]
         self._ca = ca
         self._token = bare_token(token)
         self._tenant = tenant
+        self._cell = cell
+        self._reaches_cell = False
+        self._cell_revision = None
 
     def find(self, kind, name):
         """Return an object by its name or ID, or None."""
+        self._check_cell()
         try:
             return self.request("GET", f"/{kind}/{quote(name)}")
         except ApiError as error:
@@ -92,6 +98,8 @@ class Api:
         replica. The idempotency key ensures that a repeated write takes effect only once. A request
         over the account's limit waits, and stays with its replica.
         """
+        if path != "/me":
+            self._check_cell()
         words = {key: value for key, value in (query or {}).items() if value is not None}
         path = f"/api/v1{path}" + (f"?{urlencode(words)}" if words else "")
         headers = {
@@ -101,6 +109,10 @@ class Api:
         }
         if self._tenant:
             headers["X-Novacron-Tenant"] = self._tenant
+        if self._cell:
+            headers["X-Novacron-Cell"] = self._cell
+        if self._cell_revision:
+            headers["X-Novacron-Min-Cell-Revision"] = self._cell_revision
         if method != "GET":
             headers["Idempotency-Key"] = str(uuid.uuid4())
         if if_match is not None:
@@ -159,7 +171,21 @@ class Api:
             raise _refusal(error) from error
         except (URLError, OSError, HTTPException) as error:
             raise ApiError(f"{endpoint} does not respond: {error}") from error
+        if self._cell:
+            self._note_cell(endpoint, answer.headers)
         return json.loads(text) if text else None
+
+    def _check_cell(self):
+        """Raise ApiError for an unknown cell, and for an older release, which would ignore it."""
+        if self._cell and not self._reaches_cell:
+            self.request("GET", "/me")
+
+    def _note_cell(self, endpoint, headers):
+        if "X-Novacron-Cell" not in headers:
+            message = f"{endpoint} cannot reach the cell {self._cell}: use the federation's hub"
+            raise ApiError(message, 400)
+        self._reaches_cell = True
+        self._cell_revision = headers.get("X-Novacron-Cell-Revision")
 
 
 def bare_token(text):
@@ -182,7 +208,7 @@ def require_connection(module):
 def connect(module):
     """Return the API client for a module's options; fails the module if an option is missing."""
     require_connection(module)
-    return Api(*(module.params[name] for name in (*REQUIRED, "tenant")))
+    return Api(*(module.params[name] for name in (*REQUIRED, "tenant", "cell")))
 
 
 class _WithoutSni(ssl.SSLContext):

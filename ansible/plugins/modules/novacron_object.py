@@ -253,7 +253,8 @@ def _transport(params):
     except (OSError, ValueError) as error:
         raise ClientError(f"cannot read the CA certificate {params['ca']}: {error}") from None
     token, tenant = bare_token(params["token"]), params["tenant"] or ""
-    transport = Transport(params["endpoint"], token, ca_pem=ca_pem, tenant=tenant)
+    cell = params["cell"] or ""
+    transport = Transport(params["endpoint"], token, ca_pem=ca_pem, tenant=tenant, cell=cell)
     transport.check_version()
     return transport
 

@@ -79,7 +79,7 @@ def _candidates(
     command = level.context.command
     if level.rest[1:] and level.rest[0] in plugin_summaries(command, invocation.environ):
         return None  # a plugin's arguments are unknown
-    parameter = next((p for p in command.params if _CURSOR in _texts(level, p.name)), None)
+    parameter = next((p for p in command.params if _CURSOR in texts_of(level, p.name)), None)
     if typed.startswith("-") and not (prefix and isinstance(parameter, click.Option)):
         return _options(level.context)
     if parameter is None:
@@ -91,9 +91,12 @@ def _candidates(
     if not (kind := kind_of(level.context, parameter)):
         return {}
     invocation.context_name = _option_value(levels, "--context")
+    # A command's own --cell, as that of a grant, does not choose where it runs.
+    is_own = any("--cell" in p.opts and p.expose_value for p in command.params)
+    invocation.cell = _option_value(levels[:1] if is_own else levels, "--cell")
     invocation.tenant = _option_value(levels, "--tenant")
-    names = find_names(invocation, kind, "".join(_texts(level, "vm")))
-    return {prefix + name: "" for name in names if name not in _texts(level, parameter.name)}
+    names = find_names(invocation, kind, "".join(texts_of(level, "vm")))
+    return {prefix + name: "" for name in names if name not in texts_of(level, parameter.name)}
 
 
 def kind_of(context: click.Context, parameter: click.Parameter) -> str:
@@ -130,7 +133,7 @@ def _options(context: click.Context) -> Mapping[str, str]:
     }
 
 
-def _texts(level: Level, name: str | None) -> list[str]:
+def texts_of(level: Level, name: str | None) -> list[str]:
     """Return the words that were given for a parameter."""
     value = level.values.get(name or "")
     values = value if isinstance(value, list | tuple) else [value]
@@ -144,6 +147,6 @@ def _option_value(levels: Sequence[Level], option: str) -> str | None:
         for level in levels
         for parameter in level.given
         if option in parameter.opts
-        for text in _texts(level, parameter.name)
+        for text in texts_of(level, parameter.name)
     )
     return next(texts, None)

@@ -19,6 +19,7 @@ from controlplane.cli.core.invocation import (
     OUTPUT_HELP,
     Invocation,
     choose_all_tenants,
+    choose_cell,
     choose_context,
     choose_tenant,
 )
@@ -38,6 +39,7 @@ RAW_OUTPUT = frozenset(
 # Hidden: `novacron --help` explains them once.
 _SCOPE_OPTIONS = (
     click.Option(["--context"], hidden=True, expose_value=False, callback=choose_context),
+    click.Option(["--cell", "in_cell"], hidden=True, expose_value=False, callback=choose_cell),
     click.Option(["--tenant", "scope"], hidden=True, expose_value=False, callback=choose_tenant),
     click.Option(
         ["--all-tenants"],

@@ -41,6 +41,7 @@ class Invocation:
     """Holds the state of one run of the command.
 
     ``tenant`` is that of the command line; ``every_tenant``: lists show the objects of all tenants.
+    ``cell`` is that of the command line, too: a cell's name, or ``*`` for all.
     ``result`` replaces the API's responses in the JSON of a command without its own ``--output``.
     """
 
@@ -50,6 +51,7 @@ class Invocation:
         self.rng = rng
         self.context_name: str | None = None
         self.tenant: str | None = None
+        self.cell: str | None = None
         self.every_tenant = False
         self.error_format = environ.get("NOVACRON_OUTPUT")
         self.result: object = None
@@ -62,7 +64,13 @@ class Invocation:
             tenant = EVERY_TENANT if self.every_tenant else self.tenant
             context = effective_context(self.environ, self.context_name, tenant)
             self._client = self.client_of(context)
+            self._client.transport.cell = self.chosen_cell
         return self._client
+
+    @property
+    def chosen_cell(self) -> str:
+        """The cell of the command line or the environment; empty for the login's own."""
+        return self.environ.get("NOVACRON_CELL", "") if self.cell is None else self.cell
 
     @property
     def transport(self) -> Transport:
@@ -231,6 +239,19 @@ def choose_tenant(context: click.Context, _: click.Parameter, name: str | None) 
     if invocation.every_tenant:
         raise click.UsageError("--tenant and --all-tenants are mutually exclusive", context)
     invocation.tenant = name
+
+
+def choose_cell(context: click.Context, _: click.Parameter | None, name: str | None) -> None:
+    """Take ``--cell``, before or after the command."""
+    invocation = context.find_object(Invocation)
+    if name is None or invocation is None:
+        return
+    if not name:
+        raise click.UsageError("--cell needs the name of a cell", context)
+    if invocation.cell not in (None, name):
+        message = f"the cell is both {invocation.cell!r} and {name!r}: specify only one"
+        raise click.UsageError(message, context)
+    invocation.cell = name
 
 
 def choose_all_tenants(context: click.Context, _: click.Parameter, value: bool) -> None:

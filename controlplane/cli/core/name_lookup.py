@@ -37,7 +37,7 @@ LISTED = _BY_ID | {
     *("vault", "backup-target", "backup-plan", "standby", "import", "import-source"),
     *("alert-route", "silence", "webhook", "event-sink", "price-list"),
     *("security-group", "router", "floating-ip", "load-balancer", "pool", "vm-group"),
-    "schedule",
+    *("schedule", "cell"),
 }
 KINDS = LISTED | {"context", "disk", "snapshot"}
 
@@ -83,6 +83,7 @@ def find_names(invocation: Invocation, kind: str, vm: str = "") -> list[str]:
     """Return the names of a kind in the chosen tenant; disks and snapshots are those of ``vm``."""
     quiet = _QuietInvocation(invocation)
     quiet.tenant = None if kind == "tenant" else invocation.tenant
+    quiet.cell = "" if kind == "cell" else invocation.cell
     names: list[str] = []
 
     def fetch() -> None:

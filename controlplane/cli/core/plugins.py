@@ -64,7 +64,7 @@ def _files_in(directory: str) -> list[Path]:
 
 
 def _login_variables(invocation: Invocation) -> dict[str, str]:
-    """Return the names of the login and the tenant that a built-in command would use."""
+    """Return the names of the login, cell and tenant that a built-in command would use."""
     environ = invocation.environ
     config = load_config(config_path(environ))
     name = chosen_name(config, environ, invocation.context_name)
@@ -72,6 +72,7 @@ def _login_variables(invocation: Invocation) -> dict[str, str]:
     tenant = EVERY_TENANT if invocation.every_tenant else invocation.tenant
     variables = {
         "NOVACRON_CONTEXT": saved and name,
+        "NOVACRON_CELL": invocation.cell,
         "NOVACRON_TENANT": tenant or environ.get("NOVACRON_TENANT") or (saved and saved.tenant),
     }
     return {variable: value for variable, value in variables.items() if value}

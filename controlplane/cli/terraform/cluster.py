@@ -11,7 +11,7 @@ from controlplane.cli.core.invocation import Invocation
 from sdk.errors import ApiError, ClientError
 from sdk.objects import Inventory, Kind
 from sdk.objects.shapes import Fields, without
-from sdk.transport import Response, Transport, release_of
+from sdk.transport import Transport, release_of
 from shared.runtime.ids import CELL_LENGTH, UNIQUE_LENGTH
 from shared.version import VERSION
 
@@ -20,6 +20,7 @@ _VARIABLES = {
     "token": "NOVACRON_TOKEN",
     "ca_file": "NOVACRON_CA",
     "tenant": "NOVACRON_TENANT",
+    "cell": "NOVACRON_CELL",
     "context": "NOVACRON_CONTEXT",
 }
 _FORGET_HINT = "if the object is gone for good, remove the resource with terraform state rm"
@@ -77,10 +78,13 @@ class Cluster:
                 f"The cluster runs NovaCron {version}, which lacks some fields and kinds of "
                 f"{VERSION}."
             )
-        # Each id names its cluster. Only the admin token has none, and it may read /cluster.
+        self.id = transport.cell_id() or self._own_id()
+
+    def _own_id(self) -> str:
         inventory = self.inventory("")
+        # Each id names its cluster. Only the admin token has none, and it may read /cluster.
         some_id: str = inventory.me["id"] or inventory.send("GET", "/cluster")["id"]
-        self.id = some_id[-(CELL_LENGTH + UNIQUE_LENGTH) : -UNIQUE_LENGTH]
+        return some_id[-(CELL_LENGTH + UNIQUE_LENGTH) : -UNIQUE_LENGTH]
 
     def inventory(self, tenant: str | None) -> Inventory:
         """Return a tenant's objects; all resources share the lists until the next change."""
@@ -104,7 +108,7 @@ class Cluster:
             raise ClientError(
                 f"the object is in the cluster {private.cluster}, but the provider is connected "
                 f"to {self.id}",
-                "check the provider's endpoints and context",
+                "check the provider's endpoints, cell and context",
             )
         # An object of the whole cluster outlives the tenant in which it was created.
         is_of_cluster = private.view is not None and not private.view.get("tenant")
@@ -114,7 +118,7 @@ class Cluster:
         """Return an object, or None if it is certain that it was deleted. Raises ClientError."""
         inventory = self.inventory_of(private)
         # A replica that has not seen the creation yet has to catch up first.
-        self.transport.continue_after(Response(200, {"x-novacron-revision": private.revision}, b""))
+        self.transport.continue_from(private.revision)
         try:
             view = inventory.get(kind.name, object_id)
         except ApiError as error:

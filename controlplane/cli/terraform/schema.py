@@ -52,6 +52,7 @@ _SETTINGS = {
     "token": _text("An API key."),
     "ca_file": _text("The file with the cluster's CA certificate."),
     "context": _text("The name of a login that `novacron login` has saved."),
+    "cell": _text("The cell of a federation to work in, through its hub."),
     "tenant": _text("The tenant of new resources and of data sources."),
 }
 
