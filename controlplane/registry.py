@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from controlplane.api.library_routes import resource_routes
-from controlplane.api.other_cells import NoOtherCells, OtherCells
 from controlplane.api.route import Route
 from controlplane.api.routes import CORE_ROUTES
 from controlplane.features.installed import FEATURES
@@ -41,7 +40,6 @@ def default_ports() -> Ports:
         rows={kind: view for feature in FEATURES for kind, view in feature.rows.items()},
         upcoming=tuple(feature.upcoming for feature in FEATURES if feature.upcoming),
     )
-    ports[OtherCells] = NoOtherCells()
     for feature in FEATURES:
         feature.defaults(ports)
     return ports

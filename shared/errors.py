@@ -14,6 +14,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     ├── TooManyRequests           429  the sender is over its limit: retry later
     ├── Forbidden                 403
     ├── NotFound                  404
+    │   ├── UnknownCell                no such cell, or the sender has no role in it
     │   └── DeletedSince               the change was made, and its object was deleted later
     ├── MethodNotAllowed          405
     ├── PayloadTooLarge           413
@@ -188,6 +189,12 @@ class Forbidden(NovacronError):
 class NotFound(NovacronError):
     code = "not_found"
     http_status = 404
+
+
+class UnknownCell(NotFound):
+    """Has its own code, so that no client concludes that the object it asked for is gone."""
+
+    code = "unknown_cell"
 
 
 class DeletedSince(NotFound):

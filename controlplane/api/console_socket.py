@@ -18,6 +18,7 @@ from starlette.types import Receive, Scope, Send
 
 from controlplane.api.client_address import client_address
 from controlplane.api.endpoint import ABORT
+from controlplane.api.other_cells import OtherCells
 from controlplane.api.route import BASE
 from controlplane.services.context import ConsoleConnection, Context
 from controlplane.services.public_urls import page_origins
@@ -107,7 +108,7 @@ class ConsoleSocket:
             raise Ending(ConsoleClose.REFUSED, str(refused)) from refused
         except NovacronError as error:
             raise Ending(ConsoleClose.FAILED, str(error)) from error
-        over = why_over(self._context, allowed)
+        over = None if allowed.cell else why_over(self._context, allowed)
         if over is not None:
             raise Ending(*over)
         return allowed
@@ -144,6 +145,9 @@ class ConsoleSocket:
                 del self._open[allowed.vm_id]
 
     async def _serve(self, allowed: ConsolePass, client: _Client, address: str) -> None:
+        if allowed.cell:
+            cells = self._context.ports[OtherCells]
+            raise Ending(*await cells.serve_console(self._context, allowed, client))
         try:
             line = await reach(self._context, allowed)
         except NovacronError as error:

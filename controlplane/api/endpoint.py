@@ -203,7 +203,8 @@ class Endpoint:
         route = prepared.route
         sent = _read_headers(scope)
         exchange.is_counted = route.rate_class is RateClass.FREE
-        cell = self._cells.destination(self._context.state, route, sent.cell, scope["path_params"])
+        state = self._context.state
+        cell = self._cells.destination(state, route, sent.cell, scope["path_params"])
         identify = self._sender if cell or route.all_cells else self._principal
         try:
             principal = identify(route, scope, sent, exchange)
@@ -216,11 +217,14 @@ class Endpoint:
             exchange.waits = True
             # A right may have ended while the request waited.
             principal = identify(route, scope, sent, exchange)
+        if cell and not sent.cell and not self._cells.is_open_to(state, cell, principal):
+            # To this sender, the id is one that nobody has.
+            cell, principal = "", self._principal(route, scope, sent, exchange)
         if cell:
             await self._hand_on(route, cell, principal, sent, (scope, receive, send))
             return
         if sent.cell is not None:
-            exchange.headers = ((b"x-novacron-cell", cell_of(self._context.state).encode()),)
+            exchange.headers = ((b"x-novacron-cell", cell_of(state).encode()),)
         query = prepared.query.query(scope["query_string"])
         if sent.min_revision is not None:
             await self._catch_up(sent.min_revision)
@@ -264,6 +268,8 @@ class Endpoint:
         connection: tuple[Scope, Receive, Send],
     ) -> None:
         scope, receive, send = connection
+        if sent.min_revision is not None:
+            await self._catch_up(sent.min_revision)
         request = ForeignRequest(
             context=self._context,
             route=route,

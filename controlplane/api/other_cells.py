@@ -12,6 +12,7 @@ from controlplane.api.answer import Response
 from controlplane.api.route import Route
 from controlplane.services.context import Context, Principal
 from controlplane.state import ClusterState
+from shared.messages.consoles import ConsoleClose, ConsolePass
 
 CELL_HEADER = "X-Novacron-Cell"
 ALL_CELLS = "*"
@@ -42,6 +43,14 @@ class ForeignRequest(Struct, frozen=True, kw_only=True):
         return b", ".join(values).decode("latin-1") if values else None
 
 
+class ConsoleClient(Protocol):
+    """The user's end of a console."""
+
+    async def show(self, data: bytes) -> None: ...
+
+    async def typed(self) -> bytes: ...
+
+
 class OtherCells(Protocol):
     def destination(
         self, state: ClusterState, route: Route, named: bytes | None, path: Mapping[str, str]
@@ -53,18 +62,16 @@ class OtherCells(Protocol):
         """
         ...
 
+    def is_open_to(self, state: ClusterState, cell: str, principal: Principal) -> bool:
+        """Return whether the sender has a role in a cell."""
+        ...
+
     async def serve(self, request: ForeignRequest) -> Response | None:
         """Return the response, or None after sending it."""
         ...
 
-
-class NoOtherCells:
-    """Serves every request in this cell."""
-
-    def destination(
-        self, state: ClusterState, route: Route, named: bytes | None, path: Mapping[str, str]
-    ) -> str:
-        return ""
-
-    async def serve(self, request: ForeignRequest) -> Response | None:
-        raise AssertionError("no request has another destination")
+    async def serve_console(
+        self, context: Context, allowed: ConsolePass, client: ConsoleClient
+    ) -> tuple[ConsoleClose, str]:
+        """Connect a client to a console in another cell, and return why that has ended."""
+        ...

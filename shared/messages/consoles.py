@@ -46,10 +46,11 @@ class ConsoleClose(enum.IntEnum):
     FAILED = 4503
 
 
-class ConsolePass(Struct, frozen=True, kw_only=True):
+class ConsolePass(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The console that a ticket opens: one kind, of one guest, in one generation.
 
-    ``credential`` is the id of the API key or session that requested the ticket.
+    ``credential`` is the id of the API key or session that requested the ticket. A console in
+    another ``cell`` is opened there with ``cell_ticket``.
     """
 
     kind: ConsoleKind
@@ -59,6 +60,11 @@ class ConsolePass(Struct, frozen=True, kw_only=True):
     generation: int
     principal: str
     credential: str
+    cell: str = ""
+    cell_ticket: str = ""
+
+    def __repr__(self) -> str:
+        return f"ConsolePass(kind={self.kind!r}, vm_id={self.vm_id!r}, …)"  # without the ticket
 
 
 class ConsoleOrder(Struct, frozen=True, kw_only=True):

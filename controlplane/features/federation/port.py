@@ -9,6 +9,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from shared.errors import CellUnreachable, NovacronError, OutcomeUnknown
+from shared.records.federation import Cell
 from shared.text.units import MIB
 
 # A cell that gives no sign of life for this long is unreachable; clients are promised 2 s.
@@ -88,6 +89,10 @@ class CellCalls(Protocol):
     ) -> AbstractAsyncContextManager[CellSocket]:
         """Open a WebSocket. Raises CellUnreachable."""
         ...
+
+
+def address_of(cell: Cell) -> CellAddress:
+    return CellAddress(cell.name, cell.endpoints, cell.ca, cell.cell_id)
 
 
 async def call(

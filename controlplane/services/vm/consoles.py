@@ -59,9 +59,16 @@ async def open_console(
     kind = ConsoleKind(order.kind.value)
     await context.execute(RecordConsole(vm_id=vm_id, kind=kind, by=principal.author))
     allowed = _pass(find_vm(context, principal, vm_id).record, principal, kind)
+    return ticket_for(context, allowed, host, path)
+
+
+def ticket_for(
+    context: Context, allowed: ConsolePass, host: AskedName, path: str
+) -> ConsoleTicketView:
+    """Issue a ticket for a pass. Raises Overloaded."""
     ticket = context.consoles.tickets.issue(allowed, asyncio.get_running_loop().time())
     return ConsoleTicketView(
-        kind=order.kind.value,
+        kind=allowed.kind.value,
         ticket=f"{context.replica}{_AFTER_REPLICA}{ticket}",
         url="wss://" + url_for_client(context, host).partition("://")[2] + path,
         expires_at=context.clock.now() + timedelta(seconds=TICKET_LIFETIME_S),
