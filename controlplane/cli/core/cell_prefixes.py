@@ -34,5 +34,7 @@ def without_cell_prefixes(command: Level, words: list[str], invocation: Invocati
     if len(cells) > 1:
         named = " and ".join(sorted(cells))
         raise click.UsageError(f"a command works in one cell, not in {named}", context)
-    invocation.cell = next(iter(cells), None)
-    return plain
+    if not cells:
+        return words
+    (invocation.cell,) = cells
+    return [word for word in plain if word != "--all-cells"]

@@ -3,15 +3,23 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from contextlib import suppress
 
 PIECE_BYTES = 64 * 1024
 
 
 class TcpRelay:
-    """``delay_s`` passes before each piece is sent on. ``connections`` counts all that came."""
+    """``delay_s`` passes before each piece is sent on. ``connections`` counts all that came.
 
-    def __init__(self, target_port: int) -> None:
+    With ``tls``, the contexts as a server and as a client, it can read what it carries.
+    """
+
+    def __init__(
+        self, target_port: int, tls: tuple[ssl.SSLContext, ssl.SSLContext] | None = None
+    ) -> None:
+        self._server_tls, self._client_tls = tls or (None, None)
+        self._trap: tuple[bytes, bool, asyncio.Event] | None = None
         self.delay_s = 0.0
         self.connections = 0
         self._target_port = target_port
@@ -22,7 +30,9 @@ class TcpRelay:
         self.restore()
 
     async def __aenter__(self) -> TcpRelay:
-        self._server = await asyncio.start_server(self._accept, "127.0.0.1", 0)
+        self._server = await asyncio.start_server(
+            self._accept, "127.0.0.1", 0, ssl=self._server_tls
+        )
         self.url = f"https://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
         return self
 
@@ -45,7 +55,13 @@ class TcpRelay:
         if not only_responses:
             self._requests.clear()
 
+    def drop(self, start: bytes, *, its_response: bool) -> asyncio.Event:
+        """Lose requests that begin so, or their responses, until restored; tell of the first."""
+        self._trap = start, its_response, asyncio.Event()
+        return self._trap[2]
+
     def restore(self) -> None:
+        self._trap = None
         self._is_cut, self.delay_s = False, 0.0
         self._requests.set()
         self._responses.set()
@@ -62,14 +78,18 @@ class TcpRelay:
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         ends = [writer]
+        # By direction, the signs of a trap that this connection has fallen into.
+        caught: dict[asyncio.Event, asyncio.Event] = {}
         try:
             with suppress(OSError):
-                responses, target = await asyncio.open_connection("127.0.0.1", self._target_port)
+                responses, target = await asyncio.open_connection(
+                    "127.0.0.1", self._target_port, ssl=self._client_tls
+                )
                 ends.append(target)
                 self._writers.add(target)
                 await asyncio.gather(
-                    self._copy(reader, target, self._requests),
-                    self._copy(responses, writer, self._responses),
+                    self._copy(reader, target, self._requests, caught),
+                    self._copy(responses, writer, self._responses, caught),
                 )
         finally:
             for end in ends:
@@ -77,10 +97,19 @@ class TcpRelay:
                 end.transport.abort()
 
     async def _copy(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, passing: asyncio.Event
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        passing: asyncio.Event,
+        caught: dict[asyncio.Event, asyncio.Event],
     ) -> None:
         with suppress(OSError):
             while piece := await reader.read(PIECE_BYTES):
+                if self._trap and piece.startswith(self._trap[0]):
+                    caught[self._responses if self._trap[1] else self._requests] = self._trap[2]
+                if passing in caught:
+                    caught[passing].set()
+                    continue
                 await asyncio.sleep(self.delay_s)
                 await passing.wait()
                 writer.write(piece)

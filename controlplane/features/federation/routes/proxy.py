@@ -232,7 +232,7 @@ class _Proxy:
                 ticket = msgspec.json.decode(answer.body, type=ConsoleTicketView)
                 own = with_own_ticket(self._request, self._cell, ticket)
                 return replace(answer, body=to_json(own))
-        except ValueError:
+        except (ValueError, RecursionError):
             raise self._invalid("its response is not one of this API") from None
         return answer
 
