@@ -17,7 +17,7 @@ MINTING = frozenset(
         ("POST", "/users"),
         ("POST", "/users/{user}/actions/set-password"),
         ("POST", "/users/{user}/actions/end-second-factor"),
-        ("POST", "/service-accounts/{service_account}/trusts"),
+        ("POST", "/service-accounts/{service_account}/actions/trust"),
         ("POST", "/identity-providers"),
         ("PATCH", "/identity-providers/{identity_provider}"),
         ("POST", "/join-tokens"),

@@ -21,6 +21,7 @@ from controlplane.cli.core.errors import ApiProblem, CliError, Exit, Several, Wr
 from controlplane.cli.core.global_options import refuse_repeats
 from controlplane.cli.core.invocation import (
     Invocation,
+    choose_all_cells,
     choose_all_tenants,
     choose_cell,
     choose_context,
@@ -58,6 +59,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     ),
     "image": ("resources.image", "image", "Upload, import and delete disk and ISO images."),
     "template": ("resources.template", "template", "Create and delete VM templates."),
+    "cell": ("cluster.cell", "cell", "Join clusters into a federation, and list its cells."),
     "flavor": ("resources.flavor", "flavor", "Create and delete flavors (predefined VM sizes)."),
     "ssh-key": ("resources.ssh_key", "ssh_key", "Add and delete SSH public keys for VMs."),
     "backup": ("backup.commands", "backup", "Back up and restore VMs, and schedule backups."),
@@ -125,7 +127,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
 }
 # What the scripts of `novacron completion` call.
 COMPLETE = "__complete"
-_EPILOG = """--context, --cell, --tenant and --all-tenants also work after the command.
+_EPILOG = """--context, --cell, --all-cells, --tenant and --all-tenants also work after the command.
 
 Exit codes: 0 success, 1 error, 2 invalid usage, 3 not found, 4 conflict, 5 authentication,
 6 timeout (the operation continues), 7 no node fits, 8 control plane unavailable, 9 some of several
@@ -152,6 +154,13 @@ targets failed, 10 the dry run of apply found changes.
     expose_value=False,
     callback=choose_cell,
     help="Work in this cell of a federation, through its hub.",
+)
+@click.option(
+    "--all-cells",
+    is_flag=True,
+    expose_value=False,
+    callback=choose_all_cells,
+    help="List, find or place VMs in all cells of a federation.",
 )
 @click.option(
     "--tenant",

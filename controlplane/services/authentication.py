@@ -366,6 +366,12 @@ def account_of(state: ClusterState, account_id: str) -> User | ServiceAccount | 
     return None if program is None else program.record
 
 
+def is_from_hub(state: ClusterState, principal: Principal) -> bool:
+    """Return whether the caller is the hub or one of its accounts, however logged in."""
+    account = account_of(state, principal.account)
+    return principal.asserted or (account is not None and bool(account.hub_id))
+
+
 def roles_in_scope(state: ClusterState, account: Account, scope: Scope) -> dict[str, Role]:
     """Return the roles of a caller's account that count within the limit of their key or trust."""
     roles = roles_of(state, account)

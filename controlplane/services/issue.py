@@ -38,6 +38,7 @@ _NOUNS = {
     "vm-group": "VM group",
     "schedule": "schedule",
     "tenant": "tenant",
+    "cell": "cell",
     "api-key": "API key",
     "identity-provider": "identity provider",
 }

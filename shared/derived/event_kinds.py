@@ -60,6 +60,8 @@ CLUSTER_EVENTS = _kinds(
     "api_key: admin_created",
     "backup_plan: changed created deleted",
     "backup_target: adopted created deleted unusable usable",
+    "cell: changed created deleted joined left",
+    "cluster: hub_joined hub_left",
     """cluster:
         backed_up leader_stepped_down made ovn_changed rebalance_planned rebalance_requested
         rebalanced recovered restored settings_changed store_repaired upgrade_finalized""",
@@ -97,6 +99,8 @@ AUDIT_ACTIONS = _kinds(
     "backup: delete verify",
     "backup_plan: change create delete",
     "backup_target: adopt create delete",
+    "cell: change create delete",
+    "cluster: create_cell_token join_hub leave_hub set_cap",
     """cluster:
         backup change_settings finalize_upgrade rebalance repair_store restore selftest
         step_down""",

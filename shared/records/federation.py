@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from shared.model import Record
 from shared.records.identity import Role
@@ -13,6 +13,7 @@ from shared.text.open_enum import OpenEnum
 # The ids of the records of which a cluster has at most one.
 HUB_KEY = "hub-key"
 MEMBERSHIP = "membership"
+CELL_TOKEN = "join-token"
 
 
 class CellState(OpenEnum):
@@ -47,7 +48,7 @@ class Cell(Record, frozen=True, kw_only=True):
     updated_at: datetime
     endpoints: tuple[str, ...] = ()
     ca: str = ""
-    labels: dict[str, str] = {}
+    labels: dict[str, str] = field(default_factory=dict)
     at_most: Role = Role.OPERATOR
     state: CellState = CellState.JOINING
     is_hub: bool = False
@@ -55,7 +56,7 @@ class Cell(Record, frozen=True, kw_only=True):
     directory: DirectoryNumber | None = None
     behind_since: datetime | None = None
     problem: str = ""
-    withheld: dict[str, dict[str, Role]] = {}
+    withheld: dict[str, dict[str, Role]] = field(default_factory=dict)
     secret: bytes = b""
     key_id: str = ""
 
@@ -73,7 +74,7 @@ class CellToken(Record, frozen=True, kw_only=True):
 
     sha256: str
     at_most: Role
-    same: dict[str, str] = {}
+    same: dict[str, str] = field(default_factory=dict)
     expires_at: datetime
 
 
@@ -86,12 +87,12 @@ class Membership(Record, frozen=True, kw_only=True):
 
     cell: str
     name: str
-    labels: dict[str, str] = {}
+    labels: dict[str, str] = field(default_factory=dict)
     hub_cell_id: str
     hub_name: str
     public: bytes
     at_most: Role
-    same: dict[str, str] = {}
+    same: dict[str, str] = field(default_factory=dict)
     created_at: datetime
     directory: DirectoryNumber | None = None
     leaving: bool = False
@@ -111,7 +112,7 @@ class HubCopy(Record, frozen=True, kw_only=True):
     digest: str = ""
     enabled: bool = False
     disabled_here: bool = False
-    roles: dict[str, Role] = {}
-    ended_in: dict[str, int] = {}
+    roles: dict[str, Role] = field(default_factory=dict)
+    ended_in: dict[str, int] = field(default_factory=dict)
     is_held: bool = False
     providers: str = ""

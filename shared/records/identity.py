@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from shared.model import DEFAULT_TENANT, Record
 from shared.parts.placement_policies import PlacementPolicy
@@ -50,7 +50,7 @@ class Tenant(Record, frozen=True, kw_only=True):
     quota: Quota = Quota()
     placement_policy: PlacementPolicy | None = None
     budget: str | None = None
-    cells: dict[str, int] = {}
+    cells: dict[str, int] = field(default_factory=dict)
     hub_id: str = ""
 
 
@@ -80,9 +80,9 @@ class Totp(Struct, frozen=True, kw_only=True, gc=False):
 class Account(Record, frozen=True, kw_only=True):
     """A person or program. ``roles``: by tenant id, or for the whole cluster (WHOLE_CLUSTER).
 
-    These are the ones given by hand; ``held_roles.roles_of`` adds those of groups. At a hub that was
-    restored, ``granted_in`` has the epoch in which each was given. In a member, a copy has its id
-    at the hub in ``hub_id``.
+    These are the ones given by hand; ``held_roles.roles_of`` adds those of groups. At a hub that
+    was restored, ``granted_in`` has the epoch in which each was given. In a member, a copy has its
+    id at the hub in ``hub_id``.
     """
 
     name: str
@@ -91,7 +91,7 @@ class Account(Record, frozen=True, kw_only=True):
     updated_at: datetime
     roles: dict[str, Role]
     disabled: bool = False
-    granted_in: dict[str, int] = {}
+    granted_in: dict[str, int] = field(default_factory=dict)
     hub_id: str = ""
 
 

@@ -17,7 +17,7 @@ from controlplane.registry import ROUTES
 from controlplane.services.schemas.requests import DryRunQuery
 
 # An import is a job with an end; its result is a VM.
-NOT_OBJECTS = frozenset({"imports"})
+NOT_OBJECTS = frozenset({"cells", "imports"})
 LIMITS = (
     *("minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems"),
     *("minProperties", "maxProperties", "pattern", "format"),

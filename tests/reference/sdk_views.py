@@ -14,6 +14,8 @@ import msgspec
 from msgspec import Struct, inspect
 
 from controlplane.api.stream import Place
+from controlplane.features.federation.services.global_vms import CellPlanView
+from controlplane.features.federation.services.joining import JoinPlan
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
 from controlplane.features.schedules.schemas import SchedulePlan
 from controlplane.features.security_groups.schemas import FirewallPlan
@@ -81,6 +83,15 @@ MODULES: dict[str, tuple[str, ...]] = {
     "schedule": ("ScheduleView", "SchedulePlan"),
     "pool": ("PoolView", "PoolPlan", "PoolContents"),
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
+    "cell": (
+        *("CellView", "JoinPlan", "CellTokenView", "MembershipView"),
+        *("TenantMap", "Offer", "JoinResult", "BatchResult"),
+    ),
+    "cell_choice": ("CellPlanView", "CellCreationView"),
+    "all_cells": (
+        *("GlobalVmRow", "GlobalNodeRow", "GlobalAlertView", "IndexView"),
+        *("GlobalOperationList", "GlobalEventList", "GlobalSummaryView"),
+    ),
     "batch": ("BatchItem",),
     "guest": ("GuestFacts",),
     "replica": ("PublicKeys", "Readiness", "TargetGroup"),
@@ -146,6 +157,8 @@ def _answers() -> list[type[Struct]]:
         VmGroupPlan,
         SchedulePlan,
         PoolPlan,
+        CellPlanView,
+        JoinPlan,
         Place,
         Problem,
     ]

@@ -175,6 +175,10 @@ EXAMPLES = {
     "me add-login": {"Link your account to an identity provider": "company"},
     "user create": {"Create a user who logs in with SSO": "ada --login company:00u1ab2c"},
     "user grant": {"Grant a role in the tenant web": "ada operator --in web"},
+    "cell join-token": {
+        "Let a hub's users be viewers here, and share a tenant": "--at-most viewer --same web"
+    },
+    "cell join": {"See which names both clusters have": "rome TOKEN --hub-name berlin --dry-run"},
     "tenant create": {"Create a tenant with a quota": "web --set vms=20 --set memory=128GiB"},
     "tenant quota": {"Change a quota": "web --set vms=10 --set memory=64GiB"},
     "service-account trust": {

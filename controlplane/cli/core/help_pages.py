@@ -32,7 +32,7 @@ SECTIONS = {
         "Protect": "backup standby",
         "Monitor": "status top doctor alert events op",
         "Plan": "capacity placement-rule forecast recommendation cost price-list",
-        "Manage": "cluster import webhook sink apply api",
+        "Manage": "cluster cell import webhook sink apply api",
         "Set up": "demo up init terraform completion version",
         "Your login": "login logout web whoami context me",
         "Accounts": "user tenant service-account api-key identity-provider audit",

@@ -33,6 +33,7 @@ _BY_ID = frozenset({"alert", "backup", "join-token", "migration", "operation", "
 # With an s, each of these is a collection of the API.
 LISTED = _BY_ID | {
     *("vm", "node", "admission", "image", "volume", "network", "flavor", "template", "ssh-key"),
+    "cell",
     *("tenant", "user", "service-account", "api-key", "identity-provider", "placement-rule"),
     *("vault", "backup-target", "backup-plan", "standby", "import", "import-source"),
     *("alert-route", "silence", "webhook", "event-sink", "price-list"),

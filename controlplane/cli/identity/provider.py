@@ -30,10 +30,13 @@ from controlplane.cli.identity.provider_options import (
 )
 from controlplane.cli.identity.roles import (
     ROLES,
+    all_cells_option,
+    cell_option,
     cluster_option,
+    describe_cell_role,
     group_of,
     in_option,
-    meant_tenant,
+    meant_place,
     place_of,
 )
 from sdk.views.provider import IdentityProviderView, ProviderSetup, ProviderTestView
@@ -152,26 +155,21 @@ def try_provider(invocation: Invocation, name: str, form: str | None) -> None:
 @click.argument("role", type=click.Choice(ROLES))
 @in_option
 @cluster_option
+@cell_option
+@all_cells_option
 @click.option("--label", metavar="TEXT", help="Display name, if the group's name is only an ID.")
 @pass_invocation
 def grant_role(
-    invocation: Invocation,
-    name: str,
-    group: str,
-    role: str,
-    tenant: str | None,
-    cluster: bool,
-    label: str | None,
+    invocation: Invocation, name: str, group: str, role: str, label: str | None, **scope: Any
 ) -> None:
     """Grant a provider's group a tenant or cluster role.
 
     This replaces the group's previous role there. Members get the role at their next login.
     """
-    where = meant_tenant(invocation, tenant, cluster=cluster)
-    body = {"group": group, "role": role, "tenant": where, "label": label}
+    where, place = meant_place(invocation, **scope)
+    body = {"group": group, "role": role, **where, "label": label}
     with naming_options(_OPTION_OF_RULE):
         invocation.client.post(path_of(COLLECTION, name, "actions", "grant"), body)
-    place = where or "the whole cluster"
     invocation.terminal.print(f"group {group} of {name} is {role} in {place}")
 
 
@@ -180,16 +178,15 @@ def grant_role(
 @click.argument("group")
 @in_option
 @cluster_option
+@cell_option
+@all_cells_option
 @pass_invocation
-def revoke_role(
-    invocation: Invocation, name: str, group: str, tenant: str | None, cluster: bool
-) -> None:
+def revoke_role(invocation: Invocation, name: str, group: str, **scope: Any) -> None:
     """Revoke a group's tenant or cluster role. This also affects logged-in users."""
-    where = meant_tenant(invocation, tenant, cluster=cluster)
-    body = {"group": group, "tenant": where}
+    where, place = meant_place(invocation, **scope)
+    body = {"group": group, **where}
     with naming_options(_OPTION_OF_RULE):
         invocation.client.post(path_of(COLLECTION, name, "actions", "revoke"), body)
-    place = where or "the whole cluster"
     invocation.terminal.print(f"group {group} of {name} has no role in {place}")
 
 
@@ -257,7 +254,7 @@ def _table(providers: Sequence[IdentityProviderView], now: datetime) -> Table:
             _KINDS.get(provider.kind, provider.kind),
             (provider.setup and (provider.setup.issuer or ",".join(provider.setup.ldap)))
             or out.NOTHING,
-            str(len(provider.rules)),
+            str(len(provider.rules) + len(provider.cell_rules)),
             out.age(provider.created_at, now),
             provider.description or out.NOTHING,
         )
@@ -267,7 +264,8 @@ def _table(providers: Sequence[IdentityProviderView], now: datetime) -> Table:
 
 
 def _fields(seen: IdentityProviderView) -> list[tuple[str, str]]:
-    rules = (f"{group_of(rule)}: {rule.role} in {place_of(rule)}" for rule in seen.rules)
+    rules = [f"{group_of(rule)}: {rule.role} in {place_of(rule)}" for rule in seen.rules]
+    rules += map(describe_cell_role, seen.cell_rules)
     return [
         ("Name", seen.name),
         ("Id", seen.id),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import Any
 
 import click
 
@@ -10,7 +11,8 @@ from controlplane.cli.core import output as out
 from controlplane.cli.core.client import decode, path_of
 from controlplane.cli.core.invocation import Invocation, for_each, pass_invocation
 from controlplane.cli.core.named_resources import patch_command
-from sdk.views.account import ApiKeyView, GroupRoleView, RoleView, UserView
+from sdk.transport import ALL_CELLS
+from sdk.views.account import ApiKeyView, CellRoleView, GroupRoleView, RoleView, UserView
 from sdk.views.login import ProviderLoginView
 
 ROLES = ("viewer", "operator", "tenant-admin", "cluster-admin")
@@ -19,6 +21,14 @@ in_option = click.option(
     "--in", "tenant", metavar="TENANT", help="Tenant of the role.  [default: from --tenant]"
 )
 cluster_option = click.option("--cluster", is_flag=True, help="The role is cluster-wide.")
+cell_option = click.option(
+    "--cell", metavar="CELL", help="At a hub: the role is in the whole of this cell."
+)
+all_cells_option = click.option(
+    "--all-cells",
+    is_flag=True,
+    help="At a hub: the role is in all cells, also the hub and later ones.",
+)
 
 
 def add_account_commands(group: click.Group, word: str) -> None:
@@ -34,9 +44,19 @@ def add_account_commands(group: click.Group, word: str) -> None:
     group.add_command(_enable(collection, metavar, word))
 
 
-def describe_roles(roles: Sequence[RoleView]) -> str:
+def describe_roles(roles: Sequence[RoleView], cell_roles: Sequence[CellRoleView] = ()) -> str:
     """Return an account's roles in words, a line for each."""
-    return "\n".join(f"{role.role} in {place_of(role)}" for role in roles) or "none"
+    lines = [f"{role.role} in {place_of(role)}" for role in roles]
+    return "\n".join((*lines, *map(describe_cell_role, cell_roles))) or "none"
+
+
+def describe_cell_role(role: CellRoleView) -> str:
+    through = f", through group {out.printable(role.group)}" if role.group else ""
+    return f"{role.role} in {_cells(role.cell)}{through}"
+
+
+def _cells(cell: str) -> str:
+    return "all cells" if cell == ALL_CELLS else f"cell {cell}"
 
 
 def describe_logins(logins: Sequence[ProviderLoginView]) -> list[tuple[str, str]]:
@@ -53,10 +73,13 @@ def describe_logins(logins: Sequence[ProviderLoginView]) -> list[tuple[str, str]
     return [("SSO logins", "\n".join(lines))] if lines else []
 
 
-def short_roles(roles: Sequence[RoleView | GroupRoleView]) -> str:
+def short_roles(
+    roles: Sequence[RoleView | GroupRoleView], cell_roles: Sequence[CellRoleView] = ()
+) -> str:
     """Return an account's roles in one cell of a table, such as ``operator@web``."""
     shown = (f"{role.role}@{role.tenant_name or role.tenant or '*'}" for role in roles)
-    return ",".join(dict.fromkeys(shown)) or out.NOTHING
+    in_cells = (f"{role.role}@{role.cell}/*" for role in cell_roles)
+    return ",".join(dict.fromkeys((*shown, *in_cells))) or out.NOTHING
 
 
 def place_of(role: RoleView | GroupRoleView) -> str:
@@ -75,14 +98,14 @@ def _grant(collection: str, metavar: str, word: str) -> click.Command:
     @click.argument("role", type=click.Choice(ROLES))
     @in_option
     @cluster_option
+    @cell_option
+    @all_cells_option
     @pass_invocation
-    def command(
-        invocation: Invocation, name: str, role: str, tenant: str | None, cluster: bool
-    ) -> None:
-        where = meant_tenant(invocation, tenant, cluster=cluster)
-        body = {"role": role, "tenant": where}
-        invocation.client.post(path_of(collection, name, "actions", "grant"), body)
-        invocation.terminal.print(f"{name} is {role} in {where or 'the whole cluster'}")
+    def command(invocation: Invocation, name: str, role: str, **scope: Any) -> None:
+        where, place = meant_place(invocation, **scope)
+        path = path_of(collection, name, "actions", "grant")
+        invocation.client.post(path, {"role": role, **where})
+        invocation.terminal.print(f"{name} is {role} in {place}")
 
     command.help = (
         f"Grant a {word} a tenant or cluster role. This replaces their previous role there."
@@ -95,14 +118,26 @@ def _revoke(collection: str, metavar: str, word: str) -> click.Command:
     @click.argument("name", metavar=metavar)
     @in_option
     @cluster_option
+    @cell_option
+    @all_cells_option
     @pass_invocation
-    def command(invocation: Invocation, name: str, tenant: str | None, cluster: bool) -> None:
-        where = meant_tenant(invocation, tenant, cluster=cluster)
-        path, place = path_of(collection, name, "actions", "revoke"), where or "the whole cluster"
+    def command(invocation: Invocation, name: str, **scope: Any) -> None:
+        body, place = meant_place(invocation, **scope)
+        path = path_of(collection, name, "actions", "revoke")
+        account = invocation.client.post(path, body).decode(UserView)
+        where, cell = body.get("tenant"), body.get("cell")
         # A service account has no groups.
-        rules = invocation.client.post(path, {"tenant": where}).decode(UserView).group_roles
+        rules = () if cell else account.group_roles
         left = [each for each in rules if where in (each.tenant, each.tenant_name or each.tenant)]
-        invocation.terminal.print(f"{name} has no {'direct ' if left else ''}role in {place}")
+        in_cells = [
+            role
+            for role in account.cell_roles
+            if cell == ALL_CELLS or role.cell in (cell, ALL_CELLS)
+        ]
+        direct = "direct " if left or in_cells else ""
+        invocation.terminal.print(f"{name} has no {direct}role in {place}")
+        for role in in_cells:
+            invocation.terminal.tell(f"{name} is still {describe_cell_role(role)}")
         for rule in left:
             invocation.terminal.tell(
                 f"{name} is still {rule.role} there, through group {out.printable(group_of(rule))} "
@@ -146,6 +181,24 @@ def _enable(collection: str, metavar: str, word: str) -> click.Command:
         for_each(names, enable)
 
     return command
+
+
+def meant_place(
+    invocation: Invocation, *, tenant: str | None, cluster: bool, cell: str | None, all_cells: bool
+) -> tuple[dict[str, str | None], str]:
+    """Return where a role holds, as fields of a request and in words. Raises UsageError."""
+    if cell is None and not all_cells:
+        where = meant_tenant(invocation, tenant, cluster=cluster)
+        return {"tenant": where}, where or "the whole cluster"
+    if tenant or cluster or (cell is not None and all_cells):
+        raise click.UsageError(
+            "--in, --cluster, --cell and --all-cells are mutually exclusive; a role in a tenant "
+            "counts in that tenant's cells (novacron tenant set TENANT --cells)"
+        )
+    # The hub grants it, whichever cell the environment chooses.
+    invocation.work_in("")
+    cell = ALL_CELLS if cell is None else cell
+    return {"cell": cell}, _cells(cell)
 
 
 def meant_tenant(invocation: Invocation, tenant: str | None, *, cluster: bool) -> str | None:

@@ -132,7 +132,7 @@ def _table(accounts: Sequence[ServiceAccountView], now: datetime) -> Table:
         (
             account.name,
             "disabled" if account.disabled else "enabled",
-            short_roles(account.roles),
+            short_roles(account.roles, account.cell_roles),
             out.age(account.created_at, now),
             account.description or out.NOTHING,
         )
@@ -147,7 +147,7 @@ def _fields(seen: ServiceAccountView) -> list[tuple[str, str]]:
         ("Id", seen.id),
         ("Description", seen.description or out.NOTHING),
         ("State", "disabled" if seen.disabled else "enabled"),
-        ("Roles", describe_roles(seen.roles)),
+        ("Roles", describe_roles(seen.roles, seen.cell_roles)),
         *([("Trusts", "\n".join(map(_trust, seen.trusts)))] if seen.trusts else []),
         ("Created", out.stamp(seen.created_at)),
     ]

@@ -76,6 +76,11 @@ def create_tenant(
     metavar="AMOUNT",
     help="Warn when a month's costs approach this amount, such as 500; none removes it.",
 )
+@click.option(
+    "--cells",
+    metavar="CELL,...",
+    help="At a hub: the other cells in which the tenant and its roles count; '' for none.",
+)
 @output_option
 @pass_invocation
 def set_tenant(
@@ -84,18 +89,21 @@ def set_tenant(
     description: str | None,
     placement_policy: str | None,
     budget: str | None,
+    cells: str | None,
     form: str | None,
 ) -> None:
-    """Change a tenant's description, policy or budget. Existing VMs are not affected."""
+    """Change a tenant's description, policy, budget or cells. Existing VMs are not affected."""
     output = invocation.output(form)
-    changes: dict[str, str | None] = {} if description is None else {"description": description}
+    changes: dict[str, object] = {} if description is None else {"description": description}
     if placement_policy is not None:
         changes["placement_policy"] = None if placement_policy == NO_POLICY else placement_policy
     if budget is not None:
         changes["budget"] = None if budget == NO_BUDGET else budget
+    if cells is not None:
+        changes["cells"] = cells.replace(",", " ").split()
     if not changes:
         raise click.UsageError("nothing to change: add an option, such as --placement-policy")
-    with naming_options({"/budget": "--budget"}):
+    with naming_options({"/budget": "--budget", "/cells": "--cells"}):
         answer = invocation.client.patch(path_of("tenants", name), changes)
     if output.form is Format.JSON:
         output.json(answer.body)
@@ -238,6 +246,8 @@ def _fields(seen: TenantView) -> list[tuple[str, str]]:
         ("Usage", describe_usage(seen)),
         ("Placement policy", seen.placement_policy or "the cluster's"),
         ("Budget", "none" if seen.budget is None else f"{seen.budget} per month"),
+        *([("Also in cells", ", ".join(seen.cells))] if seen.cells else []),
+        *([("Origin", "shared with the hub")] if seen.from_hub else []),
         ("Created", out.stamp(seen.created_at)),
     ]
 

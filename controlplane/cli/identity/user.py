@@ -139,7 +139,7 @@ def _table(users: Sequence[UserView], now: datetime) -> Table:
         (
             each.name,
             _login(each),
-            short_roles((*each.roles, *each.group_roles)),
+            short_roles((*each.roles, *each.group_roles), each.cell_roles),
             out.age(each.created_at, now),
             each.description or out.NOTHING,
         )
@@ -176,6 +176,8 @@ def _fields(seen: UserView) -> list[tuple[str, str]]:
         ("Login", _login(seen)),
         *describe_logins(seen.logins),
         ("Roles", _roles(seen)),
+        *([("In cells", describe_roles((), seen.cell_roles))] if seen.cell_roles else []),
+        *([("Origin", "a copy of the hub's account")] if seen.from_hub else []),
         ("Created", out.stamp(seen.created_at)),
     ]
 

@@ -10,7 +10,12 @@ from operator import attrgetter
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.identity.held_roles import is_place, needs_provider
+from controlplane.commands.identity.held_roles import (
+    check_not_copy,
+    grant_epoch,
+    is_place,
+    needs_provider,
+)
 from controlplane.commands.identity.logins import FORGET_MAX, owner_of
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
@@ -22,7 +27,9 @@ from controlplane.commands.upgrade import (
 )
 from shared.errors import NameTaken, NotFound, StateConflict
 from shared.model import ApiKey
+from shared.records.federation import HubCopy
 from shared.records.identity import (
+    ENABLED,
     WHOLE_CLUSTER,
     ProviderLogin,
     Role,
@@ -80,13 +87,28 @@ class ChangeAccount(Struct, frozen=True, kw_only=True, tag="change_account"):
             disabled=account.disabled if self.disabled is None else self.disabled,
             updated_at=transaction.now,
         )
+        if self.description is not None or self.name is not None or self.login is not None:
+            check_not_copy(account)
+        if self.disabled is not None and (copy := transaction.find(HubCopy, account.hub_id)):
+            # Noted apart, or the hub's next directory would enable it again.
+            transaction.put(replace(copy, disabled_here=self.disabled))
+            if not self.disabled and not copy.enabled:
+                raise StateConflict(f"{account.name} is disabled by the hub: enable it there")
+        if self.disabled is False:
+            changed = _granted(transaction, changed, ENABLED)
         if changed.disabled != account.disabled:
-            _end_sessions(transaction, changed)
+            end_sessions(transaction, changed)
         if self.name is not None and isinstance(changed, User):
             changed = _renamed(transaction, changed, self.name)
         if self.login is not None and isinstance(changed, User):
             changed = _with_login(transaction, changed, self.login)
         return put_changed(transaction, changed, "change", "changed", self.by)
+
+
+def _granted(transaction: Transaction, account: Account, place: str) -> Account:
+    """Note that a right is newer than the hub's last restore, so that its cells accept it."""
+    epoch = grant_epoch(transaction)
+    return replace(account, granted_in=account.granted_in | {place: epoch}) if epoch else account
 
 
 def _renamed(transaction: Transaction, user: User, name: str) -> User:
@@ -121,7 +143,7 @@ def _check_login_is_free(transaction: Transaction, login: ProviderLogin) -> None
         )
 
 
-def _end_sessions(transaction: Transaction, account: Account) -> None:
+def end_sessions(transaction: Transaction, account: Account) -> None:
     """Delete the sessions of an account that is being disabled or enabled. Raises StateConflict.
 
     ``ForgetLogins`` deletes those beyond one transaction. A leader of release 0.6 deletes none, so
@@ -153,11 +175,13 @@ class SetRole(Struct, frozen=True, kw_only=True, tag="set_role"):
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, _WHAT)
         account = find_account(transaction, self.account_id)
+        check_not_copy(account)
         if not is_place(transaction, self.tenant):
             raise NotFound(f"there is no tenant {self.tenant}")
         roles = {tenant: role for tenant, role in account.roles.items() if tenant != self.tenant}
         if self.role is not None:
             roles[self.tenant] = self.role
+            account = _granted(transaction, account, self.tenant)
         changed = replace(account, roles=roles, updated_at=transaction.now)
         verb, past = ("revoke", "revoked") if self.role is None else ("grant", "granted")
         return put_changed(transaction, changed, f"{verb}_role", f"role_{past}", self.by)
@@ -174,6 +198,7 @@ class DeleteAccount(Struct, frozen=True, kw_only=True, tag="delete_account"):
 
     def decide(self, transaction: Transaction) -> str:
         account = find_account(transaction, self.account_id)
+        check_not_copy(account)
         with keeping_administrator(transaction):
             delete_named(transaction, account, self.by)
         return account.id
@@ -217,10 +242,11 @@ def keeping_administrator(transaction: Transaction) -> Iterator[None]:
 
 
 def administrators(users: Iterable[User], keys: Iterable[ApiKey], now: datetime) -> Iterator[bool]:
-    """Yield True for each credential that administers the cluster now, and needs no provider."""
+    """Yield True for each credential that administers the cluster now, without provider or hub."""
     admins = set()
     for user in users:
-        if user.roles.get(WHOLE_CLUSTER) is Role.CLUSTER_ADMIN and not user.disabled:
+        is_admin = user.roles.get(WHOLE_CLUSTER) is Role.CLUSTER_ADMIN
+        if is_admin and not user.disabled and not user.hub_id:
             if not needs_provider(user):
                 admins.add(user.id)
             if user.password:

@@ -10,6 +10,7 @@ from datetime import datetime, timedelta
 
 from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Transaction
+from shared.errors import StateConflict
 from shared.model import DEFAULT_TENANT
 from shared.parts.cluster_settings import SignOnSettings
 from shared.records.federation import HUB_KEY, MEMBERSHIP, Cell, HubKey, Membership
@@ -45,6 +46,15 @@ def roles_of(records: Records, account: Account) -> dict[str, Role]:
 def capped(roles: dict[str, Role], at_most: Role) -> dict[str, Role]:
     """Return roles of which none is above a cap."""
     return {place: min(role, at_most, key=_rank) for place, role in roles.items()}
+
+
+def check_not_copy(account: Account) -> None:
+    """Raise StateConflict for a copy of a hub's account, which only the hub changes."""
+    if account.hub_id:
+        raise StateConflict(
+            f"{account.name} is a copy of an account of the hub: change it there. Here it can "
+            "only be disabled"
+        )
 
 
 def is_cell_place(place: str) -> bool:

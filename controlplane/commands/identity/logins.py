@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.identity.held_roles import believed_until
+from controlplane.commands.identity.held_roles import believed_until, check_not_copy
 from controlplane.commands.identity.second_factor import Proof, with_code_used
 from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Author, Transaction
@@ -200,6 +200,7 @@ class SetPassword(Struct, frozen=True, kw_only=True, tag="set_password"):
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, "passwords")
         user = transaction.resource(User, self.user_id)
+        check_not_copy(user)
         for session in list(transaction.all_of(Session)):
             if session.user == user.id and session.id != self.kept:
                 transaction.delete(Session, session.id)

@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.identity.held_roles import check_not_copy
 from controlplane.commands.transaction import Author, Transaction
 from shared.errors import (
     SecondFactorNeeded,
@@ -39,6 +40,7 @@ class BeginSecondFactor(Struct, frozen=True, kw_only=True, tag="begin_second_fac
 
     def decide(self, transaction: Transaction) -> str:
         user = transaction.resource(User, self.user_id)
+        check_not_copy(user)
         if user.second_factor is not None:
             raise StateConflict(
                 f"{user.name} already has two-factor authentication: disable it before setting it "
@@ -76,6 +78,7 @@ class EndSecondFactor(Struct, frozen=True, kw_only=True, tag="end_second_factor"
 
     def decide(self, transaction: Transaction) -> str:
         user = transaction.resource(User, self.user_id)
+        check_not_copy(user)
         if user.totp is None:
             return user.id
         return _changed(transaction, user, None, "end", "ended", self.by)

@@ -8,6 +8,7 @@ from itertools import islice
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from controlplane.commands.identity.held_roles import grant_epoch
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -54,7 +55,7 @@ class ChangeTenant(Struct, frozen=True, kw_only=True, tag="change_tenant"):
     """Returns the tenant's id; None keeps a value. Raises NotFound, UpgradeUnfinished.
 
     A quota below the present usage is allowed: it only refuses more. For ``placement_policy``, None
-    removes it, so that the cluster's counts; it also removes the ``budget``.
+    removes it, so that the cluster's counts; it also removes the ``budget``. ``cells`` are ids.
     """
 
     tenant_id: str
@@ -62,6 +63,7 @@ class ChangeTenant(Struct, frozen=True, kw_only=True, tag="change_tenant"):
     quota: Quota | None = None
     placement_policy: PlacementPolicy | UnsetType | None = UNSET
     budget: str | UnsetType | None = UNSET
+    cells: tuple[str, ...] | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -70,6 +72,9 @@ class ChangeTenant(Struct, frozen=True, kw_only=True, tag="change_tenant"):
         check_budget_level(transaction, self.budget)
         tenant = transaction.resource(Tenant, self.tenant_id)
         policy = self.placement_policy
+        if self.cells is not None:
+            require_level(transaction, TOPOLOGY_LEVEL, "federation")
+            tenant = replace(tenant, cells=dict.fromkeys(self.cells, grant_epoch(transaction)))
         transaction.put(
             replace(
                 tenant,

@@ -23,8 +23,13 @@ def place_in_cell(state: ClusterState, cell: Cell, place: str) -> str | None:
 
 def granted_in_cell(state: ClusterState, account: Account, cell: Cell) -> dict[str, Role]:
     """Return the roles that the directory sends to a member, before the member's own limits."""
+    return within_cell(state, cell, roles_of(state, account))
+
+
+def within_cell(state: ClusterState, cell: Cell, roles: dict[str, Role]) -> dict[str, Role]:
+    """Return what some roles at the hub come to in a member."""
     granted: dict[str, Role] = {}
-    for place, role in roles_of(state, account).items():
+    for place, role in roles.items():
         there = place_in_cell(state, cell, place)
         if there is not None and role in RANKS:
             granted[there] = max(role, granted.get(there, role), key=RANKS.index)

@@ -2,17 +2,69 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from controlplane.api.other_cells import OtherCells
-from controlplane.feature import Feature
+from controlplane.encryption import Encryptor
+from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.federation.assertions import AssertionCache
+from controlplane.features.federation.checks import check_cells
+from controlplane.features.federation.hub_key import hub_key, private_key, token_of, with_token
+from controlplane.features.federation.index.slot import IndexSlot
+from controlplane.features.federation.reconcilers.directory import DirectoryChanges, keep_cells
+from controlplane.features.federation.reconcilers.index_job import keep_index
+from controlplane.features.federation.routes import cells, global_lists, global_vms
 from controlplane.features.federation.routes.routing import CellRouter
 from controlplane.features.federation.services.cells import CELLS
+from controlplane.features.federation.services.membership import membership_view
 from controlplane.ports.registry import Ports
+from controlplane.reconcilers.identity.reencryption import Secrets
+from controlplane.services.extensions import Checks, RepeatedResult
+from shared.records.federation import MEMBERSHIP, Cell, HubKey
+
+
+def _reencrypt_key(encryptor: Encryptor, key: HubKey) -> HubKey:
+    return hub_key(encryptor, private_key(encryptor, key))
+
+
+def _reencrypt_token(encryptor: Encryptor, cell: Cell) -> Cell:
+    return with_token(encryptor, cell, token_of(encryptor, cell))
 
 
 def _defaults(ports: Ports) -> None:
+    ports[DirectoryChanges] = DirectoryChanges()
     ports[AssertionCache] = AssertionCache()
+    ports[IndexSlot] = IndexSlot()
     ports[OtherCells] = CellRouter()
 
 
-FEATURE = Feature(name="federation", kinds=(CELLS,), defaults=_defaults)
+def _on_replica(setup: ReplicaSetup) -> None:
+    setup.state.observe(setup.ports[DirectoryChanges].observe)
+    if (slot := setup.ports[IndexSlot]).path is not None:
+        setup.jobs.append(partial(keep_index, setup.state, slot, setup.context))
+
+
+def _on_term(setup: TermSetup) -> None:
+    changes = setup.term.ports[DirectoryChanges]
+    setup.tasks.create_task(keep_cells(setup.replica.context, setup.term.applier.submit, changes))
+
+
+FEATURE = Feature(
+    name="federation",
+    requires=("alerts",),
+    kinds=(CELLS,),
+    routes=(
+        *cells.ROUTES,
+        *global_lists.ROUTES,
+        global_vms.CREATE,
+    ),
+    secrets=(
+        Secrets(HubKey, lambda key: (key.key_id,), _reencrypt_key),
+        Secrets(Cell, lambda cell: (cell.key_id,) if cell.secret else (), _reencrypt_token),
+    ),
+    checks=Checks(cluster=check_cells),
+    results=(RepeatedResult((MEMBERSHIP,), membership_view),),
+    defaults=_defaults,
+    on_term=_on_term,
+    on_replica=_on_replica,
+)

@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from controlplane.services.context import Permission
 from controlplane.services.schemas.login_views import Password
-from controlplane.services.schemas.provider_views import ONE_LINE, GroupRoleView, Text
+from controlplane.services.schemas.provider_views import ONE_LINE, CellRoleView, GroupRoleView, Text
 from shared.records.identity import Role
 from shared.records.sign_on import ProviderKind
 from shared.text.names import Name, OneLine, Reference
@@ -76,10 +76,11 @@ class NewProvider(ProviderSettings, frozen=True, kw_only=True):
 
 
 class GroupRoleEnd(Struct, frozen=True, kw_only=True):
-    """Revokes a group's role in a ``tenant`` or, without one, in the whole cluster."""
+    """Revokes a group's role in a ``tenant``, a ``cell`` or, without either, the whole cluster."""
 
     group: Text
     tenant: Reference | None = None
+    cell: Reference | None = None
 
 
 class GroupRoleOrder(GroupRoleEnd, frozen=True, kw_only=True):
@@ -124,6 +125,7 @@ class IdentityProviderView(Struct, frozen=True, kw_only=True):
     kind: ProviderKind
     setup: ProviderSetup | None
     rules: tuple[GroupRoleView, ...]
+    cell_rules: tuple[CellRoleView, ...]
 
 
 class IdentityProviderList(Struct, frozen=True, kw_only=True):

@@ -15,9 +15,10 @@ from controlplane.commands.identity.accounts import (
     DeleteAccount,
     SetRole,
 )
-from controlplane.commands.identity.held_roles import roles_of, rules_of, strongest
+from controlplane.commands.identity.held_roles import is_cell_place, roles_of, rules_of, strongest
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level, require_sign_on
 from controlplane.record_kinds import RESOURCES
+from controlplane.services.authentication import is_from_hub
 from controlplane.services.context import (
     Context,
     Permission,
@@ -25,7 +26,13 @@ from controlplane.services.context import (
     read_permission,
     write_permission,
 )
-from controlplane.services.identity.provider_views import login_views, rule_view, trust_views
+from controlplane.services.identity.provider_views import (
+    cell_role_views,
+    login_views,
+    rule_view,
+    trust_views,
+)
+from controlplane.services.identity.role_places import check_role, place_to_change
 from controlplane.services.identity.tenants import TENANTS
 from controlplane.services.pages import cut, records, walk
 from controlplane.services.resources.named_resources import (
@@ -35,16 +42,20 @@ from controlplane.services.resources.named_resources import (
     item_after,
 )
 from controlplane.services.revisions import ClusterRevision
-from controlplane.services.roles import IN_CLUSTER, IN_TENANT, check_not_above
+from controlplane.services.roles import check_not_above
 from controlplane.services.schemas.login_views import Password, ProviderLoginView
-from controlplane.services.schemas.provider_views import GroupRoleView, Text, TrustView
+from controlplane.services.schemas.provider_views import (
+    CellRoleView,
+    GroupRoleView,
+    Text,
+    TrustView,
+)
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import PageQuery
 from controlplane.services.scope import authorize, find_named, needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import ClusterState, RecordsAt, Versioned
 from shared.errors import FieldError, Forbidden, ValidationFailed
-from shared.model import DEFAULT_TENANT
 from shared.records.identity import WHOLE_CLUSTER, ProviderLogin, Role, ServiceAccount, Tenant, User
 from shared.records.sign_on import IdentityProvider, ProviderKind
 from shared.text.names import Name, OneLine, Reference
@@ -91,16 +102,21 @@ class UserPatch(AccountPatch, frozen=True, kw_only=True):
 
 
 class RoleOrder(Struct, frozen=True, kw_only=True):
-    """A role for an account, in a ``tenant`` or, without one, in the whole cluster."""
+    """A role for an account, in a ``tenant`` or, without one, in the whole cluster.
+
+    With ``cell``, a hub grants it in the whole of that cell, or of all cells (``*``).
+    """
 
     role: Role
     tenant: Reference | None = None
+    cell: Reference | None = None
 
 
 class RoleEnd(Struct, frozen=True, kw_only=True):
-    """Revokes an account's role in a ``tenant`` or, without one, in the whole cluster."""
+    """Revokes an account's role in a ``tenant``, a ``cell`` or, without either, the cluster."""
 
     tenant: Reference | None = None
+    cell: Reference | None = None
 
 
 class RoleView(Struct, frozen=True, kw_only=True):
@@ -115,7 +131,8 @@ class UserView(Struct, frozen=True, kw_only=True):
     """``second_factor``: a one-time password is needed besides the password.
 
     ``roles`` were granted directly, ``group_roles`` follow from the groups of the last SSO logins.
-    Where there are several, the strongest applies.
+    Where there are several, the strongest applies. ``cell_roles`` are those in the cells of a
+    federation. ``from_hub``: the user is a copy, which only the hub changes.
     """
 
     id: str
@@ -129,6 +146,8 @@ class UserView(Struct, frozen=True, kw_only=True):
     second_factor: bool
     logins: tuple[ProviderLoginView, ...]
     group_roles: tuple[GroupRoleView, ...]
+    cell_roles: tuple[CellRoleView, ...]
+    from_hub: bool
 
 
 class UserList(Struct, frozen=True, kw_only=True):
@@ -149,6 +168,8 @@ class ServiceAccountView(Struct, frozen=True, kw_only=True):
     disabled: bool
     roles: tuple[RoleView, ...]
     trusts: tuple[TrustView, ...]
+    cell_roles: tuple[CellRoleView, ...]
+    from_hub: bool
 
 
 class ServiceAccountList(Struct, frozen=True, kw_only=True):
@@ -238,7 +259,7 @@ async def change_user(
     Raises Forbidden, NotFound, ValidationFailed, NameTaken, StateConflict, UpgradeUnfinished.
     """
     user = find_item(context, principal, USERS, reference).record
-    command = replace(_change(principal, user.id, patch), name=patch.name)
+    command = replace(_change(context, principal, user, patch), name=patch.name)
     if patch.name is not None:
         check_name(patch.name)
     if patch.name is not None or patch.login is not None:
@@ -254,8 +275,8 @@ async def change_service_account(
     context: Context, principal: Principal, reference: str, patch: AccountPatch
 ) -> ServiceAccountView:
     """Change a service account's description, or disable it. Raises Forbidden, NotFound."""
-    program_id = find_item(context, principal, SERVICE_ACCOUNTS, reference).record.id
-    done = await context.execute(_change(principal, program_id, patch))
+    program = find_item(context, principal, SERVICE_ACCOUNTS, reference).record
+    done = await context.execute(_change(context, principal, program, patch))
     return _narrowed(context, principal, item_after(context, SERVICE_ACCOUNTS, done))
 
 
@@ -267,7 +288,7 @@ async def set_user_role(
 
     Raises Forbidden, NotFound, ValidationFailed, StateConflict, and what committing raises.
     """
-    tenant = tenant_to_change(context, principal, order.tenant)
+    tenant = place_to_change(context, principal, order.tenant, order.cell)
     # A tenant's administrator adds people by name, and cannot list them.
     user = find_named(context, User, "user", reference).record
     done = await _set_role(context, principal, user.id, tenant, order)
@@ -282,7 +303,7 @@ async def set_service_account_role(
 
     Raises Forbidden, NotFound, ValidationFailed, StateConflict, and what committing raises.
     """
-    tenant = tenant_to_change(context, principal, order.tenant)
+    tenant = place_to_change(context, principal, order.tenant, order.cell)
     program = find_item(context, principal, SERVICE_ACCOUNTS, reference).record
     done = await _set_role(context, principal, program.id, tenant, order)
     return _narrowed(context, principal, item_after(context, SERVICE_ACCOUNTS, done))
@@ -326,9 +347,15 @@ def _accounts_at(
     yield from (each.record for each in map(then.get, then.ids()) if each is not None)
 
 
-def _change(principal: Principal, account_id: str, patch: AccountPatch) -> ChangeAccount:
+def _change(
+    context: Context, principal: Principal, account: User | ServiceAccount, patch: AccountPatch
+) -> ChangeAccount:
+    if account.hub_id:
+        authorize(principal, Permission.CLUSTER_WRITE)
+        if is_from_hub(context.state, principal):
+            raise Forbidden(f"only this cell's own administrators can change {account.name} here")
     return ChangeAccount(
-        account_id=account_id,
+        account_id=account.id,
         description=patch.description,
         disabled=patch.disabled,
         by=principal.author,
@@ -349,20 +376,11 @@ async def _set_role(
     return await context.execute(command)
 
 
-def check_role(principal: Principal, tenant: str, role: Role) -> None:
-    """Raise ValidationFailed, Forbidden unless the caller may give a role there."""
-    known = IN_CLUSTER if tenant == WHOLE_CLUSTER else IN_TENANT
-    if role not in known:
-        names = ", ".join(each.value for each in known)
-        where = "the whole cluster" if tenant == WHOLE_CLUSTER else "a tenant"
-        fault = FieldError("/role", "not_allowed", f"must be one of these for {where}: {names}")
-        raise ValidationFailed((fault,))
-    check_not_above(principal, {tenant: role})
-
-
 def _login_of(context: Context, principal: Principal, order: LoginOrder) -> ProviderLogin:
     """Return a login for a user. Raises Forbidden, NotFound, ValidationFailed."""
     require_sign_on(context.state)
+    if principal.asserted:
+        raise Forbidden("a login cannot be linked through the hub: log in at the cell itself")
     provider = find_named(context, IdentityProvider, "identity provider", order.provider).record
     if provider.kind is ProviderKind.PROGRAMS:
         fault = FieldError("/login/provider", "not_allowed", "is only for service accounts")
@@ -370,26 +388,6 @@ def _login_of(context: Context, principal: Principal, order: LoginOrder) -> Prov
     # Whoever sets this user's password has the roles of their groups after the first sign-on.
     check_not_above(principal, strongest({}, provider.rules))
     return ProviderLogin(provider=provider.id, subject=order.subject)
-
-
-def tenant_to_change(context: Context, principal: Principal, reference: str | None) -> str:
-    """Return the tenant whose roles the caller may change. Raises Forbidden, NotFound.
-
-    Roles in the whole cluster are for who administers it; those in a tenant also for its own
-    administrators.
-    """
-    if reference is None:
-        authorize(principal, Permission.CLUSTER_WRITE)
-        return WHOLE_CLUSTER
-    if reference == DEFAULT_TENANT:
-        tenant = DEFAULT_TENANT
-    else:
-        tenant = find_seen(context, principal, TENANTS, reference).record.id
-    if Permission.CLUSTER_WRITE in principal.permissions:
-        return tenant
-    if principal.scope.tenant != tenant:
-        raise Forbidden(f"{principal.name} administers another tenant: specify it with --tenant")
-    return tenant
 
 
 def roles_view(state: ClusterState, roles: dict[str, Role]) -> tuple[RoleView, ...]:
@@ -406,6 +404,7 @@ def roles_view(state: ClusterState, roles: dict[str, Role]) -> tuple[RoleView, .
 
 def _view_user(context: Context, versioned: Versioned[User]) -> UserView:
     user, state = versioned.record, context.state
+    rules = list(rules_of(state, user))
     return view_from(
         UserView,
         user,
@@ -413,7 +412,9 @@ def _view_user(context: Context, versioned: Versioned[User]) -> UserView:
         has_password=bool(user.password),
         second_factor=user.second_factor is not None,
         logins=tuple(login_views(state, user)),
-        group_roles=tuple(rule_view(state, *rule) for rule in rules_of(state, user)),
+        group_roles=tuple(rule_view(state, *it) for it in rules if not is_cell_place(it[1].tenant)),
+        cell_roles=tuple(cell_role_views(state, user.roles, (rule for _, rule in rules))),
+        from_hub=bool(user.hub_id),
     )
 
 
@@ -424,6 +425,8 @@ def _view_program(context: Context, versioned: Versioned[ServiceAccount]) -> Ser
         program,
         roles=roles_view(context.state, program.roles),
         trusts=tuple(trust_views(context.state, program)),
+        cell_roles=tuple(cell_role_views(context.state, program.roles)),
+        from_hub=bool(program.hub_id),
     )
 
 
@@ -435,13 +438,13 @@ def _narrowed(_: Context, principal: Principal, view: AccountView) -> AccountVie
     roles = tuple(role for role in view.roles if role.tenant == here)
     if isinstance(view, UserView):
         of_groups = tuple(role for role in view.group_roles if role.tenant == here)
-        return replace(view, roles=roles, group_roles=of_groups, logins=())
+        return replace(view, roles=roles, group_roles=of_groups, logins=(), cell_roles=())
     # Whoever manages the account sees all that can log in as it, but no other tenant's name.
     trusts = (
         trust if trust.tenant == here else replace(trust, tenant=None, tenant_name=None)
         for trust in view.trusts
     )
-    return replace(view, roles=roles, trusts=tuple(trusts))
+    return replace(view, roles=roles, trusts=tuple(trusts), cell_roles=())
 
 
 USERS = ResourceKind(

@@ -12,7 +12,7 @@ from ipaddress import ip_network
 from msgspec.structs import asdict
 
 from controlplane.commands.identity.api_keys import CreateApiKey, DeleteApiKey
-from controlplane.commands.identity.held_roles import keys_stop_at, roles_of
+from controlplane.commands.identity.held_roles import is_cell_place, keys_stop_at, roles_of
 from controlplane.commands.identity.logins import sign_on_settings
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.services.authentication import NOT_FOR_PLANS, account_of, tenant_name
@@ -180,7 +180,7 @@ def _tenant(
             # The same for a tenant of others and for none.
             raise NotFound(f"{account.name} has no role in tenant {shown(wanted)}")
         return found.id
-    if WHOLE_CLUSTER in roles:
+    if WHOLE_CLUSTER in roles or any(map(is_cell_place, roles)):
         return ""
     if principal.scope.tenant in roles:
         return principal.scope.tenant
@@ -198,7 +198,7 @@ def _reach(roles: dict[str, Role], tenant: str) -> Iterator[tuple[str, frozenset
     A role in the whole cluster always counts: replicas of release 0.6 do not limit it to a tenant.
     """
     for where, role in roles.items():
-        if where == WHOLE_CLUSTER:
+        if where == WHOLE_CLUSTER or is_cell_place(where):
             yield where, IN_CLUSTER.get(role, frozenset())
         elif tenant in ("", where):
             yield where, IN_TENANT.get(role, frozenset())
@@ -218,13 +218,21 @@ def _check_grant(
     everywhere = mine.get(WHOLE_CLUSTER, frozenset())
     for where, allowed in reach.items():
         granted = allowed if scopes is None else allowed.intersection(scopes)
-        excess = granted - mine.get(where, frozenset()) - everywhere - {NEVER}
+        excess = granted - mine.get(where, frozenset()) - {NEVER}
+        # Of the roles in the whole hub, only that of its administrators reaches other cells.
+        if not _reaches_cells(context, where) or Permission.CLUSTER_WRITE in everywhere:
+            excess -= everywhere
         if excess:
-            place = "the whole cluster" if where == WHOLE_CLUSTER else "a tenant"
+            place = "the whole cluster" if where == WHOLE_CLUSTER else "a tenant or cell"
             raise Forbidden(
                 f"the key would have more permissions than {principal.name} in {place}, such as "
                 f"{min(excess)}: specify fewer scopes, or use an account with a lower role"
             )
+
+
+def _reaches_cells(context: Context, place: str) -> bool:
+    tenant = context.state.find(Tenant, place)
+    return is_cell_place(place) or (tenant is not None and bool(tenant.cells))
 
 
 def _unknown_scopes(

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from controlplane.commands.identity.held_roles import is_place
 from controlplane.services.authentication import tenant_name
 from controlplane.services.identity.trust_claims import trust_warning
 from controlplane.services.schemas.login_views import ProviderLoginView
-from controlplane.services.schemas.provider_views import GroupRoleView, TrustView
+from controlplane.services.schemas.provider_views import CellRoleView, GroupRoleView, TrustView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.state import ClusterState
-from shared.records.identity import ServiceAccount, User
+from shared.records.federation import Cell
+from shared.records.identity import ALL_CELLS, Role, ServiceAccount, User
 from shared.records.sign_on import GroupRole, IdentityProvider
 
 
@@ -23,6 +24,17 @@ def rule_view(state: ClusterState, provider: IdentityProvider, rule: GroupRole) 
         provider_name=provider.name,
         **_place(state, rule.tenant),
     )
+
+
+def cell_role_views(
+    state: ClusterState, roles: dict[str, Role], rules: Iterable[GroupRole] = ()
+) -> Iterator[CellRoleView]:
+    """Yield those of some direct roles and rules that are for cells."""
+    direct = ((place, role, None) for place, role in roles.items())
+    for place, role, group in (*direct, *((it.tenant, it.role, it.group) for it in rules)):
+        cell = state.find(Cell, place)
+        if cell is not None or place == ALL_CELLS:
+            yield CellRoleView(role=role, cell=place if cell is None else cell.name, group=group)
 
 
 def login_views(state: ClusterState, user: User) -> Iterator[ProviderLoginView]:

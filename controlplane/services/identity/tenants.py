@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from datetime import datetime
 from fractions import Fraction
+from typing import Annotated
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import asdict
 
 from controlplane.commands.identity.held_roles import roles_of
@@ -18,7 +19,7 @@ from controlplane.commands.identity.tenants import (
 )
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.services.authentication import account_of
-from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.pricing import Pricing
 from controlplane.services.resources.named_resources import (
     ResourceKind,
@@ -26,16 +27,20 @@ from controlplane.services.resources.named_resources import (
     item_after,
 )
 from controlplane.services.schemas.record_views import view_from
-from controlplane.services.scope import needs
+from controlplane.services.scope import authorize, needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import Versioned
 from shared.derived.quotas import MEASURES
 from shared.errors import FieldError, ValidationFailed
 from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.quota_limits import Quota
+from shared.records.federation import Cell
 from shared.records.identity import Tenant
 from shared.records.price_lists import Money, ambiguity
-from shared.text.names import Name, OneLine
+from shared.text.names import Name, OneLine, Reference
+
+# More than a federation is made for.
+CELLS_MAX = 1000
 
 
 class NewTenant(Struct, frozen=True, kw_only=True):
@@ -54,17 +59,22 @@ class TenantPatch(Struct, frozen=True, kw_only=True):
     """``quota`` replaces all limits: an omitted or null limit is removed.
 
     ``placement_policy``: null removes it, so that the cluster's applies. ``budget`` is the monthly
-    cost limit, in the currency of its price list; it only warns, and null removes it.
+    cost limit, in the currency of its price list; it only warns, and null removes it. ``cells``
+    are the other cells of a federation in which the tenant and its roles count.
     """
 
     description: OneLine | None = None
     quota: Quota | None = None
     placement_policy: PlacementPolicy | UnsetType | None = UNSET
     budget: Money | UnsetType | None = UNSET
+    cells: Annotated[tuple[Reference, ...], Meta(max_length=CELLS_MAX)] | None = None
 
 
 class TenantView(Struct, frozen=True, kw_only=True):
-    """``usage`` has a number for each field of ``quota``."""
+    """``usage`` has a number for each field of ``quota``.
+
+    ``cells``: the other cells in which a hub's tenant counts. ``from_hub``: in a member, it is one.
+    """
 
     id: str
     name: str
@@ -75,6 +85,8 @@ class TenantView(Struct, frozen=True, kw_only=True):
     placement_policy: PlacementPolicy | None
     budget: str | None
     usage: dict[str, int]
+    cells: tuple[str, ...]
+    from_hub: bool
 
 
 class TenantList(Struct, frozen=True, kw_only=True):
@@ -121,15 +133,36 @@ async def change_tenant(
         quota=patch.quota,
         placement_policy=patch.placement_policy,
         budget=patch.budget,
+        cells=None if patch.cells is None else _cell_ids(context, principal, patch.cells),
         by=principal.author,
     )
     return item_after(context, TENANTS, await context.execute(command))
 
 
+def _cell_ids(context: Context, principal: Principal, names: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the ids of cells, without the hub's. Raises Forbidden, ValidationFailed."""
+    # This gives the tenant's members roles there.
+    authorize(principal, Permission.CLUSTER_WRITE)
+    cells = [context.state.named(Cell, name) for name in names]
+    faults = tuple(
+        FieldError(f"/cells/{position}", "not_found", f"there is no cell {names[position]!r}")
+        for position, cell in enumerate(cells)
+        if cell is None
+    )
+    if faults:
+        raise ValidationFailed(faults)
+    return tuple(cell.id for cell in cells if cell is not None and not cell.is_hub)
+
+
 def _view(context: Context, versioned: Versioned[Tenant]) -> TenantView:
     tenant = versioned.record
+    cells = filter(None, (context.state.find(Cell, cell_id) for cell_id in tenant.cells))
     return view_from(
-        TenantView, tenant, usage=dict(zip(MEASURES, context.state.usage(tenant.id), strict=True))
+        TenantView,
+        tenant,
+        usage=dict(zip(MEASURES, context.state.usage(tenant.id), strict=True)),
+        cells=tuple(sorted(cell.name for cell in cells)),
+        from_hub=bool(tenant.hub_id),
     )
 
 

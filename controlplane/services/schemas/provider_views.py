@@ -24,6 +24,17 @@ class GroupRoleView(Struct, frozen=True, kw_only=True):
     tenant_name: str | None
 
 
+class CellRoleView(Struct, frozen=True, kw_only=True):
+    """A role in the whole of the ``cell`` with this name, or of all cells (``*``).
+
+    ``group`` is the provider's group that has it; null if it was granted directly.
+    """
+
+    role: Role
+    cell: str
+    group: str | None
+
+
 class TrustView(Struct, frozen=True, kw_only=True):
     """``tenant`` is null for a trust that applies to all tenants.
 

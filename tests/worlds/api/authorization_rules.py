@@ -26,6 +26,7 @@ OPEN = Needs(EVERYONE, EVERYONE)
 OWN = Needs(EVERYONE, EVERYONE)
 # The users of this test have API keys, which cannot change what their accounts log in with.
 OWN_BY_LOGIN = Needs(NO_ROLE, NO_ROLE)
+ONLY_HUB = Needs(NO_ROLE, NO_ROLE)
 READ = Needs(VIEWER, VIEWER)
 CHANGE = Needs(OPERATOR, OPERATOR)
 SEE_MEMBERS = Needs(ADMIN, VIEWER)
@@ -39,6 +40,11 @@ NAMES_GUESTS = "GET /tenants/{tenant}/members"
 
 # Below /api/v1. ``test_authorization_matrix.py`` fails for a route that is missing here.
 RULES: dict[str, Needs] = {
+    # Each cell's roles decide; tests/unit/features/federation/test_global_lists.py compares them.
+    **{
+        f"GET /federation/{name}": OWN
+        for name in ("vms", "nodes", "alerts", "index", "operations", "events", "summary")
+    },
     "GET /vms": READ,
     "POST /vms": CHANGE,
     "GET /vms/{vm}": READ,
@@ -141,7 +147,23 @@ RULES: dict[str, Needs] = {
     "GET /costs/export": READ,
     "GET /capacity": SEE_CELL,
     "POST /capacity/fit": SEE_CELL,
+    "POST /federation/vms": CHANGE,
     "GET /forecasts": SEE_CELL,
+    "GET /cells": READ,
+    "POST /cells": RULE_CELL,
+    "GET /cells/{cell}": READ,
+    "PATCH /cells/{cell}": RULE_CELL,
+    "DELETE /cells/{cell}": RULE_CELL,
+    "POST /cells/{cell}/actions/forget": RULE_CELL,
+    "POST /federation/join-tokens": RULE_CELL,
+    "GET /federation/membership": SEE_CELL,
+    "PATCH /federation/membership": RULE_CELL,
+    "DELETE /federation/membership": RULE_CELL,
+    "GET /federation/tenants": SEE_CELL,
+    "POST /federation/offer": OPEN,
+    "POST /federation/actions/join": OPEN,
+    "POST /federation/directory": ONLY_HUB,
+    "POST /federation/actions/release": ONLY_HUB,
     "GET /networks": READ,
     # About overlay networks; ``test_ovn_networks.py`` has the rules for those of the cell.
     "POST /networks": CHANGE,
@@ -357,6 +379,7 @@ RULES_AT_ROOT: dict[str, Needs] = {
 BODIES: dict[str, dict[str, Any]] = {
     "POST /vms": new_vm("new"),
     "POST /placement-plans": new_vm("new"),
+    "POST /federation/vms": new_vm("new"),
     "POST /capacity/fit": {"spec": {"vcpus": 1, "memory_mib": 64}},
     "POST /batches": {"action": "stop", "vms": ["red-vm"]},
     "PATCH /vms/{vm}": {"protected": True},
@@ -427,6 +450,13 @@ BODIES: dict[str, dict[str, Any]] = {
     "POST /import-sources": {"name": "new", "url": URL, "host_key": "ssh-ed25519 AAAA"},
     "POST /import-sources/actions/probe": {"url": URL},
     "POST /imports": {"source": "old", "vm": "100"},
+    "POST /cells": {"name": "new", "token": "nct_"},
+    "PATCH /federation/membership": {"at_most": "viewer"},
+    "POST /federation/directory": {
+        "number": {"epoch": 1, "revision": 1},
+        "name": "rome",
+        "hub_name": "berlin",
+    },
     "POST /tenants": {"name": "new"},
     "POST /users": {"name": "new"},
     "POST /service-accounts": {"name": "new"},

@@ -56,6 +56,7 @@ from shared.records.alerts import Alert, AlertRoute, Severity, Silence
 from shared.records.backups import BackupPlan
 from shared.records.cloud_init import SshKey
 from shared.records.event_sinks import EventSink, SinkType
+from shared.records.federation import Cell, CellState
 from shared.records.flavors import Flavor
 from shared.records.identity import (
     WHOLE_CLUSTER,
@@ -351,7 +352,12 @@ class Cluster:
             world.apply(SetRole(account_id=somebody, tenant=tenant, role=Role.VIEWER, by=SYSTEM))
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
         rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
+        own = Cell(
+            id=world.ids.new("cell"), name="home", cell_id="", created_at=BORN, updated_at=BORN
+        )
+        world.state.put(replace(own, is_hub=True, state=CellState.JOINED), world.state.revision)
         return {
+            "cell": own.id,
             "rebalance": world.apply(rebalance),
             "selftest": world.apply(_selftest()),
             "vault": VAULT.id,

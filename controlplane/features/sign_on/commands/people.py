@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.identity.accounts import has_administrator, user_with
-from controlplane.commands.identity.held_roles import is_place, roles_of
+from controlplane.commands.identity.held_roles import check_not_copy, is_place, roles_of
 from controlplane.commands.identity.logins import FORGET_MAX, sign_on_settings, store_session
 from controlplane.commands.identity.second_factor import Proof, with_code_used
 from controlplane.commands.resources.library import make_named
@@ -117,6 +117,7 @@ class SignOn(Struct, frozen=True, kw_only=True, tag="sign_on"):
             raise SignOnRefused(
                 "the session that started this request has ended: log in, and start again"
             )
+        check_not_copy(user)
         if known is not None and known.id != user.id:
             raise SignOnRefused(
                 f"this login of {provider.name} already belongs to the user {known.name}: an "

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import asdict, replace
 
-from controlplane.commands.identity.held_roles import is_place
+from controlplane.commands.identity.held_roles import grant_epoch, is_place
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -117,7 +117,13 @@ class SetGroupRole(Struct, frozen=True, kw_only=True, tag="set_group_role"):
         if self.role is not None:
             self._check_limits(provider, list(rules.values()))
             label = ("" if known is None else known.label) if self.label is None else self.label
-            rule = GroupRole(group=self.group, tenant=self.tenant, role=self.role, label=label)
+            rule = GroupRole(
+                group=self.group,
+                tenant=self.tenant,
+                role=self.role,
+                label=label,
+                granted_in=grant_epoch(transaction),
+            )
             rules[key(self.group), self.tenant] = rule
         elif known is None:
             # A mistyped group must not look like a right that has ended.

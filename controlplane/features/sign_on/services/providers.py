@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.identity.held_roles import is_place
+from controlplane.commands.identity.held_roles import is_cell_place, is_place
 from controlplane.commands.upgrade import require_sign_on
 from controlplane.features.sign_on.commands.providers import (
     ChangeProvider,
@@ -34,8 +34,8 @@ from controlplane.features.sign_on.services.provider_settings import (
 from controlplane.services.access_tokens import issuer_of
 from controlplane.services.authentication import NOT_READ_YET
 from controlplane.services.context import Context, Principal, write_permission
-from controlplane.services.identity.accounts import check_role, tenant_to_change
-from controlplane.services.identity.provider_views import rule_view
+from controlplane.services.identity.provider_views import cell_role_views, rule_view
+from controlplane.services.identity.role_places import check_role, place_to_change
 from controlplane.services.public_urls import LOGIN_PAGE, public_url, public_urls
 from controlplane.services.resources.named_resources import ResourceKind, item_after
 from controlplane.services.roles import check_not_above
@@ -117,7 +117,7 @@ async def set_group_role(
 
     Raises Forbidden, NotFound, ValidationFailed, StateConflict, Conflict, UpgradeUnfinished.
     """
-    tenant = tenant_to_change(context, principal, order.tenant)
+    tenant = place_to_change(context, principal, order.tenant, order.cell)
     provider = find_provider(context, reference)
     if provider.kind is ProviderKind.PROGRAMS:
         raise StateConflict(
@@ -191,7 +191,10 @@ def _view(context: Context, versioned: Versioned[IdentityProvider]) -> IdentityP
         IdentityProviderView,
         provider,
         setup=_setup(context, provider),
-        rules=tuple(rule_view(state, provider, rule) for rule in rules),
+        rules=tuple(
+            rule_view(state, provider, rule) for rule in rules if not is_cell_place(rule.tenant)
+        ),
+        cell_rules=tuple(cell_role_views(state, {}, provider.rules)),
     )
 
 
@@ -221,7 +224,7 @@ def _narrowed(_: Context, principal: Principal, view: IdentityProviderView) -> I
     if principal.sees_cell:
         return view
     rules = tuple(rule for rule in view.rules if rule.tenant == principal.scope.tenant)
-    return replace(view, setup=None, rules=rules)
+    return replace(view, setup=None, rules=rules, cell_rules=())
 
 
 IDENTITY_PROVIDERS = ResourceKind(

@@ -1,0 +1,66 @@
+"""Finds cells that lack a change, do not answer, or accept less than the hub grants."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime, timedelta
+
+from controlplane.services.context import Context
+from controlplane.services.issue import NAME, Issue
+from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
+from shared.records.federation import Cell, CellState
+
+# A reachable cell has every change within this time.
+BEHIND_AFTER = timedelta(seconds=5)
+_UNFINISHED = {
+    CellState.JOINING: (
+        "has not joined yet",
+        f"if its token has expired, run novacron cell rm {NAME} and join it with a new one",
+    ),
+    CellState.LEAVING: (
+        "has not been told of its removal, so the hub's accounts still work there",
+        f"restore the connection, or run novacron cell leave there and novacron cell rm {NAME} "
+        "--force here",
+    ),
+    CellState.LEFT: ("has left the federation", f"novacron cell rm {NAME}"),
+}
+_RECONNECT = f"check the connection to its endpoints (novacron cell show {NAME})"
+
+
+def check_cells(context: Context, now: datetime) -> Iterator[Issue]:
+    for cell in (stored.record for stored in context.state.all_of(Cell)):
+        if cell.state in _UNFINISHED:
+            yield _issue(cell, FindingCode.CELL_NOT_JOINED, *_UNFINISHED[cell.state])
+        elif cell.behind_since is not None and now - cell.behind_since >= BEHIND_AFTER:
+            detail = "lacks changes of accounts or roles, so revoked ones may still work there"
+            remedy = f"{_RECONNECT}; its own administrator can disable an account there"
+            yield _issue(cell, FindingCode.CELL_BEHIND, detail, remedy, FindingVerdict.FAILED)
+        elif cell.problem:
+            yield _issue(cell, FindingCode.CELL_UNREACHABLE, "does not answer the hub", _RECONNECT)
+        if cell.withheld:
+            yield _issue(
+                cell,
+                FindingCode.CELL_WITHHOLDS,
+                "gives some accounts less than the hub grants: they are disabled there, or lost a "
+                "right before the hub was restored",
+                f"novacron cell show {NAME} names them: revoke their roles, or grant them again",
+            )
+
+
+def _issue(
+    cell: Cell,
+    code: FindingCode,
+    detail: str,
+    remedy: str,
+    verdict: FindingVerdict = FindingVerdict.WARNING,
+) -> Issue:
+    return Issue(
+        code=code,
+        kind="cell",
+        id=cell.id,
+        name=cell.name,
+        detail=detail,
+        own=f" ({cell.problem})" if cell.problem else "",
+        remedy=remedy,
+        verdict=verdict,
+    )

@@ -1,0 +1,61 @@
+"""Defines the routes of the hub's list of cells, and those of a member."""
+
+from __future__ import annotations
+
+from controlplane.api.rate_limits import RateClass
+from controlplane.api.route import Route, delete, get, patch, post
+from controlplane.features.federation.services import joining, membership
+
+_MEMBERSHIP = "/federation/membership"
+
+ROUTES: tuple[Route, ...] = (
+    post(
+        "/cells",
+        joining.join_cell,
+        "Join a cell to this hub, with the cell's join token",
+        plan=joining.plan_join,
+        status=201,
+        secrets=frozenset({"token"}),
+    ),
+    patch("/cells/{cell}", joining.change_cell, "Change a cell's name, labels or endpoints"),
+    post(
+        "/cells/{cell}/actions/forget",
+        joining.forget_cell,
+        "Remove an unreachable cell without telling it",
+    ),
+    post(
+        "/federation/join-tokens",
+        membership.create_cell_token,
+        "Create the token with which a hub joins this cluster; it is shown only once",
+        status=201,
+        answers_once=True,
+    ),
+    # The hub's revocations must not wait behind its lists.
+    get(
+        _MEMBERSHIP,
+        membership.show_membership,
+        "Get this cluster's membership of a federation",
+        rate_class=RateClass.APART,
+    ),
+    patch(_MEMBERSHIP, membership.change_membership, "Change the cap on the hub's roles"),
+    delete(_MEMBERSHIP, membership.leave_hub, "Leave the federation, also without the hub"),
+    get(
+        "/federation/tenants",
+        membership.show_tenant_map,
+        "Get the hub's ids of the tenants that it shares with this cell",
+    ),
+    post("/federation/offer", membership.show_offer, "For a hub: ask what a join token offers"),
+    post("/federation/actions/join", membership.join_hub, "For a hub: use a join token"),
+    post(
+        "/federation/directory",
+        membership.take_directory,
+        "For the hub: send tenants, accounts and roles",
+        rate_class=RateClass.APART,
+    ),
+    post(
+        "/federation/actions/release",
+        membership.release_cell,
+        "For the hub: end this cell's membership",
+        rate_class=RateClass.APART,
+    ),
+)

@@ -1,0 +1,169 @@
+"""Defines what hub and member send each other to join, and to copy the directory."""
+
+from __future__ import annotations
+
+import enum
+import hashlib
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Annotated
+
+from msgspec import Meta, Struct
+
+from shared.model import DEFAULT_TENANT
+from shared.records.federation import DirectoryNumber
+from shared.records.identity import Role
+from shared.text.names import Labels, Name, OneLine
+
+Id = Annotated[str, Meta(pattern=r"^[a-z0-9-]{1,63}$")]
+CellId = Annotated[str, Meta(pattern=r"^[0-9a-v]{6}$")]
+Release = Annotated[str, Meta(pattern=r"^[0-9]{1,4}\.[0-9]{1,4}\.[0-9a-z.+-]{1,20}$")]
+Secret = Annotated[str, Meta(min_length=1, max_length=80)]
+Endpoint = Annotated[
+    str,
+    Meta(
+        pattern=r"^https://([A-Za-z0-9.-]{1,253}|\[[0-9A-Fa-f:.]{2,45}\])(:[0-9]{1,5})?$",
+        description="such as https://rome.example.com:8443",
+    ),
+]
+# More than a cluster has replicas.
+Endpoints = Annotated[tuple[Endpoint, ...], Meta(min_length=1, max_length=16)]
+# An entry takes four writes, and a transaction of etcd has room for 126.
+ENTRIES_MAX = 25
+# Follows a digest in an inventory: the entry is current, but the cell must apply it again.
+STALE = "~"
+
+
+class Cap(enum.StrEnum):
+    """The highest role that anybody from the hub has in a cell."""
+
+    VIEWER = "viewer"
+    OPERATOR = "operator"
+    CLUSTER_ADMIN = "cluster-admin"
+
+
+class EntryKind(enum.StrEnum):
+    TENANT = "tenant"
+    USER = "user"
+    SERVICE_ACCOUNT = "service-account"
+
+
+class EntryLogin(Struct, frozen=True, kw_only=True):
+    """A user's ``subject`` at a provider, which ``provider`` describes alike in every cell."""
+
+    provider: str
+    subject: str
+
+
+class DirectoryEntry(Struct, frozen=True, kw_only=True):
+    """A tenant or account of the hub. ``roles`` are by tenant id, or "" for the whole cell.
+
+    ``regranted`` and ``reenabled`` were given since the hub's last restore. ``tenant`` manages a
+    service account. ``password`` is a hash, and ``secret`` that of the second factor.
+    """
+
+    id: Id
+    kind: EntryKind
+    name: Name
+    description: str = ""
+    digest: str = ""
+    enabled: bool = True
+    reenabled: bool = False
+    roles: dict[str, Role] = {}
+    regranted: dict[str, Role] = {}
+    tenant: str = ""
+    password: str = ""
+    secret: str = ""
+    logins: tuple[EntryLogin, ...] = ()
+
+    def __repr__(self) -> str:
+        return f"DirectoryEntry({self.id!r}, ...)"  # secrets stay out of logs
+
+
+class DirectoryBatch(Struct, frozen=True, kw_only=True):
+    """A part of the directory with a ``number``; ``withdrawn`` are ids that it no longer has."""
+
+    number: DirectoryNumber
+    name: Name
+    hub_name: Name
+    labels: Labels = {}
+    withdrawn: Annotated[tuple[Id, ...], Meta(max_length=ENTRIES_MAX)] = ()
+    entries: Annotated[tuple[DirectoryEntry, ...], Meta(max_length=ENTRIES_MAX)] = ()
+
+
+class BatchResult(Struct, frozen=True, kw_only=True):
+    """``applied``: how many of the withdrawn ids, then entries, fitted into one transaction.
+
+    An empty batch gets the ``inventory``: the digest of each entry that the cell has.
+    """
+
+    applied: int
+    inventory: dict[str, str]
+
+
+class MembershipView(Struct, frozen=True, kw_only=True):
+    """This cluster as a member. ``digest`` identifies the directory that it has.
+
+    ``withheld`` has, by the hub's account ids, the accepted roles where the hub grants more.
+    """
+
+    name: Name
+    hub_name: Name
+    hub_cell_id: CellId
+    labels: Labels
+    at_most: Cap
+    created_at: datetime
+    leaving: bool
+    release: Release
+    digest: str
+    withheld: dict[str, dict[str, Role]]
+
+
+class TenantMap(Struct, frozen=True, kw_only=True):
+    """The hub's id of each tenant that it shares with this cell, by the tenant's id here."""
+
+    tenants: dict[str, str]
+
+
+class OfferRequest(Struct, frozen=True, kw_only=True):
+    """The ``secret`` of a cell's join token."""
+
+    secret: Secret
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}(...)"  # the secret stays out of logs
+
+
+class JoinRequest(OfferRequest, frozen=True, kw_only=True):
+    """``cell`` is the id of the cell's record at the hub, and ``public`` the hub's key in hex."""
+
+    cell: Id
+    name: Name
+    labels: Labels = {}
+    hub_cell_id: CellId
+    hub_name: Name
+    public: Annotated[str, Meta(pattern=r"^[0-9a-f]{64}$")]
+
+
+class JoinResult(Struct, frozen=True, kw_only=True):
+    release: Release
+
+
+class Offer(JoinResult, frozen=True, kw_only=True):
+    """What a join token offers, and the names that are taken in its cell."""
+
+    cell_id: CellId
+    at_most: Cap
+    same: tuple[Name, ...]
+    tenants: tuple[OneLine, ...]
+    users: tuple[OneLine, ...]
+
+
+def is_tenant_id(hub_id: str) -> bool:
+    return hub_id == DEFAULT_TENANT or hub_id.startswith(f"{EntryKind.TENANT}-")
+
+
+def directory_digest(digests: Mapping[str, str], batch: DirectoryBatch | MembershipView) -> str:
+    """Return what identifies a whole directory, given its entries' digests by id."""
+    names = (batch.name, batch.hub_name, sorted(batch.labels.items()))
+    return hashlib.sha256(repr((names, sorted(digests.values()))).encode()).hexdigest()
