@@ -26,6 +26,7 @@ from controlplane.features.backups.tls_calls import TlsVaults
 from controlplane.features.certificate.responder import ChallengeResponder
 from controlplane.features.certificate.serving import CertificateSelector
 from controlplane.features.certificate.transport import AcmeTransport, HttpsTransport
+from controlplane.features.federation.index.slot import IndexSlot
 from controlplane.features.federation.port import CellCalls
 from controlplane.features.federation.tls_cells import TlsCells
 from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
@@ -51,6 +52,7 @@ from controlplane.replica_files import (
     etcd_tls,
     history_file,
     images_directory,
+    index_file,
     ledger_directory,
     metrics_directory,
     only_process,
@@ -202,6 +204,7 @@ def _adapters(
     ports[HostLookup] = SystemHostLookup([host_and_port(at)[0] for at in config.etcd.endpoints])
     ports[ProviderTransport] = NetworkTransport()
     ports[CellCalls] = TlsCells()
+    ports[IndexSlot] = IndexSlot(index_file(config.data_dir))
     ports[AcmeTransport] = HttpsTransport()
     ports[ChallengeResponder] = ChallengeResponder(_api_listen(config)[0])
     ports[TraceExport] = trace_export(config.traces, os.environ, "of the control plane")

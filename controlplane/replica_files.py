@@ -31,6 +31,10 @@ def history_file(data_dir: Path) -> Path:
     return data_dir / "history.sqlite"
 
 
+def index_file(data_dir: Path) -> Path:
+    return data_dir / "cells.sqlite"
+
+
 def audit_directory(data_dir: Path) -> Path:
     return data_dir / "audit"
 

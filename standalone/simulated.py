@@ -32,6 +32,7 @@ from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.backups.commands.vaults import EnrolVault
 from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.features.federation.index.slot import IndexSlot
 from controlplane.features.federation.port import CellCalls
 from controlplane.features.federation.tls_cells import TlsCells
 from controlplane.features.ovn.port import Databases
@@ -48,7 +49,7 @@ from controlplane.pki import end_of
 from controlplane.ports.registry import Ports
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.registry import ROUTES
-from controlplane.replica_files import read_bootstrap, read_issuer, read_key_ring
+from controlplane.replica_files import index_file, read_bootstrap, read_issuer, read_key_ring
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import Bootstrap, ReplicaPorts, ReplicaSettings
 from controlplane.sessions.grpc_server import AgentServer
@@ -200,6 +201,7 @@ class SimulatedCluster:
         self.fabric.vaults = vaults = SimulatedVaults(clock)
         add_source(vaults.reached(VAULT_ADDRESS))
         adapters = _adapters(encryptor, self._ovn.add_replica(LOOPBACK))
+        adapters[IndexSlot] = IndexSlot(index_file(root))
         return ReplicaPorts(
             store=EtcdStore([ModelMember(self._model, 1)], rng),
             history=History(None, inline),

@@ -28,7 +28,7 @@ from controlplane.services.schemas.requests import (
     Upload,
 )
 from controlplane.services.schemas.views import OperationView
-from controlplane.services.scope import permission_of
+from controlplane.services.scope import AskedTenant, permission_of
 from controlplane.telemetry.exporter import Metrics
 
 BASE = "/api/v1"
@@ -37,7 +37,8 @@ BASE = "/api/v1"
 class Call(Struct, frozen=True):
     """An authorized and validated request; ``path`` has the values of the path's parameters.
 
-    ``is_own_page``: a page of this API's own address sent it. ``host`` is that header.
+    ``is_own_page``: a page of this API's own address sent it. ``host`` and ``tenant`` are those
+    headers.
     """
 
     context: Context
@@ -48,6 +49,7 @@ class Call(Struct, frozen=True):
     body: Any
     is_own_page: bool = False
     host: bytes | None = None
+    tenant: bytes | None = None
 
 
 Handler = Callable[[Call], Awaitable[object]]
@@ -69,7 +71,8 @@ class Route(Struct, frozen=True, kw_only=True):
     of which not even a hash is stored. ``answers_once``: an idempotency key is ignored, since the
     answer cannot be given again. ``or_permission`` is enough for some requests, as the handler
     decides. ``form``: the body is a form, as a standard of others has it. ``rate_class``: how its
-    requests count against their sender's limit.
+    requests count against their sender's limit. ``all_cells``: it reads a whole federation, so the
+    handler decides about the tenant that the request names.
     """
 
     method: str
@@ -96,6 +99,7 @@ class Route(Struct, frozen=True, kw_only=True):
     or_permission: Permission | None = None
     form: bool = False
     rate_class: RateClass = RateClass.USUAL
+    all_cells: bool = False
 
     @property
     def changes(self) -> bool:
@@ -113,6 +117,7 @@ _PARTS: dict[Any, Callable[[Call], Any]] = {
     Context: attrgetter("context"),
     Principal: attrgetter("principal"),
     Metrics: attrgetter("metrics"),
+    AskedTenant: lambda call: (call.tenant or b"").decode("latin-1").strip(),
     AskedName: lambda call: (call.host or b"").decode("latin-1"),
 }
 

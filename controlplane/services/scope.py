@@ -8,7 +8,7 @@ from __future__ import annotations
 import functools
 import shlex
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, NewType, TypeVar, cast
 
 from controlplane.services.context import EVERY_TENANT, Context, Permission, Principal
 from controlplane.services.other_tenants import other_tenants_hint
@@ -21,6 +21,8 @@ from shared.records.images import Image
 
 R = TypeVar("R", bound=Record)
 UseCase = TypeVar("UseCase", bound=Callable[..., Any])
+# The text of a request's tenant header, for a use case that resolves it in several cells.
+AskedTenant = NewType("AskedTenant", str)
 
 # The attribute of a use case that holds its permission.
 _DECLARED = "permission"

@@ -11,7 +11,12 @@ import msgspec
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Query, decode, path_of
 from controlplane.cli.core.follow import follow as follow_events
-from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.invocation import (
+    DEFAULT_INTERVAL_S,
+    Invocation,
+    output_option,
+    pass_invocation,
+)
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.views import Reference
 from sdk.transport import Page
@@ -57,7 +62,40 @@ def events(
     """Show the latest events, or all events after --since."""
     warn_of_unmatched(invocation, kinds, event_kinds.EVENTS)
     query: Query = (*(("object", each) for each in objects), *(("kind", kind) for kind in kinds))
-    show_events(invocation, invocation.output(form), query, since=since, follow=follow)
+    if not invocation.every_cell:
+        show_events(invocation, invocation.output(form), query, since=since, follow=follow)
+    elif since:
+        raise click.UsageError("an event's ID belongs to one cell: use --since with --cell NAME")
+    else:
+        with contextlib.suppress(KeyboardInterrupt):
+            _show_all_cells(invocation, invocation.output(form), query, follow=follow)
+
+
+def _show_all_cells(invocation: Invocation, output: Output, query: Query, *, follow: bool) -> None:
+    """Print the latest events of each cell; with ``follow`` ask for newer ones until Ctrl-C."""
+    from controlplane.cli.core.all_cells import Origin, fetch
+
+    printed: dict[str, set[str]] = {}
+    told: set[str] = set()
+    while True:
+        listing = fetch(invocation, "events", (*query, ("last", TAIL)), told)
+        told = {part.cell for part in listing.cells if part.problem}
+        if output.form is Format.JSON and not follow:
+            output.json(msgspec.json.encode(listing))
+            return
+        latest: dict[str, set[str]] = {}
+        for event in listing.items:
+            origin = decode(event, Origin)
+            latest.setdefault(origin.cell, set()).add(origin.id)
+            if origin.id not in printed.get(origin.cell, ()):
+                _print(output, event, origin.cell)
+        for cell in sorted(latest.keys() & printed.keys()):
+            if len(latest[cell] - printed[cell]) >= TAIL:
+                invocation.terminal.tell(f"some events of {cell} may be missing: use --cell {cell}")
+        if not follow:
+            return
+        printed |= latest
+        invocation.terminal.sleep(DEFAULT_INTERVAL_S)
 
 
 def warn_of_unmatched(invocation: Invocation, terms: Sequence[str], kinds: Set[str]) -> None:
@@ -118,7 +156,7 @@ def _read_all(invocation: Invocation, query: Query) -> tuple[Sequence[msgspec.Ra
     return seen, revision
 
 
-def _print(output: Output, raw: msgspec.Raw) -> None:
+def _print(output: Output, raw: msgspec.Raw, cell: str = "") -> None:
     event = decode(raw, EventView)
     if output.form is Format.JSON:
         output.json_line(raw)
@@ -127,5 +165,5 @@ def _print(output: Output, raw: msgspec.Raw) -> None:
     else:
         data = msgspec.json.encode(event.data).decode() if event.data else ""
         subject = event.object_name or event.object
-        words = (out.stamp(event.at), event.kind, subject, f"by {event.by}", data)
+        words = (out.stamp(event.at), cell, event.kind, subject, f"by {event.by}", data)
         output.line(out.printable("  ".join(word for word in words if word)))

@@ -5,9 +5,10 @@ from __future__ import annotations
 from http import HTTPStatus
 
 import click
+import msgspec
 
 from controlplane.cli.cluster.capacity_totals import capacity_fields
-from controlplane.cli.core.client import Client, path_of
+from controlplane.cli.core.client import Client, decode, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import (
     Invocation,
@@ -15,7 +16,7 @@ from controlplane.cli.core.invocation import (
     pass_invocation,
     watch_options,
 )
-from controlplane.cli.core.output import Format
+from controlplane.cli.core.output import NOTHING, Format, Output, Table
 from controlplane.cli.core.watching import show
 from sdk.views.capacity import SummaryView
 from sdk.views.cluster import FindingList
@@ -32,6 +33,9 @@ def status(invocation: Invocation, form: str | None, watch: bool, interval: floa
     output, client = invocation.output(form), invocation.client
 
     def view() -> None:
+        if invocation.every_cell:
+            _show_all_cells(invocation, output)
+            return
         try:
             answer = client.get(path_of("summary"))
         except ApiProblem as error:
@@ -50,6 +54,25 @@ def status(invocation: Invocation, form: str | None, watch: bool, interval: floa
         )
 
     show(invocation.terminal, view, watch=watch, interval_s=interval)
+
+
+def _show_all_cells(invocation: Invocation, output: Output) -> None:
+    from controlplane.cli.core.all_cells import Origin, fetch, with_cells
+
+    listing = fetch(invocation, "summary", ())
+    if output.form is Format.JSON:
+        output.json(msgspec.json.encode(listing))
+        return
+    origins = [decode(item, Origin) for item in listing.items]
+    summaries = [decode(item, SummaryView) for item in listing.items]
+    fields = [dict((*_counts(seen), *_nodes(seen))) for seen in summaries]
+    titles = ("VMs", "Nodes", "Operations")
+    rows = [tuple(known.get(title, NOTHING) for title in titles) for known in fields]
+    for part in listing.cells:
+        if part.as_of is None:
+            origins.append(Origin(part.cell, stale=not part.reachable))
+            rows.append((NOTHING,) * len(titles))
+    output.table(with_cells(invocation, Table(tuple(map(str.upper, titles)), tuple(rows)), origins))
 
 
 def _counts(seen: SummaryView) -> list[tuple[str, str]]:

@@ -18,12 +18,14 @@ from controlplane.cli.core.client import decode
 from controlplane.cli.core.invocation import (
     OUTPUT_HELP,
     Invocation,
+    choose_all_cells,
     choose_all_tenants,
     choose_cell,
     choose_context,
     choose_tenant,
 )
 from controlplane.cli.core.output import Format, Output
+from sdk.transport import ALL_CELLS
 
 # These commands never call the API, and take no --output.
 LOCAL = frozenset(
@@ -35,12 +37,21 @@ RAW_OUTPUT = frozenset(
     {"api", "audit export", "cluster backup", "cost export"}
     | {"vm console", "vm logs", "vm screenshot"}
 )
+# These commands show all cells with --all-cells.
+GLOBAL_LISTS = frozenset({"vm ls", "node ls", "alert ls", "op ls", "events", "status"})
 
 # Hidden: `novacron --help` explains them once.
 _SCOPE_OPTIONS = (
     click.Option(["--context"], hidden=True, expose_value=False, callback=choose_context),
     click.Option(["--cell", "in_cell"], hidden=True, expose_value=False, callback=choose_cell),
     click.Option(["--tenant", "scope"], hidden=True, expose_value=False, callback=choose_tenant),
+    click.Option(
+        ["--all-cells", "every_cell"],
+        is_flag=True,
+        hidden=True,
+        expose_value=False,
+        callback=choose_all_cells,
+    ),
     click.Option(
         ["--all-tenants"],
         is_flag=True,
@@ -63,6 +74,8 @@ def add_global_options(command: click.Command, path: str) -> None:
     """Add the options that a command lacks; may be repeated."""
     declared = {name for parameter in command.params for name in parameter.opts}
     command.params += [option for option in _SCOPE_OPTIONS if declared.isdisjoint(option.opts)]
+    if command.callback is not None and "--context" not in declared and path != "vm create":
+        command.callback = _with_all_cells(command.callback, path)
     if "--output" in declared or path in LOCAL:
         return
     if path in RAW_OUTPUT:
@@ -89,6 +102,23 @@ def refuse_repeats(context: click.Context, given: Sequence[click.Parameter]) -> 
 
 def _may_repeat(option: click.Option) -> bool:
     return option.multiple or option.count or (option.is_bool_flag and not option.secondary_opts)
+
+
+def _with_all_cells(callback: Callable[..., Any], path: str) -> Callable[..., Any]:
+    @functools.wraps(callback)
+    def run(**arguments: Any) -> Any:
+        context = click.get_current_context()
+        invocation: Invocation = context.obj
+        if (invocation.cell if path in LOCAL else invocation.chosen_cell) == ALL_CELLS:
+            from controlplane.cli.core.all_cells import cell_of_vms
+
+            invocation.work_in("")
+            invocation.every_cell = path in GLOBAL_LISTS
+            if not invocation.every_cell:
+                invocation.work_in(cell_of_vms(context, invocation, arguments))
+        return callback(**arguments)
+
+    return run
 
 
 def _with_output(callback: Callable[..., Any]) -> Callable[..., Any]:

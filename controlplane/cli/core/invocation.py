@@ -27,7 +27,7 @@ from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.renewed_login import RenewedLogin
 from controlplane.cli.core.terminal import Terminal
 from sdk.errors import ClientError
-from sdk.transport import Transport, new_traceparent
+from sdk.transport import ALL_CELLS, Transport, new_traceparent
 from shared.errors import NotFound
 
 DEFAULT_INTERVAL_S = 2.0
@@ -42,6 +42,7 @@ class Invocation:
 
     ``tenant`` is that of the command line; ``every_tenant``: lists show the objects of all tenants.
     ``cell`` is that of the command line, too: a cell's name, or ``*`` for all.
+    ``every_cell``: the command shows the hub's list of all cells.
     ``result`` replaces the API's responses in the JSON of a command without its own ``--output``.
     """
 
@@ -53,6 +54,7 @@ class Invocation:
         self.tenant: str | None = None
         self.cell: str | None = None
         self.every_tenant = False
+        self.every_cell = False
         self.error_format = environ.get("NOVACRON_OUTPUT")
         self.result: object = None
         self.traceparent = new_traceparent()
@@ -87,6 +89,11 @@ class Invocation:
         """Go on as with ``--all-tenants``."""
         self.close()
         self._client, self.every_tenant = None, True
+
+    def work_in(self, cell: str) -> None:
+        """Go on as with ``--cell``; without a name in the login's own cell."""
+        self.close()
+        self._client, self.cell = None, cell
 
     def client_of(self, context: ClientContext) -> Client:
         """Return a new client, which renews the login of a user when needed."""
@@ -252,6 +259,11 @@ def choose_cell(context: click.Context, _: click.Parameter | None, name: str | N
         message = f"the cell is both {invocation.cell!r} and {name!r}: specify only one"
         raise click.UsageError(message, context)
     invocation.cell = name
+
+
+def choose_all_cells(context: click.Context, parameter: click.Parameter, value: bool) -> None:
+    """Take ``--all-cells``, before or after the command."""
+    choose_cell(context, parameter, ALL_CELLS if value else None)
 
 
 def choose_all_tenants(context: click.Context, _: click.Parameter, value: bool) -> None:

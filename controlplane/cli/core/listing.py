@@ -24,6 +24,10 @@ from shared.text.manual_pages import with_addresses
 
 DEFAULT_TENANT = "default"
 
+search_option = click.option(
+    "--search", metavar="TEXT", help="With --all-cells: list only names that contain this text."
+)
+
 View = TypeVar("View")
 # Returns an object as far as a table shows it; None if the table needs more of it than its row has.
 FromRow = Callable[[msgspec.Raw], View | None]
@@ -43,6 +47,14 @@ def show_list(
 
     ``from_row``: the collection also has short rows, from which a table can be made.
     """
+    if invocation.every_cell:
+        from controlplane.cli.core.all_cells import show_global_list
+
+        def read(item: msgspec.Raw) -> View:
+            return (from_row and from_row(item)) or decode(item, kind)
+
+        show_global_list(invocation, output, collection, query, read, tabulate, at_most)
+        return
     client, path = invocation.client, f"{BASE}/{collection}"
     if output.form is Format.JSON:
         output.listing(client.collect(path, query, at_most))
@@ -195,6 +207,12 @@ def show_created(
 def query_of(**filters: str | None) -> Query:
     """Return the filters that are set as a query."""
     return tuple((key, value) for key, value in filters.items() if value is not None)
+
+
+def search_query(invocation: Invocation, search: str | None) -> Query:
+    if search is not None and not invocation.every_cell:
+        raise click.UsageError("--search needs --all-cells")
+    return query_of(search=search)
 
 
 def label_query(labels: Sequence[tuple[str, str]]) -> Query:

@@ -20,7 +20,13 @@ from controlplane.cli.core.invocation import (
     pass_invocation,
     watch_options,
 )
-from controlplane.cli.core.listing import label_query, show_command, watch_list
+from controlplane.cli.core.listing import (
+    label_query,
+    search_option,
+    search_query,
+    show_command,
+    watch_list,
+)
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.node import join as node_join
 from controlplane.cli.node import off as node_off
@@ -51,12 +57,14 @@ def node() -> None:
 
 @node.command("ls")
 @label_option
+@search_option
 @output_option
 @watch_options
 @pass_invocation
 def list_nodes(
     invocation: Invocation,
     labels: tuple[tuple[str, str], ...],
+    search: str | None,
     form: str | None,
     watch: bool,
     interval: float,
@@ -66,12 +74,12 @@ def list_nodes(
         invocation,
         form,
         "nodes",
-        label_query(labels),
+        (*label_query(labels), *search_query(invocation, search)),
         NodeView,
         _node_table,
         watch=watch,
         interval_s=interval,
-        from_row=_node_of_row,
+        from_row=_short_node if invocation.every_cell else _node_of_row,
     )
 
 
@@ -171,9 +179,11 @@ def _node_table(nodes: Sequence[NodeView], now: datetime) -> Table:
 
 def _node_of_row(item: msgspec.Raw) -> NodeView | None:
     """Return a node as far as a table shows it; None if it has to name replicas with faults."""
+    return None if decode(item, NodeRow).power_faults else _short_node(item)
+
+
+def _short_node(item: msgspec.Raw) -> NodeView:
     row = decode(item, NodeRow)
-    if row.power_faults:
-        return None
     size = row.machine
     device = PowerDeviceView(says_on=row.power_says_on)
     return NodeView(

@@ -19,7 +19,14 @@ from controlplane.cli.core.invocation import (
     pass_invocation,
     watch_options,
 )
-from controlplane.cli.core.listing import label_query, query_of, show_command, watch_list
+from controlplane.cli.core.listing import (
+    label_query,
+    query_of,
+    search_option,
+    search_query,
+    show_command,
+    watch_list,
+)
 from controlplane.cli.core.output import Table
 from controlplane.cli.core.protection import add_protection
 from controlplane.cli.vm.actions import ACTIONS, remove
@@ -57,6 +64,7 @@ def vm() -> None:
 @label_option
 @click.option("--node", help="List only VMs on this node.")
 @click.option("--phase", help="List only VMs in this phase, such as Running.")
+@search_option
 @all_tenants_option
 @output_option
 @watch_options
@@ -66,6 +74,7 @@ def list_vms(
     labels: tuple[tuple[str, str], ...],
     node: str | None,
     phase: str | None,
+    search: str | None,
     form: str | None,
     watch: bool,
     interval: float,
@@ -75,7 +84,11 @@ def list_vms(
         invocation,
         form,
         "vms",
-        (*label_query(labels), *query_of(node=node, phase=phase)),
+        (
+            *label_query(labels),
+            *query_of(node=node, phase=phase),
+            *search_query(invocation, search),
+        ),
         VmView,
         _vm_table,
         watch=watch,

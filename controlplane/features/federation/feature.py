@@ -16,7 +16,7 @@ from controlplane.features.federation.reconcilers.index_job import keep_index
 from controlplane.features.federation.routes import cells, global_lists, global_vms
 from controlplane.features.federation.routes.routing import CellRouter
 from controlplane.features.federation.services.cells import CELLS
-from controlplane.features.federation.services.membership import membership_view
+from controlplane.features.federation.services.membership import MembershipCache, membership_view
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.identity.reencryption import Secrets
 from controlplane.services.extensions import Checks, RepeatedResult
@@ -32,6 +32,7 @@ def _reencrypt_token(encryptor: Encryptor, cell: Cell) -> Cell:
 
 
 def _defaults(ports: Ports) -> None:
+    ports[MembershipCache] = MembershipCache()
     ports[DirectoryChanges] = DirectoryChanges()
     ports[AssertionCache] = AssertionCache()
     ports[IndexSlot] = IndexSlot()

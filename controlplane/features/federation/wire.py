@@ -120,9 +120,13 @@ class MembershipView(Struct, frozen=True, kw_only=True):
 
 
 class TenantMap(Struct, frozen=True, kw_only=True):
-    """The hub's id of each tenant that it shares with this cell, by the tenant's id here."""
+    """The hub's id of each tenant that it shares with this cell, by the tenant's id here.
+
+    ``names`` has the names of all tenants here, for the hub's lists.
+    """
 
     tenants: dict[str, str]
+    names: dict[str, str] = {}
 
 
 class OfferRequest(Struct, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from controlplane.api.answer import Response
 from controlplane.api.other_cells import ALL_CELLS, CELL_HEADER, ConsoleClient, ForeignRequest
 from controlplane.api.route import BASE, Route
+from controlplane.features.federation.routes import global_vms
 from controlplane.features.federation.services.access import has_role_in, named_cell
 from controlplane.services.context import Context, Principal
 from controlplane.state import ClusterState
@@ -33,9 +34,13 @@ class CellRouter:
     def destination(
         self, state: ClusterState, route: Route, named: bytes | None, path: Mapping[str, str]
     ) -> str:
+        if route is global_vms.CREATE and named is None and state.count(Cell):
+            return ALL_CELLS
         if (named is None and not (path and state.count(Cell))) or route.path.startswith(
             OF_THE_HUB
         ):
+            return ""
+        if route.all_cells:
             return ""
         name = (named or b"").decode("latin-1").strip()
         if not name:
@@ -48,10 +53,14 @@ class CellRouter:
         return "" if _is_this_cell(state, name) else name
 
     def is_open_to(self, state: ClusterState, cell: str, principal: Principal) -> bool:
+        if cell == ALL_CELLS:
+            return True
         found = named_cell(state, cell)
         return found is not None and has_role_in(state, found, principal.account)
 
     async def serve(self, request: ForeignRequest) -> Response | None:
+        if request.cell == ALL_CELLS and request.route is global_vms.CREATE:
+            return await global_vms.serve_creation(request)
         if request.cell != ALL_CELLS:
             from controlplane.features.federation.routes.proxy import forward
 
