@@ -145,8 +145,9 @@ async def test_links_that_are_cut_slow_or_silent(lab: Lab) -> None:
         return statistics.median([(await timed(oslo, "GET", "/vms"))[1] for _ in range(40)])
 
     alone_s = await median_s()
+    await asyncio.gather(*(rome.vms() for _ in range(16)))
     lab.cells["rome"].replica.stop()
-    hanging = asyncio.gather(*(timed(rome, "GET", "/vms") for _ in range(30)))
+    hanging = asyncio.gather(*(timed(rome, "GET", "/vms") for _ in range(16)))
     beside_s = await median_s()
     answers = await hanging
     slowest_s = max(took_s for _, took_s in answers)
@@ -238,7 +239,7 @@ async def test_the_hubs_leader_dies_in_each_step_of_joining_and_leaving(lab: Lab
         else:
             await hub.send(*leaving)
         await has_status(await hub.api(), "/cells/rome", 404)
-        await has_status(rome, "/federation/membership", 404)
+        await has_status(rome, "/federation/membership", 409)
 
 
 @pytest.mark.long

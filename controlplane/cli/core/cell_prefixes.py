@@ -12,7 +12,7 @@ from controlplane.cli.core.invocation import Invocation
 
 # What lists of all cells show in this form. No name of these kinds has a slash.
 _KINDS = frozenset({"vm", "node"})
-_PREFIXED = re.compile(r"([a-z0-9][a-z0-9.-]*)/([^/]+)")
+_PREFIXED = re.compile(r"([a-z0-9][a-z0-9.-]*)/([a-z0-9][a-z0-9.-]*)")
 
 
 def without_cell_prefixes(command: Level, words: list[str], invocation: Invocation) -> list[str]:

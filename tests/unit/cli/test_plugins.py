@@ -72,6 +72,7 @@ def test_plugin_gets_context_and_tenant_but_no_token(machine: Machine) -> None:
     assert machine.run("env") == (0, b"NOVACRON_CONTEXT=prod\nNOVACRON_TENANT=web\n")
     chosen = machine.run("--context", "test", "--tenant=shop", "env")
     assert chosen == (0, b"NOVACRON_CONTEXT=test\nNOVACRON_TENANT=shop\n")
+    assert b"NOVACRON_CELL=rome\n" in machine.run("--cell", "rome", "env")[1]
     assert b"there is no saved login 'tset'" in machine.run("--context", "tset", "env")[1]
 
 

@@ -47,7 +47,8 @@ class TcpRelay:
         """Reset all connections, and each new one."""
         self._is_cut = True
         for writer in self._writers:
-            writer.transport.abort()
+            if not writer.is_closing():
+                writer.transport.abort()
 
     def stall(self, *, only_responses: bool = False) -> None:
         """Accept connections, but hold their bytes."""
@@ -94,7 +95,8 @@ class TcpRelay:
         finally:
             for end in ends:
                 self._writers.discard(end)
-                end.transport.abort()
+                if not end.is_closing():
+                    end.transport.abort()
 
     async def _copy(
         self,

@@ -1,12 +1,15 @@
-"""Tests how the CLI and the SDK choose another cell of a federation."""
+"""Tests how the CLI, the SDK and Ansible choose another cell of a federation."""
 
 from __future__ import annotations
+
+import runpy
 
 import pytest
 
 from controlplane.cell_files import CellFiles
 from controlplane.cli.core.errors import Exit
 from sdk.transport import Transport
+from tests.source_tree import ROOT
 from tests.worlds.cli.fake_api import Cli, FakeApi, Reply, a_vm, listing, problem
 from tests.worlds.cli.fixtures import api, cell, cli
 
@@ -106,3 +109,23 @@ def test_revisions_of_hub_and_cell_are_kept_apart(api: FakeApi, cell: CellFiles)
     assert header(sent, "x-novacron-min-revision") == "1.900.900"
     assert header(sent, "x-novacron-min-cell-revision") == "r00002:1.7.7"
     assert (transport.cell_id(), transport.revision) == ("r00002", "1.7.7")
+
+
+def test_ansible_names_the_cell_and_writes_only_through_a_hub(
+    api: FakeApi, cell: CellFiles
+) -> None:
+    module = runpy.run_path(f"{ROOT}/ansible/plugins/module_utils/api.py")
+    arguments = ([api.url], str(cell.ca_file), "token", None, "rome")
+
+    assert module["Api"](*arguments).find("vms", "web-1")["name"] == "web-1"
+    assert cells_asked(api) == {"rome"}
+    assert header(api.requests[-1].headers, "x-novacron-min-cell-revision") == "r00002:1.5.5"
+
+    # An unknown cell is no absent VM, and an older release would delete its own.
+    for answer in (problem(404, "unknown_cell"), {}):
+        api.on("GET", "me", answer)
+        with pytest.raises(module["ApiError"]):
+            module["Api"](*arguments).find("vms", "web-1")
+        with pytest.raises(module["ApiError"]):
+            module["Api"](*arguments).request("DELETE", "/vms/web-1")
+    assert api.sent("DELETE") == []
