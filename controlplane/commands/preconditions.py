@@ -77,11 +77,8 @@ class Conditional(Struct, Generic[Result], frozen=True, kw_only=True):
         if stored is not None and is_retained(stored, transaction.now):
             check_same(stored, self.key)
             return Decided(cast(Result, stored.result), replayed=True)
-        if stored is None and transaction.count(IdempotencyRecord) >= KEYS_MAX:
-            raise Overloaded(
-                f"the cluster stores {KEYS_MAX} idempotency keys, the maximum: send the request "
-                "without one, or later"
-            )
+        if stored is None:
+            check_room(transaction)
         result = self._decide_new(transaction)
         assert isinstance(result, str), "what is replayed is found again by its id"
         transaction.put(
@@ -127,6 +124,15 @@ class ForgetKeys(Struct, frozen=True, kw_only=True):
 
 def is_retained(record: IdempotencyRecord, now: datetime) -> bool:
     return now - record.created_at < RETENTION
+
+
+def check_room(transaction: Transaction) -> None:
+    """Raise Overloaded if no further key can be stored."""
+    if transaction.count(IdempotencyRecord) >= KEYS_MAX:
+        raise Overloaded(
+            f"the cluster stores {KEYS_MAX} idempotency keys, the maximum: send the request "
+            "without one, or later"
+        )
 
 
 def check_same(record: IdempotencyRecord, key: RequestKey) -> None:

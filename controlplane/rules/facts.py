@@ -1,4 +1,4 @@
-"""Lists what a placement rule can read of a VM and of a node. Pure.
+"""Lists what a placement rule can read of a VM, of its cell and of a node. Pure.
 
 The names are those of the API. Nothing here changes with the load of a node, since results are
 cached until a fact changes; and nothing names a single VM or node, since many then share a result.
@@ -25,11 +25,22 @@ TEXTS = "map<string,string>"
 _OBJECTS = "list<map<string,dyn>>"
 
 
+class RuledCell(NamedTuple):
+    """This cluster's name and labels in its federation; empty outside one."""
+
+    name: str = ""
+    labels: dict[str, str] = {}  # noqa: RUF012 - never changed
+
+
 class RuledVm(NamedTuple):
-    """A VM, and the name of its tenant, whose record has only the id."""
+    """A VM, the name of its tenant, whose record has only the id, and its cell.
+
+    The cell's facts are read with the VM's, so every cached result is keyed by them too.
+    """
 
     vm: Vm
     tenant: str
+    cell: RuledCell = RuledCell()
 
 
 class Fact(NamedTuple):
@@ -94,6 +105,8 @@ VM_FACTS: dict[str, Fact] = {
     "vm.spec.placement.node_labels": Fact(TEXTS, _of_vm(lambda vm: vm.spec.placement.node_labels)),
     "vm.spec.ha.restart": Fact("bool", _of_vm(lambda vm: vm.spec.ha.restart)),
     "vm.spec.ha.priority": Fact("int", _of_vm(lambda vm: vm.spec.ha.priority)),
+    "cell.name": Fact("string", lambda seen: seen.cell.name),
+    "cell.labels": Fact(TEXTS, lambda seen: seen.cell.labels),
 }
 NODE_FACTS: dict[str, Fact] = {
     "node.labels": Fact(TEXTS, lambda node: node.labels),

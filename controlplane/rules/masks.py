@@ -12,11 +12,12 @@ from itertools import count
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.rules.facts import RuledVm, key_of
+from controlplane.rules.facts import RuledCell, RuledVm, key_of
 from controlplane.rules.rule import CompiledRule, Facts
 from controlplane.scheduler.request import PlacementRequest, RuleMask
 from controlplane.state import ClusterState
 from shared.model import Node, Vm
+from shared.records.federation import MEMBERSHIP, Cell, Membership
 from shared.records.identity import Tenant
 from shared.records.placement_rules import PlacementRule
 
@@ -39,9 +40,10 @@ class _Inputs(Struct, frozen=True):
     rules: tuple[PlacementRule, ...]
     nodes: tuple[Node, ...]
     tenants: dict[str, str]
+    cell: RuledCell
 
     def seen(self, vm: Vm) -> RuledVm:
-        return RuledVm(vm, self.tenants.get(vm.tenant, vm.tenant))
+        return RuledVm(vm, self.tenants.get(vm.tenant, vm.tenant), self.cell)
 
 
 class PlacementRules:
@@ -198,7 +200,13 @@ def applied_to_node(
 def ruled_vm(state: ClusterState, vm: Vm) -> RuledVm:
     """Return a VM as rules see it."""
     tenant = state.get(Tenant, vm.tenant)
-    return RuledVm(vm, vm.tenant if tenant is None else tenant.record.name)
+    return RuledVm(vm, vm.tenant if tenant is None else tenant.record.name, _cell_of(state))
+
+
+def _cell_of(state: ClusterState) -> RuledCell:
+    hubs = (stored.record for stored in state.all_of(Cell) if stored.record.is_hub)
+    own = state.find(Membership, MEMBERSHIP) or next(hubs, None)
+    return RuledCell() if own is None else RuledCell(own.name, own.labels)
 
 
 def _records_of(state: ClusterState) -> tuple[PlacementRule, ...]:
@@ -214,4 +222,4 @@ def _inputs_of(state: ClusterState) -> _Inputs | None:
         return None
     nodes = tuple(stored.record for stored in state.all_of(Node))
     tenants = {stored.record.id: stored.record.name for stored in state.all_of(Tenant)}
-    return _Inputs(rules, nodes, tenants)
+    return _Inputs(rules, nodes, tenants, _cell_of(state))

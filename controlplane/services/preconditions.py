@@ -41,6 +41,7 @@ from shared.errors import (
     UpgradeUnfinished,
     ValidationFailed,
 )
+from shared.model import DEFAULT_TENANT
 
 # Prefixes of ids that are the results of requests; a VM's creation results in an operation.
 NODE_ID_PREFIX = "node-"
@@ -120,7 +121,7 @@ async def _shown(context: Context, principal: Principal, result: str) -> Struct:
             f"the request succeeded earlier, but node {result} has been removed since"
         )
     for kind in extensions.kinds.values():
-        if result.startswith(f"{kind.name}-"):
+        if result.startswith(f"{kind.name}-") or (kind.name, result) == ("tenant", DEFAULT_TENANT):
             item: Struct = narrowed(context, principal, kind, item_after(context, kind, result))
             return item
     if result in state.join_tokens:

@@ -23,6 +23,7 @@ from shared.derived.vm_properties import fallback_size, keeps_reservation, nodes
 from shared.journals.rebalancing import REBALANCE
 from shared.model import AttemptState, Cluster, Node, NodeState, Operation, Record, Vm
 from shared.parts.cpu_models import CpuSettings
+from shared.records.federation import Cell, Membership
 from shared.records.identity import Share, Tenant
 from shared.records.placement_rules import PlacementRule
 from shared.records.pools import Pool
@@ -240,6 +241,9 @@ class SnapshotCache:
             self._known_settings = None, self._file_settings
         elif isinstance(record, PlacementRule):
             self._relief += 1
+        elif isinstance(record, Cell | Membership):
+            # Rules read the cell's labels; its other fields change with every directory.
+            self._relief += getattr(before, "labels", None) != getattr(after, "labels", None)
         elif isinstance(record, Vm):
             self._vm_changed(cast(Vm | None, before), cast(Vm | None, after))
         elif isinstance(record, Operation) and record.kind == REBALANCE:

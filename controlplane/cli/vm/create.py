@@ -7,23 +7,27 @@ from typing import Any
 
 import click
 
-from controlplane.cli.core.client import BASE, Response, path_of
+from controlplane.cli.core.client import BASE, Query, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.errors import ApiProblem, CliError, Unschedulable
 from controlplane.cli.core.invocation import (
     Invocation,
+    KeyValue,
+    once_each,
     output_option,
     pass_invocation,
     wait_options,
 )
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.wait import Waiting, run_operations
+from controlplane.cli.vm import any_cell
 from controlplane.cli.vm.expiry import expiry_options, expiry_words
 from controlplane.cli.vm.explain import refusal_summary, show_plan
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.key_files import key_name
 from controlplane.cli.vm.options import Document, TextFile, body_of, merge, option_hint, vm_options
 from controlplane.cli.vm.state import node_of
+from sdk.transport import ALL_CELLS
 from sdk.views.operation import OperationView
 from sdk.views.plan import MonthPriceView, PlannedVm, PlanView
 from sdk.views.resource import ImageView
@@ -44,6 +48,19 @@ from sdk.views.vm import VmView
 @click.option(
     "--once", is_flag=True, help="Run as a batch job, which expires when its guest powers off."
 )
+@click.option(
+    "--cell-label",
+    "cell_labels",
+    type=KeyValue(),
+    multiple=True,
+    callback=once_each,
+    help="With --all-cells: choose among the cells with this label.",
+)
+@click.option(
+    "--prefer",
+    type=click.Choice(["capacity", "price", "latency"]),
+    help="With --all-cells: what decides among the cells that fit; by default capacity.",
+)
 @dry_run_option
 @output_option
 @wait_options
@@ -52,6 +69,8 @@ def create(
     invocation: Invocation,
     /,
     file: Path | None,
+    cell_labels: tuple[tuple[str, str], ...],
+    prefer: str | None,
     dry_run: bool,
     form: str | None,
     no_wait: bool,
@@ -61,16 +80,28 @@ def create(
     """Create a VM and wait until it is running.
 
     --ssh-key also accepts a public key file, such as ~/.ssh/id_ed25519.pub, and adds that key.
+    With --all-cells, the hub of a federation chooses the cell.
     """
+    is_global = invocation.chosen_cell == ALL_CELLS
+    if is_global:
+        # Names of templates and keys are looked up at the hub.
+        invocation.cell = ""
+    elif cell_labels or prefer:
+        raise click.UsageError("--cell-label and --prefer need --all-cells")
     keys = [key_name(invocation, given, may_add=False) for given in options["ssh_keys"]]
     known = [key for key in keys if key is not None]
+    if is_global and None in keys:
+        raise click.UsageError("with --all-cells, add the SSH key in each cell, and use its name")
     body = body_of(file, options | {"ssh_keys": known}, invocation)
     name = body.get("name")
     if not isinstance(name, str) or not name:
         raise click.UsageError("the VM needs a name: add NAME, or set name in the file")
     output = invocation.output(form)
     try:
-        if dry_run:
+        choice = any_cell.choice_query(invocation, body, cell_labels, prefer) if is_global else None
+        if dry_run and choice is not None:
+            any_cell.plan_anywhere(invocation, output, body, choice)
+        elif dry_run:
             _plan(invocation, output, name, body)
         else:
             if None in keys:
@@ -79,16 +110,23 @@ def create(
                 keys = [key_name(invocation, given, may_add=True) for given in options["ssh_keys"]]
                 merge(body, {"spec": {"guest": {"ssh_keys": keys}}})
             waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
-            _create(invocation, output, name, body, waiting)
+            _create(invocation, output, name, body, waiting, choice)
     except ApiProblem as error:
         error.hint = error.hint or option_hint(error)
         raise
 
 
 def _create(
-    invocation: Invocation, output: Output, name: str, body: Document, waiting: Waiting
+    invocation: Invocation,
+    output: Output,
+    name: str,
+    body: Document,
+    waiting: Waiting,
+    choice: Query | None,
 ) -> None:
     def submit(_: str) -> Response:
+        if choice is not None:
+            return any_cell.create_anywhere(invocation, body, choice)
         return invocation.client.post(f"{BASE}/vms", body)
 
     def done(_: str, operation: OperationView) -> None:

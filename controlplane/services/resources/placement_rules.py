@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 from datetime import datetime
 from typing import Annotated
 
 from msgspec import Meta, Struct
 
 from controlplane.commands.resources.placement_rules import AddPlacementRule, DeletePlacementRule
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.rules.expression import compiled
 from controlplane.rules.masks import ruled_vm
 from controlplane.rules.rule import CompiledRule
@@ -21,6 +22,7 @@ from shared.errors import FieldError, ValidationFailed
 from shared.records.placement_rules import EXPRESSION_MAX, PlacementRule
 from shared.text.names import Name, Reference
 
+_CELL_FACT = re.compile(r"(?<![\w.])\.?cell\s*\.\s*(name|labels)\b")
 ONE_LINE = r"^[^\x00-\x1f\x7f]*$"
 ExpressionText = Annotated[str, Meta(min_length=1, max_length=EXPRESSION_MAX, pattern=ONE_LINE)]
 
@@ -89,6 +91,9 @@ async def add_placement_rule(
     faults = (*name_faults(new.name), *await _expression_faults(context, new.expression))
     if faults:
         raise ValidationFailed(faults)
+    if _CELL_FACT.search(new.expression):
+        # A replica of the previous release could not compile it, and would refuse every node.
+        require_level(context.state, TOPOLOGY_LEVEL, "cell.name and cell.labels in placement rules")
     rule = PlacementRule(
         id="",
         name=new.name,

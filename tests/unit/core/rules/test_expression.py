@@ -19,6 +19,7 @@ from controlplane.rules.facts import (
     NODE_FACTS,
     TEXTS,
     VM_FACTS,
+    RuledCell,
     RuledVm,
     TooLong,
     read_facts,
@@ -31,6 +32,7 @@ from shared.records.placement_rules import EXPRESSION_MAX
 from tests.worlds.api.world import inventory
 from tests.worlds.scheduler.cluster_text import make_node, make_vm
 
+ROME = RuledCell("rome", {"region": "eu"})
 POOLS, FLAGS = "node.inventory.pools", "node.inventory.cpu.flags"
 
 
@@ -49,7 +51,7 @@ def a_node(**changes: Any) -> Node:
 
 def ask(text: str, node: Node | None = None) -> str | None:
     expression = Expression(text)
-    of_vm = read_facts(expression.of_vm, RuledVm(the_vm(), "web"))
+    of_vm = read_facts(expression.of_vm, RuledVm(the_vm(), "web", ROME))
     return expression.fault(of_vm | read_facts(expression.of_node, node or a_node()))
 
 
@@ -157,7 +159,9 @@ def test_every_fact_can_be_read_and_has_its_type() -> None:
 def test_each_fact_is_explained() -> None:
     page = Path("docs/placement.md").read_text(encoding="utf-8")
     tables = [line for line in page.splitlines() if line.startswith("| `")]
-    named = re.findall(r"`((?:vm|node)\.[a-z_.]+)`", " ".join(row.split("|")[1] for row in tables))
+    named = re.findall(
+        r"`((?:vm|cell|node)\.[a-z_.]+)`", " ".join(row.split("|")[1] for row in tables)
+    )
     assert named == [*VM_FACTS, *NODE_FACTS]
     (examples,) = (block for block in page.split("```")[1::2] if "novacron" not in block)
     assert all(Expression(line).of_node for line in examples.split("\n") if line)
