@@ -85,6 +85,22 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.state",
         "shared",
     ),
+    # The port to other cells with its adapters, the directory, assertions, and the index.
+    "controlplane/features/federation": (
+        # Pure: the roles of an account.
+        "controlplane.commands.identity.held_roles",
+        "controlplane.commands.object_names",
+        "controlplane.encryption",
+        "controlplane.features.alerts.lookups",
+        "controlplane.http_client",
+        "controlplane.http_connection",
+        # An assertion states a principal and the limits of its credential.
+        "controlplane.services.authentication",
+        "controlplane.services.context",
+        "controlplane.services.hub_assertions",
+        "controlplane.state",
+        "shared",
+    ),
     "controlplane/ports": ("shared",),
     "controlplane/record_history.py": (),
     "controlplane/record_kinds.py": ("shared",),
@@ -97,6 +113,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # Which devices switch the same outlet.
     "controlplane/commands": (
+        # Pure: the hub's directory, and what a member accepts of it.
+        "controlplane.features.federation.copies",
+        "controlplane.features.federation.wire",
         "controlplane.power.agents",
         # What they have said of their nodes.
         "controlplane.power.answers",

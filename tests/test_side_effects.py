@@ -44,6 +44,8 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "find_operation": "finds what its caller may see or change",
     "followed": "continues what ``start`` has let begin",
     "get_item": "the permission depends on the resource's kind",
+    "is_from_hub": "finds where the caller's account is from",
+    "join_hub": "checks the join token",
     "complete_login": "is a way of ``open_session``",
     "list_items": "the permission depends on the resource's kind",
     "open_own_session": "is a way of ``open_session``",

@@ -49,7 +49,7 @@ IN_CLUSTER: dict[Role, frozenset[Permission]] = {
     Role.CLUSTER_ADMIN: frozenset(Permission),
 }
 # What a hub may do in its own name in a member: list and follow, and ask where a VM would fit.
-OF_HUB = _can("read", "me", "vms", "nodes", "operations", "events", "metrics", "cluster") | _can(
+OF_HUB = _can("read", "vms", "nodes", "operations", "events", "metrics", "cluster") | _can(
     "read", "cells", "tenants", "networks", "images", "flavors", "pools", "price-lists"
 )
 

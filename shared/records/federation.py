@@ -95,6 +95,7 @@ class Membership(Record, frozen=True, kw_only=True):
     same: dict[str, str] = field(default_factory=dict)
     created_at: datetime
     directory: DirectoryNumber | None = None
+    directory_at: datetime | None = None
     leaving: bool = False
 
 

@@ -139,6 +139,7 @@ A variable overrides the login in `~/.config/novacron/config.toml`.
 | `NOVACRON_CA` | A file with the CA certificates that verify these servers. |
 | `NOVACRON_TOKEN` | The token itself, not a file. |
 | `NOVACRON_TENANT` | The tenant to work in, as `--tenant` does. |
+| `NOVACRON_CELL` | The cell to work in, as `--cell` does. |
 | `NOVACRON_OUTPUT` | `table`, `json` or `name`, if `--output` is omitted. |
 | `NOVACRON_TIMEOUT_FACTOR` | Longer timeouts on [slow machines](configuration.md#slow-machines). |
 """

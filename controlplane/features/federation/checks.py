@@ -1,4 +1,7 @@
-"""Finds cells that lack a change, do not answer, or accept less than the hub grants."""
+"""Finds cells that lack a change, do not answer, or accept less than the hub grants.
+
+In a member, finds a hub that has fallen silent.
+"""
 
 from __future__ import annotations
 
@@ -8,10 +11,12 @@ from datetime import datetime, timedelta
 from controlplane.services.context import Context
 from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
-from shared.records.federation import Cell, CellState
+from shared.records.federation import MEMBERSHIP, Cell, CellState, Membership
 
 # A reachable cell has every change within this time.
 BEHIND_AFTER = timedelta(seconds=5)
+# A hub sends its directory at least four times as often.
+SILENT_AFTER = timedelta(hours=1)
 _UNFINISHED = {
     CellState.JOINING: (
         "has not joined yet",
@@ -28,6 +33,14 @@ _RECONNECT = f"check the connection to its endpoints (novacron cell show {NAME})
 
 
 def check_cells(context: Context, now: datetime) -> Iterator[Issue]:
+    membership = context.state.find(Membership, MEMBERSHIP)
+    if membership and now - (membership.directory_at or membership.created_at) >= SILENT_AFTER:
+        yield Issue(
+            code=FindingCode.HUB_SILENT,
+            name=f"hub {membership.hub_name}",
+            detail="has sent nothing for an hour, so roles that it has revoked may still work here",
+            remedy="check novacron cell ls at the hub; if it lacks this cell, novacron cell leave",
+        )
     for cell in (stored.record for stored in context.state.all_of(Cell)):
         if cell.state in _UNFINISHED:
             yield _issue(cell, FindingCode.CELL_NOT_JOINED, *_UNFINISHED[cell.state])

@@ -142,6 +142,7 @@ class FindingCode(enum.StrEnum):
     CELL_BEHIND = "cell_behind"
     CELL_UNREACHABLE = "cell_unreachable"
     CELL_WITHHOLDS = "cell_withholds"
+    HUB_SILENT = "hub_silent"
     API_KEY_ENDS = "api_key_ends"
     API_KEY_ENDED = "api_key_ended"
     API_KEY_STOPS = "api_key_stops"

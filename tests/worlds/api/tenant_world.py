@@ -315,6 +315,13 @@ class Cluster:
             "tenant": tenant,
         }
 
+    def _own_cell(self) -> str:
+        """Make the cluster a hub without members."""
+        cell_id = self.world.ids.new("cell")
+        own = Cell(id=cell_id, name="home", cell_id="", created_at=BORN, updated_at=BORN)
+        self.world.state.put(replace(own, is_hub=True, state=CellState.JOINED), 1)
+        return cell_id
+
     def _cell(self) -> dict[str, str]:
         world = self.world
         network = Network(id="", name="lan", created_at=BORN, updated_at=BORN, bridge="br0")
@@ -352,12 +359,8 @@ class Cluster:
             world.apply(SetRole(account_id=somebody, tenant=tenant, role=Role.VIEWER, by=SYSTEM))
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
         rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
-        own = Cell(
-            id=world.ids.new("cell"), name="home", cell_id="", created_at=BORN, updated_at=BORN
-        )
-        world.state.put(replace(own, is_hub=True, state=CellState.JOINED), world.state.revision)
         return {
-            "cell": own.id,
+            "cell": self._own_cell(),
             "rebalance": world.apply(rebalance),
             "selftest": world.apply(_selftest()),
             "vault": VAULT.id,

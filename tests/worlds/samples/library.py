@@ -183,6 +183,7 @@ LIBRARY: tuple[Struct, ...] = (
         same={"web": "tenant-1"},
         created_at=AT,
         directory=federation.DirectoryNumber(2, 7),
+        directory_at=AT,
         leaving=True,
     ),
     federation.HubCopy(

@@ -69,6 +69,7 @@ class ApplyDirectory(Struct, frozen=True, kw_only=True, tag="apply_directory"):
         membership = replace(
             membership,
             directory=batch.number,
+            directory_at=transaction.now,
             name=batch.name,
             hub_name=batch.hub_name,
             labels=batch.labels,
@@ -84,6 +85,7 @@ class ApplyDirectory(Struct, frozen=True, kw_only=True, tag="apply_directory"):
             if applied and transaction.size() - start > WRITES_MAX:
                 transaction.rollback(savepoint)
                 return str(applied)
+            transaction.describe_changes(savepoint)
         return str(len(items))
 
     def _withdraw(self, transaction: Transaction, hub_id: str) -> None:

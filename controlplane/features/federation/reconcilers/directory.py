@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime, timedelta
 from itertools import chain, islice
 from typing import Any, TypeVar
 
@@ -59,6 +61,8 @@ Answer = TypeVar("Answer", bound=Struct)
 PERIOD_S = 2.0
 # Each refused call is an audit record in the cell.
 REFUSED_PERIOD_S = 30.0
+# An empty batch shows a member that its hub still knows it.
+REPEAT_AFTER = timedelta(minutes=15)
 # A burst of changes makes one directory.
 PAUSE_S = 0.1
 # A cell's record has them, at about 60 bytes each.
@@ -128,22 +132,27 @@ class CellKeeper:
         self._cached_at = -1
         # The digest of the directory that the cell is known to have.
         self._confirmed = ""
+        self._sent_at: datetime | None = None
+        # A version of the records, and the digest of their directory.
+        self._digest = -1, ""
 
     async def run(self) -> None:
         """Visit the cell after each change and period, until it is deleted."""
         while self._context.state.get(Cell, self._cell_id) is not None:
-            changed = self._changes.next()
+            started_s, period_s = asyncio.get_running_loop().time(), PERIOD_S
+            before = self._wanted()
             try:
                 period_s = await self.visit()
-                await asyncio.sleep(PAUSE_S)
-                await asyncio.wait([changed], timeout=period_s)
             except LeadershipLost:
                 raise
             except NovacronError as error:
                 log.warning("cannot record the state of cell %s: %s", self._cell_id, error)
-                await asyncio.sleep(PERIOD_S)
-            finally:
-                changed.cancel()
+            await asyncio.sleep(PAUSE_S)
+            with suppress(TimeoutError):
+                async with asyncio.timeout_at(started_s + period_s):
+                    while self._wanted() == before:
+                        await self._changes.wait()
+                        await asyncio.sleep(PAUSE_S)
 
     async def visit(self) -> float:
         """Take the next step; return the seconds until the next. Raises what committing raises."""
@@ -171,7 +180,7 @@ class CellKeeper:
             # The first refusal may be that of a replica that has not read the join yet.
             period_s = REFUSED_PERIOD_S if cell.state is CellState.LEFT else PERIOD_S
         except NovacronError as error:
-            is_behind = cell.state is CellState.LEAVING or self._is_behind(cell)
+            is_behind = cell.state is CellState.LEAVING or self._is_behind()
             seen = replace(seen, problem=str(error), is_behind=is_behind)
             if cell.state is CellState.JOINING and isinstance(error, StateConflict):
                 period_s = REFUSED_PERIOD_S
@@ -196,11 +205,16 @@ class CellKeeper:
 
     async def _update(self, cell: Cell, seen: ObserveCell) -> ObserveCell:
         """Send the directory unless the cell has it, and return what the cell reports."""
-        if not self._is_behind(cell):
+        now = self._context.clock.now()
+        if not self._is_behind():
             status = await self._ask(cell, "/membership", MembershipView)
-            if status.digest == self._confirmed:
+            if (
+                status.digest == self._confirmed
+                and self._sent_at
+                and now - self._sent_at < REPEAT_AFTER
+            ):
                 return self._reported(seen, status)
-        self._confirmed = ""
+        self._confirmed, self._sent_at = "", now
         number, digest = await self._send(seen)
         status = await self._ask(cell, "/membership", MembershipView)
         # A follower of the cell may answer from older records: the next visit will tell.
@@ -265,7 +279,12 @@ class CellKeeper:
         if entry is None or not isinstance(source, User) or not shares_secrets(state, source):
             return entry
         factor, encryptor = source.second_factor, self._context.encryptor
-        return replace(entry, secret=secret_of(encryptor, source.id, factor) if factor else "")
+        try:
+            return replace(entry, secret=secret_of(encryptor, source.id, factor) if factor else "")
+        except NovacronError as error:
+            # One account must not hold up the revocations of others.
+            log.warning("%s cannot log in at cell %s itself: %s", source.name, cell.name, error)
+            return replace(entry, password="", logins=())
 
     def _digests(self, cell: Cell) -> dict[str, str]:
         """Return the digest of each entry, tenants first; only changed records are read again."""
@@ -281,10 +300,18 @@ class CellKeeper:
             self._cache[source.id] = cached
         return {hub_id: digest for hub_id, (_, digest) in self._cache.items() if digest}
 
-    def _is_behind(self, cell: Cell) -> bool:
-        if self._context.state.find(Cell, cell.id) is None:
-            return False
-        return self._confirmed != directory_digest(self._digests(cell), self._batch(cell, []))
+    def _is_behind(self) -> bool:
+        return self._confirmed != self._wanted()[1]
+
+    def _wanted(self) -> tuple[object, str]:
+        """Return the cell's settings, and the digest of the directory that it should have."""
+        cell = self._context.state.find(Cell, self._cell_id)
+        if cell is None:
+            return None, ""
+        if self._digest[0] != self._changes.version:
+            digest = directory_digest(self._digests(cell), self._batch(cell, []))
+            self._digest = self._changes.version, digest
+        return _set(cell), self._digest[1]
 
     def _reported(self, seen: ObserveCell, status: MembershipView) -> ObserveCell:
         """Believe a cell only about accounts that it was sent, and only that they have less."""

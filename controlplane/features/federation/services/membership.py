@@ -8,6 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from controlplane.encryption import available
 from controlplane.features.federation import copies
 from controlplane.features.federation.commands.copies import ApplyDirectory, SealedFactor
 from controlplane.features.federation.commands.membership import (
@@ -65,6 +66,13 @@ class CellTokenView(Struct, frozen=True, kw_only=True):
     endpoints: tuple[str, ...]
 
 
+class MembershipCache:
+    """The hub asks every two seconds, and the answer takes a look at every copy."""
+
+    version = -1
+    view: MembershipView | None = None
+
+
 class MembershipPatch(Struct, frozen=True, kw_only=True):
     at_most: Cap
 
@@ -83,6 +91,7 @@ async def create_cell_token(
     )
     if faults:
         raise ValidationFailed(faults)
+    available(context.encryptor, "the hub's accounts")
     if context.issuer is None:
         raise Unavailable("this replica does not have the cluster's CA: ask another one")
     urls = (context.consoles.url, *(replica.url for replica in context.replicas()))
@@ -149,7 +158,9 @@ async def show_membership(context: Context, principal: Principal) -> MembershipV
 
 
 async def membership_view(context: Context, _: str = MEMBERSHIP) -> MembershipView:
-    membership = membership_of(context.state)
+    membership, cache = membership_of(context.state), context.ports[MembershipCache]
+    if cache.view is not None and cache.version == context.state.identity_version:
+        return cache.view
     view = view_from(
         MembershipView,
         membership,
@@ -158,7 +169,9 @@ async def membership_view(context: Context, _: str = MEMBERSHIP) -> MembershipVi
         digest="",
         withheld=copies.withheld(context.state),
     )
-    return replace(view, digest=directory_digest(copies.inventory(context.state), view))
+    cache.view = replace(view, digest=directory_digest(copies.inventory(context.state), view))
+    cache.version = context.state.identity_version
+    return cache.view
 
 
 @needs(Permission.CLUSTER_WRITE)
@@ -188,13 +201,14 @@ async def release_cell(context: Context, principal: Principal) -> MembershipView
 @needs(Permission.CLUSTER_READ)
 async def show_tenant_map(context: Context, principal: Principal) -> TenantMap:
     """Return the tenants in which roles from the hub count."""
-    tenants = (stored.record for stored in context.state.all_of(Tenant))
+    tenants = [stored.record for stored in context.state.all_of(Tenant)]
     return TenantMap(
+        names={tenant.id: tenant.name for tenant in tenants},
         tenants={
             tenant.id: tenant.hub_id
             for tenant in tenants
             if copies.local_place(context.state, tenant.hub_id) == tenant.id
-        }
+        },
     )
 
 

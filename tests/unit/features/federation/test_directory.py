@@ -17,7 +17,7 @@ from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.federation.checks import check_cells
 from controlplane.features.federation.directory import roles_in_cell
 from controlplane.store.applier import GROUP_WRITES_MAX
-from shared.records.identity import ProviderLogin, Role, Session, User
+from shared.records.identity import ProviderLogin, Role, Session, Totp, User
 from shared.records.sign_on import IdentityProvider
 from tests.worlds.api.logins import PASSWORD
 from tests.worlds.api.world import BORN
@@ -214,6 +214,28 @@ async def test_a_cell_that_lacks_a_revocation_is_named(cells: Federation) -> Non
     await cells.visit()
     assert findings() == []
     assert await roles(cells.rome, "ada") is None
+
+
+async def test_a_member_notices_a_hub_that_has_forgotten_it(cells: Federation) -> None:
+    def findings() -> list[str]:
+        return [issue.code for issue in check_cells(cells.rome.context, cells.clock.now())]
+
+    cells.clock.at += timedelta(hours=1)
+    assert findings() == ["hub_silent"]
+    await cells.visit()
+    assert findings() == []
+
+
+async def test_a_damaged_second_factor_holds_up_no_revocation(cells: Federation) -> None:
+    for name in ("ada", "bob"):
+        await cells.user(name, "operator", cell="rome")
+    damaged = Totp(secret=b"x", key_id="lost", confirmed=True)
+    cells.berlin.state.put(replace(user_of(cells.berlin, "ada"), totp=damaged), 1)
+
+    await cells.revoke("bob", cell="rome")
+
+    assert await roles(cells.rome, "bob") is None
+    assert (await cells.rome.log_in()).status_code == 401
 
 
 async def test_an_older_directory_never_wins(cells: Federation) -> None:
