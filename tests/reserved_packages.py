@@ -140,6 +140,8 @@ RESERVED: dict[str, dict[str, str]] = {
     "nats": {"controlplane/features/webhooks/jetstream.py": "the adapter, loaded only for a sink"},
     "sqlite3": {
         "controlplane/console/manual_search.py": "the search index, in memory",
+        "controlplane/features/federation/index/reader.py": "the hub's index of all cells",
+        "controlplane/features/federation/index/writer.py": "the same",
         "controlplane/store/history.py": "the projection's file",
         "controlplane/store/history_names.py": "the same",
         "controlplane/store/history_schema.py": "the same",

@@ -88,7 +88,7 @@ class _Hub:
             records.append(Cell(id=world.ids.new("cell"), state=CellState.JOINED, **fields))
         for record in records:
             world.state.put(record, world.state.revision)
-        self.port = 0
+        self.port, self.client = 0, world.client()
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
@@ -99,8 +99,7 @@ class _Hub:
             yield
 
     async def is_current(self) -> bool:
-        async with self.world.client() as client:
-            cells = (await client.get(f"{API}/federation/index")).json()["cells"]
+        cells = (await self.client.get(f"{API}/federation/index")).json()["cells"]
         return not any(cell["problem"] for cell in cells)
 
     async def p50_ms(self, client: Process, path: str, seconds: float = 0.25) -> float:
@@ -165,7 +164,7 @@ async def _started(module: str, folder: Path) -> AsyncIterator[Process]:
 
 async def _until_current(hub: _Hub) -> None:
     while not await hub.is_current():  # noqa: ASYNC110 - as a client would find out
-        await asyncio.sleep(0.5)
+        await asyncio.sleep(1)
 
 
 async def _fill(stack: AsyncExitStack, hub: _Hub, folder: Path) -> list[BenchResult]:
@@ -174,7 +173,7 @@ async def _fill(stack: AsyncExitStack, hub: _Hub, folder: Path) -> list[BenchRes
     async def time_turns() -> None:
         while True:
             before_s = time.thread_time()
-            await asyncio.sleep(0.001)
+            await asyncio.sleep(0.01)
             turns_ms.append((time.thread_time() - before_s) * 1000)
 
     async with _started(bare_index.__name__, folder) as bare:
@@ -185,8 +184,7 @@ async def _fill(stack: AsyncExitStack, hub: _Hub, folder: Path) -> list[BenchRes
         timing.cancel()
         took_s, cpu_s = time.perf_counter() - began_s, time.process_time() - cpu_s
         bare_s = (await next_answer(bare))["seconds"]
-    async with hub.world.client() as client:
-        last = await client.get(PAGE, params={"search": f"-{VMS - 1}", "limit": 1000})
+    last = await hub.client.get(PAGE, params={"search": f"-{VMS - 1}", "limit": 1000})
     assert len(last.json()["items"]) == CELLS, "the index has the last VM of each cell"
     return [
         figure("cells.vms", CELLS * VMS, "rows"),
@@ -194,7 +192,7 @@ async def _fill(stack: AsyncExitStack, hub: _Hub, folder: Path) -> list[BenchRes
         figure("cells.bare_loop", CELLS * VMS / bare_s, "a second"),
         at_least("cells.indexed_of_bare", bare_s / took_s, "ratio", RATE_MIN, "one run"),
         figure("cells.replica_cpu", cpu_s, "s"),
-        figure("cells.loop_turn_p999", percentile(turns_ms, 0.999), "ms"),
+        figure("cells.replica_cpu_in_10_ms_p99", percentile(turns_ms, 0.99), "ms"),
         figure("cells.file", hub.file.stat().st_size / MIB, "MiB"),
     ]
 

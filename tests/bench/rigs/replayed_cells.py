@@ -44,7 +44,7 @@ class Replay:
         self.changed = asyncio.Event()
         pages = recorded_pages(folder)
         cursors = ["", *(json.loads(page)["next_cursor"] for page in pages)]
-        self._pages = dict(zip(cursors, pages, strict=False))
+        self._pages: dict[str, bytes] = dict(zip(cursors, pages, strict=False))
         self._vm = (folder / "vm").read_bytes()
         self._tenants = (folder / "tenants").read_bytes()
 

@@ -32,7 +32,7 @@ log = logging.getLogger(__name__)
 # Two heartbeats of a stream.
 SILENCE_S = 30.0
 # Asking for the tenants also shows sooner than the stream that a cell is unreachable.
-TENANTS_PERIOD_S = 3.0
+TENANTS_PERIOD_S = 5.0
 RETRY_FIRST_S = 0.5
 RETRY_MAX_S = 5.0
 # A cell that keeps sending something else than it should is listed at most this often.
@@ -112,7 +112,8 @@ class CellFeed:
             cell=name, reachable=self._reachable, as_of=state.as_of, problem=self._failure or gaps
         )
 
-    async def run(self) -> None:
+    async def run(self, delay_s: float) -> None:
+        await asyncio.sleep(delay_s)
         while True:
             try:
                 await self._read_tenants()

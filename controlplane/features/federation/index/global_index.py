@@ -31,6 +31,8 @@ Found = TypeVar("Found")
 
 # Cells that a query scans before other queries get their turn: up to 100 ms for a rare label.
 CELLS_PER_STEP = 4
+# Between the starts of feeds, so that their TLS handshakes and polls do not all come at once.
+STAGGER_S = 0.05
 
 
 class GlobalIndex:
@@ -117,12 +119,13 @@ class GlobalIndex:
             while not self._damage:
                 self._wake.clear()
                 wanted = cells()
-                for cell in sorted(wanted - running.keys()):
+                for number, cell in enumerate(sorted(wanted - running.keys())):
                     state = self._saved_state(saved.pop(cell, None))
                     feed = CellFeed(
                         cell, source_of(cell), state, self._write, listings, self._clock
                     )
-                    self.feeds[cell], running[cell] = feed, tasks.create_task(feed.run())
+                    self.feeds[cell] = feed
+                    running[cell] = tasks.create_task(feed.run(number * STAGGER_S))
                 self._is_open = True
                 for cell in sorted({*running, *saved} - wanted):
                     saved.pop(cell, None)

@@ -158,7 +158,7 @@ async def _ask_cell(
     """Return a cell's items, or why there are none; asks once for each tenant that is shown."""
     name, items, problem = seen.cell.name, list[Item](), ""
     if not seen.names and seen.tenants == ():
-        return [], replace(seen.feed.part(name), as_of=None)
+        return [], replace(seen.part(), as_of=None)
     try:
         async with asyncio.timeout(DEADLINE_S):
             for tenant in (EVERY_TENANT,) if seen.tenants is None else seen.tenants:

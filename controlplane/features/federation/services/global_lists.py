@@ -54,7 +54,7 @@ class GlobalVmQuery(GlobalNodeQuery, frozen=True, kw_only=True):
 async def get_index(context: Context, principal: Principal) -> IndexView:
     """Return how current the index is. Raises Forbidden, NotFound, Unavailable."""
     sights = sights_of(context, principal, EVERY_TENANT, Permission.VMS_READ)
-    cells = tuple([seen.feed.part(seen.cell.name) for seen in sights])
+    cells = tuple([seen.part() for seen in sights])
     return IndexView(revision=_revision(sights, cells), cells=cells)
 
 
@@ -102,7 +102,7 @@ async def _page(
         if seen.cell.name >= first and seen.tenants != ()
     ]
     # Read before the rows, which are then at least as new.
-    cells = tuple([seen.feed.part(seen.cell.name) for seen in sights])
+    cells = tuple([seen.part() for seen in sights])
     revision = _revision(sights, cells)
     found = await index_of(context).page(ranges, wanted, query.limit + 1)
     by_id = {seen.cell.cell_id: (seen, part) for seen, part in zip(sights, cells, strict=True)}

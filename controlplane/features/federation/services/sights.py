@@ -6,12 +6,14 @@ from operator import attrgetter
 from typing import TYPE_CHECKING
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from controlplane.features.federation.directory import place_in_cell, roles_in_cell
+from controlplane.features.federation.directory import granted_in_cell, place_in_cell, roles_in_cell
 from controlplane.features.federation.index.slot import IndexSlot
-from controlplane.features.federation.index.views import CellTenants
+from controlplane.features.federation.index.views import CellPartView, CellTenants
 from controlplane.services.authentication import account_of, limits_of
 from controlplane.services.context import EVERY_TENANT, Context, Permission, Principal
+from controlplane.services.revisions import epoch_of
 from controlplane.services.roles import permissions_at, role_within
 from controlplane.services.scope import shown
 from controlplane.state import ClusterState
@@ -24,17 +26,25 @@ if TYPE_CHECKING:
     from controlplane.features.federation.index.feed import CellFeed
     from controlplane.features.federation.index.global_index import GlobalIndex
 
+UNCONFIRMED = "the hub was restored, and the cell has not confirmed your roles since"
+
 
 class Sight(Struct, frozen=True, gc=False):
     """What a request shows of a cell: ``tenants`` by their ids there, or with None all.
 
-    ``names`` has the names of the cell's tenants.
+    ``names`` has the names of the cell's tenants. ``is_unconfirmed``: after a restore of the hub,
+    the cell has not said yet which roles it still accepts, so nothing is shown.
     """
 
     cell: Cell
     feed: CellFeed
     tenants: tuple[str, ...] | None
     names: dict[str, str]
+    is_unconfirmed: bool = False
+
+    def part(self) -> CellPartView:
+        part = self.feed.part(self.cell.name)
+        return replace(part, as_of=None, problem=UNCONFIRMED) if self.is_unconfirmed else part
 
 
 def joined_cells(state: ClusterState) -> list[Cell]:
@@ -74,15 +84,19 @@ def sights_of(
     state, index, needed = context.state, index_of(context), frozenset(permissions)
     account = account_of(state, principal.account)
     hub_tenant = state.named(Tenant, asked)
-    sights = []
+    epoch, sights = epoch_of(state), []
     for cell in joined_cells(state) if _is_within_scopes(state, principal, needed) else ():
-        roles = _roles(state, principal, account, cell)
+        is_unconfirmed = cell.directory is not None and cell.directory.epoch != epoch
+        roles = _roles(state, principal, account, cell, is_unconfirmed=is_unconfirmed)
         places = [place for place, role in roles.items() if needed <= permissions_at(place, role)]
         if not places:
             continue
         feed = index.feeds.get(cell.cell_id)
         if feed is None:
             raise Unavailable("this replica is adding cells to its index: try again")
+        if is_unconfirmed:
+            sights.append(Sight(cell, feed, (), {}, is_unconfirmed=True))
+            continue
         known = own_tenants(state) if cell.is_hub else feed.state.tenants
         named = asked
         if hub_tenant is not None and cell.id in hub_tenant.cells:
@@ -108,13 +122,19 @@ def _is_within_scopes(
 
 
 def _roles(
-    state: ClusterState, principal: Principal, account: Account | None, cell: Cell
+    state: ClusterState,
+    principal: Principal,
+    account: Account | None,
+    cell: Cell,
+    *,
+    is_unconfirmed: bool,
 ) -> dict[str, Role]:
     """Return the caller's roles in a cell, within the tenant of their key or trust."""
     if account is None:
         # A key of ``novacron init`` ends at its own cell.
         return {WHOLE_CLUSTER: Role.VIEWER} if cell.is_hub and not principal.account else {}
-    roles, limit = roles_in_cell(state, account, cell), principal.scope.limit
+    roles = (granted_in_cell if is_unconfirmed else roles_in_cell)(state, account, cell)
+    limit = principal.scope.limit
     if not limit:
         return roles
     role = role_within(roles, limit)
