@@ -106,12 +106,13 @@ class HubCopy(Record, frozen=True, kw_only=True):
     entry; empty once the hub has withdrawn it. ``roles`` are those accepted, by the hub's tenant
     ids. ``ended_in`` has the hub's epoch in which a role was lowered, or ENABLED ended; ``is_held``
     while that overrides the entry. ``providers`` identifies this cluster's identity providers when
-    the logins were copied.
+    the logins were copied. ``enabled_in`` is the epoch in which it last became enabled.
     """
 
     local: str = ""
     digest: str = ""
     enabled: bool = False
+    enabled_in: int = 0
     disabled_here: bool = False
     roles: dict[str, Role] = field(default_factory=dict)
     ended_in: dict[str, int] = field(default_factory=dict)

@@ -24,6 +24,8 @@ from shared.records.identity import (
 from shared.records.sign_on import IdentityProvider
 
 NAME_MAX = 63
+# Follows a place in ``HubCopy.ended_in``: the role ended because its tenant is no longer shared.
+_WITH_TENANT = "/tenant"
 
 
 def accept(records: Records, copy: HubCopy, entry: DirectoryEntry, epoch: int) -> HubCopy:
@@ -35,11 +37,11 @@ def accept(records: Records, copy: HubCopy, entry: DirectoryEntry, epoch: int) -
     roles, ended_in = {}, dict(copy.ended_in)
     for place in dict.fromkeys((*copy.roles, *entry.roles)):
         had, rank = _rank(copy.roles.get(place)), _rank(entry.roles.get(place))
-        if ended_in.get(place, epoch) < epoch:
+        if _has_ended_before(records, ended_in, place, epoch):
             rank = min(rank, max(had, _rank(entry.regranted.get(place))))
-        # The end of a whole tenant is noted with the tenant, so that adding it again is enough.
-        if rank < had and local_place(records, place) is not None:
-            ended_in[place] = epoch
+        if rank < had:
+            is_shared = local_place(records, place) is not None
+            ended_in[place if is_shared else place + _WITH_TENANT] = epoch
         if rank >= 0:
             roles[place] = RANKS[rank]
     may_enable = copy.enabled or entry.reenabled or ended_in.get(ENABLED, epoch) == epoch
@@ -47,9 +49,23 @@ def accept(records: Records, copy: HubCopy, entry: DirectoryEntry, epoch: int) -
         ended_in[ENABLED] = epoch
     enabled = entry.enabled and may_enable
     is_held = enabled != entry.enabled or _in_effect(records, roles) != entry.roles
+    if enabled and not copy.enabled:
+        copy = replace(copy, enabled_in=epoch)
     return replace(
         copy, digest=entry.digest, enabled=enabled, roles=roles, ended_in=ended_in, is_held=is_held
     )
+
+
+def _has_ended_before(records: Records, ended_in: dict[str, int], place: str, epoch: int) -> bool:
+    """Return whether a role ended before the hub's last restore.
+
+    One that ended with its tenant returns if the tenant is shared again after the restore. If that
+    happened before, without the role, then the role was revoked meanwhile.
+    """
+    tenant = records.find(HubCopy, place)
+    was_shared = tenant is not None and tenant.enabled and tenant.enabled_in < epoch
+    notes = (place, place + _WITH_TENANT) if was_shared else (place,)
+    return any(ended_in.get(note, epoch) < epoch for note in notes)
 
 
 def local_place(records: Records, place: str) -> str | None:

@@ -191,6 +191,7 @@ LIBRARY: tuple[Struct, ...] = (
         local="user-1",
         digest="00",
         enabled=True,
+        enabled_in=1,
         disabled_here=True,
         roles={"": identity.Role.VIEWER},
         ended_in={"": 1},
