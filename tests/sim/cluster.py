@@ -26,7 +26,7 @@ from controlplane.features.ledger.times import LedgerTimes
 from controlplane.features.ovn.simulated import OvnTimes, SimulatedOvn
 from controlplane.features.sign_on.port import NoTransport, ProviderTransport
 from controlplane.features.webhooks.port import NoWebhooks, WebhookTransport
-from controlplane.replica_ports import Bootstrap
+from controlplane.replica_ports import Bootstrap, ReplicaPorts, ReplicaSettings
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.sessions import follower_sync
 from controlplane.sessions.agent_sessions import AgentSessionSettings
@@ -47,6 +47,7 @@ from tests.sim.components.etcd import Commit, EtcdHosts
 from tests.sim.components.network import Kinds, Network, NetworkSettings
 from tests.sim.components.node import SHARED_POOL, SimNode
 from tests.sim.components.power import PowerDevices
+from tests.sim.components.process import Process
 from tests.sim.components.replica import SimReplica
 from tests.sim.components.web import Web
 from tests.sim.observers.commits import committed
@@ -70,6 +71,7 @@ METHODS = {
     PEER_METHOD: Kinds(by_server=PeerRequest, by_client=PeerAnswer, lasting=False),
 }
 
+Equip = Callable[[Process, ReplicaSettings, ReplicaPorts], tuple[ReplicaSettings, ReplicaPorts]]
 Observer = Callable[[SimEvent], None]
 
 
@@ -143,6 +145,8 @@ class SimCluster:
         # Of events, and of identity providers, likewise.
         self.webhooks: WebhookTransport = NoWebhooks()
         self.providers: ProviderTransport = NoTransport()
+        # Changes what each new process of a replica is made of.
+        self.equip: Equip = lambda process, settings, ports: (settings, ports)
         # Its own source: devices that are asked oftener do not change what else happens.
         self.power = PowerDevices(self, random.Random("power devices"))
         self.fabric = SimulatedFabric(linked=self._linked)

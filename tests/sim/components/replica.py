@@ -208,7 +208,7 @@ class SimReplica:
             exchange_period_s=cluster.settings.exchange_period_s,
             comparison_period_s=cluster.settings.comparison_period_s,
         )
-        control_plane = self.control_plane = ControlPlane(settings, ports)
+        control_plane = self.control_plane = ControlPlane(*cluster.equip(process, settings, ports))
         self.authenticator = authenticator_of(control_plane.context())
 
         async def serve(method: str, stream: Stream, host: str) -> None:

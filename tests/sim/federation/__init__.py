@@ -1,0 +1,1 @@
+"""Three whole cells in one virtual loop."""
