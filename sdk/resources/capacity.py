@@ -37,12 +37,14 @@ class CapacityResource(Resource):
         expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
         lose: int | UnsetType | None = UNSET,
         lose_label: str | UnsetType | None = UNSET,
+        only_now: bool | UnsetType = UNSET,
     ) -> FitView:
         """Count how many more VMs of one kind fit, now and after node failures.
 
         A VM as in a request to create it; it needs no name, and nothing to boot from. ``lose``:
         count also without this many of the fullest nodes. ``lose_label``: count also without
         all nodes that have the same value of a label, such as ``rack``, whichever value it is.
+        ``only_now``: skip the counts after failures, which take far longer.
 
         ``POST /api/v1/capacity/fit``
         """
@@ -62,5 +64,6 @@ class CapacityResource(Resource):
                 "expiry": expiry,
                 "lose": lose,
                 "lose_label": lose_label,
+                "only_now": only_now,
             },
         ).decode(FitView)

@@ -39,6 +39,8 @@ RAW_OUTPUT = frozenset(
 )
 # These commands show all cells with --all-cells.
 GLOBAL_LISTS = frozenset({"vm ls", "node ls", "alert ls", "op ls", "events", "status"})
+# The hub chooses the cell.
+GLOBAL_CREATIONS = frozenset({"vm create"})
 
 # Hidden: `novacron --help` explains them once.
 _SCOPE_OPTIONS = (
@@ -74,7 +76,7 @@ def add_global_options(command: click.Command, path: str) -> None:
     """Add the options that a command lacks; may be repeated."""
     declared = {name for parameter in command.params for name in parameter.opts}
     command.params += [option for option in _SCOPE_OPTIONS if declared.isdisjoint(option.opts)]
-    if command.callback is not None and "--context" not in declared and path != "vm create":
+    if command.callback is not None and "--context" not in declared:
         command.callback = _with_all_cells(command.callback, path)
     if "--output" in declared or path in LOCAL:
         return
@@ -113,7 +115,7 @@ def _with_all_cells(callback: Callable[..., Any], path: str) -> Callable[..., An
             from controlplane.cli.core.all_cells import cell_of_vms
 
             invocation.work_in("")
-            invocation.every_cell = path in GLOBAL_LISTS
+            invocation.every_cell = path in GLOBAL_LISTS or path in GLOBAL_CREATIONS
             if not invocation.every_cell:
                 invocation.work_in(cell_of_vms(context, invocation, arguments))
         return callback(**arguments)

@@ -42,7 +42,7 @@ class Invocation:
 
     ``tenant`` is that of the command line; ``every_tenant``: lists show the objects of all tenants.
     ``cell`` is that of the command line, too: a cell's name, or ``*`` for all.
-    ``every_cell``: the command shows the hub's list of all cells.
+    ``every_cell``: the hub serves the command for all cells.
     ``result`` replaces the API's responses in the JSON of a command without its own ``--output``.
     """
 

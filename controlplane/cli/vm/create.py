@@ -27,7 +27,6 @@ from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.key_files import key_name
 from controlplane.cli.vm.options import Document, TextFile, body_of, merge, option_hint, vm_options
 from controlplane.cli.vm.state import node_of
-from sdk.transport import ALL_CELLS
 from sdk.views.operation import OperationView
 from sdk.views.plan import MonthPriceView, PlannedVm, PlanView
 from sdk.views.resource import ImageView
@@ -82,11 +81,8 @@ def create(
     --ssh-key also accepts a public key file, such as ~/.ssh/id_ed25519.pub, and adds that key.
     With --all-cells, the hub of a federation chooses the cell.
     """
-    is_global = invocation.chosen_cell == ALL_CELLS
-    if is_global:
-        # Names of templates and keys are looked up at the hub.
-        invocation.cell = ""
-    elif cell_labels or prefer:
+    is_global = invocation.every_cell
+    if not is_global and (cell_labels or prefer):
         raise click.UsageError("--cell-label and --prefer need --all-cells")
     keys = [key_name(invocation, given, may_add=False) for given in options["ssh_keys"]]
     known = [key for key in keys if key is not None]

@@ -80,7 +80,7 @@ def _count(
         if node_id in on
     }
     found = []
-    for kind, losses in _losses(snapshot, order, tuple(on.values())):
+    for kind, losses in () if order.only_now else _losses(snapshot, order, tuple(on.values())):
         worst = after_worst_loss(planner, request, losses, here, ruled)
         if worst is None:
             continue

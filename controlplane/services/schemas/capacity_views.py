@@ -73,11 +73,13 @@ class FitOrder(VmOrder, frozen=True, kw_only=True):
 
     ``lose``: count also without this many of the fullest nodes. ``lose_label``: count also without
     all nodes that have the same value of a label, such as ``rack``, whichever value it is.
+    ``only_now``: skip the counts after failures, which take far longer.
     """
 
     name: Name = "new"
     lose: Annotated[int, Meta(ge=1, le=10_000)] | None = None
     lose_label: Name | None = None
+    only_now: bool = False
 
 
 class LossKind(enum.StrEnum):

@@ -23,14 +23,14 @@ class Ran(Struct, frozen=True):
     errors: str
 
 
-async def novacron(world: World, *arguments: str) -> Ran:
+async def novacron(world: World, *arguments: str, token: str = "") -> Ran:
     """Run the command as a process of its own, as an operator does."""
     environ = {
         "HOME": str(world.cell.directory),
         "PATH": os.environ["PATH"],
         "NOVACRON_ENDPOINT": world.replica.api_url,
         "NOVACRON_CA": str(world.cell.files.ca_file),
-        "NOVACRON_TOKEN": world.cell.token,
+        "NOVACRON_TOKEN": token or world.cell.token,
     }
     # What names the command's context is no setting of a replica's.
     if arguments[:2] == ("cluster", "restore"):

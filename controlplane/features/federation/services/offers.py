@@ -193,7 +193,7 @@ class _Member:
 
     async def fit(self) -> _Fit:
         # As the hub: a tenant's role does not allow reading a cell's capacity.
-        return await self._send(_Fit, "capacity/fit", None, self._shape())
+        return await self._send(_Fit, "capacity/fit", None, self._shape(only_now=True))
 
     async def create(self) -> OperationView:
         request = self._request
@@ -203,11 +203,11 @@ class _Member:
         path = f"vms?view=row&name={self._request.order.name}"
         return bool((await self._send(_Found, path, None, b"")).items)
 
-    def _shape(self) -> bytes:
+    def _shape(self, **more: bool) -> bytes:
         """Return the body without cloud-init data, whose secrets only the chosen cell gets."""
         fields = msgspec.json.decode(self._request.body, type=dict[str, msgspec.Raw])
         fields.pop("cloud_init", None)
-        return msgspec.json.encode(fields)
+        return msgspec.json.encode(fields | more)
 
     async def _send(
         self,
@@ -254,7 +254,7 @@ class _Hub:
 
     async def fit(self) -> _Fit:
         counter = replace(self._principal(), permissions=frozenset({Permission.NODES_READ}))
-        order = FitOrder(**asdict(self._request.order))
+        order = FitOrder(**asdict(self._request.order), only_now=True)
         return _Fit((await fit_vms(self._context, counter, order)).count)
 
     async def create(self) -> OperationView:

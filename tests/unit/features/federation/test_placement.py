@@ -151,7 +151,8 @@ async def test_plan_gives_each_cells_reason_and_changes_nothing(world: Placing) 
         "oslo": "it lacks region=eu",
     }
     large = await world.reasons(body=new_vm(memory_mib=6000))
-    assert (large["oslo"], large["rome"]) == ("", "no node there can run the VM (memory)")
+    assert not large["oslo"]
+    assert large["rome"] == "no node there can run the VM (insufficient_memory)"
     flavored = await world.reasons(body={**new_vm(), "flavor": "small"})
     assert (flavored["rome"], flavored["oslo"]) == ("", "it lacks 'small' (/flavor)")
     world.oslo.link.cut()

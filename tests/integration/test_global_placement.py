@@ -1,0 +1,43 @@
+"""The command line has a real hub choose among real cells, and waits for the VM there."""
+
+from __future__ import annotations
+
+import re
+from contextlib import AsyncExitStack
+
+import pytest
+
+from controlplane.cli.core.errors import Exit
+from tests.worlds.integration.federation import Lab, done, has_status
+from tests.worlds.integration.restore import novacron
+
+pytestmark = pytest.mark.etcd
+
+CREATE = "--all-cells vm create web-1 --vcpus 1 --memory 64 --kernel tiny-kernel"
+
+
+async def test_vm_is_planned_and_created_in_the_cell_with_a_label() -> None:
+    async with AsyncExitStack() as stack:
+        lab = Lab(stack)
+        for name in ("berlin", "rome"):
+            await lab.start(name)
+        await lab.join("rome")
+        await done(lab.hub.api, "PATCH", "/cells/rome", {"labels": {"region": "eu"}})
+        await done(lab.hub.api, "PATCH", "/tenants/default", {"cells": ["rome"]})
+        token = await lab.user("ada", "*")
+        rome = await lab.client(token, "rome")
+        await has_status(rome, "/vms", 200)
+
+        async def create(options: str) -> tuple[int, str]:
+            ran = await novacron(lab.hub, *f"{CREATE} {options}".split(), token=token)
+            return ran.code, ran.out + ran.errors
+
+        code, text = await create("--cell-label region=eu --prefer latency --dry-run")
+        assert code == Exit.OK, text
+        assert re.search(r"rome +yes +- +\d+ ms.*\nberlin +no .* it lacks region=eu", text), text
+        code, text = await create("--cell-label region=us --dry-run")
+        assert (code, "no cell can take web-1" in text) == (Exit.UNSCHEDULABLE, True), text
+        code, text = await create("--cell-label region=eu")
+        assert (code, "web-1 created: running" in text) == (Exit.OK, True), text
+        assert [vm.name for vm in await rome.vms()] == ["web-1"]
+        assert (await create(""))[0] == Exit.CONFLICT
