@@ -34,13 +34,11 @@ class CellRouter:
     def destination(
         self, state: ClusterState, route: Route, named: bytes | None, path: Mapping[str, str]
     ) -> str:
-        if route is global_vms.CREATE and named is None and state.count(Cell):
-            return ALL_CELLS
-        if (named is None and not (path and state.count(Cell))) or route.path.startswith(
-            OF_THE_HUB
-        ):
+        if named is None and not state.count(Cell):
             return ""
-        if route.all_cells:
+        if route is global_vms.CREATE and named is None:
+            return ALL_CELLS
+        if route.all_cells or route.path.startswith(OF_THE_HUB):
             return ""
         name = (named or b"").decode("latin-1").strip()
         if not name:
@@ -59,22 +57,17 @@ class CellRouter:
         return found is not None and has_role_in(state, found, principal.account)
 
     async def serve(self, request: ForeignRequest) -> Response | None:
-        if request.cell == ALL_CELLS and request.route is global_vms.CREATE:
-            return await global_vms.serve_creation(request)
+        route = request.route
         if request.cell != ALL_CELLS:
             from controlplane.features.federation.routes.proxy import forward
 
             return await forward(request, self._written)
-        from controlplane.features.federation.routes.all_cells import HANDLERS
-
-        route = request.route
-        handler = HANDLERS.get((route.method, route.path))
-        if handler is None:
+        if route is not global_vms.CREATE:
             raise MalformedRequest(
                 f"{route.method} {route.path} cannot be asked of all cells: name one in "
                 f"{CELL_HEADER} (novacron --cell NAME)"
             )
-        return await handler(request)
+        return await global_vms.serve_creation(request)
 
     async def serve_console(
         self, context: Context, allowed: ConsolePass, client: ConsoleClient
