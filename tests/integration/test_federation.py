@@ -170,22 +170,24 @@ class Hub:
         url = self._replicas[0].api_url
         return await self._lab.client(token or self._lab.hub.cell.token, cell, url)
 
-    async def killed_at(
-        self, step: tuple[str, bool], action: Callable[[], Awaitable[object]]
-    ) -> None:
+    async def killed_at(self, step: tuple[str, bool], action: Callable[[], Awaitable[Any]]) -> None:
         """Begin an action, and kill the leader when a request or its response is on the way."""
+        leader = await until(self._leader, "a leader")
+        self._replicas.sort(key=lambda replica: replica.name != leader)
         reached = self._link.drop(step[0].encode(), its_response=step[1])
         acting = asyncio.ensure_future(action())
-        await asyncio.wait_for(reached.wait(), WAIT_LIMIT_S)
+        with suppress(TimeoutError):
+            await asyncio.wait_for(reached.wait(), WAIT_LIMIT_S)
+        assert reached.is_set(), (step, (await acting).text)
         self._replicas[0].kill()
         with suppress(Lost):
             await acting
         self._link.restore()
         self._replicas.reverse()
-        leader, api = self._replicas[0], await self.api()
+        survivor = self._replicas[0]
 
         async def leads() -> bool:
-            return (await api.get(ClusterView, "/cluster")).leader.replica == leader.name
+            return await self._leader() == survivor.name
 
         await until(leads, "a new leader")
         await asyncio.to_thread(self._replicas[1].restart)
@@ -204,6 +206,10 @@ class Hub:
     async def despite_kill(self, step: tuple[str, bool], *request: Any) -> Any:
         await self.killed_at(step, lambda: self._once(*request))
         return await self.send(*request)
+
+    async def _leader(self) -> str:
+        leader = (await (await self.api()).get(ClusterView, "/cluster")).leader
+        return "" if leader is None else leader.replica
 
     async def _once(self, method: str, path: str, body: Any, key: str, *login: str) -> Any:
         headers, api = {b"Idempotency-Key": key.encode()}, await self.api(*login)
@@ -254,7 +260,9 @@ async def test_the_hubs_leader_dies_in_each_step_of_creating(lab: Lab) -> None:
     for name in ("rome", "oslo"):
         await has_status(await hub.api(token, name), "/vms", 200)
     # So Rome has more room, and is chosen.
-    await lab.cells["oslo"].api.done(await lab.cells["oslo"].api.create("big", memory_mib=8192))
+    await lab.cells["oslo"].api.done(
+        await lab.cells["oslo"].api.create("big", vcpus=12, memory_mib=8192)
+    )
 
     ways = [("/vms", "rome", step) for step in steps("/vms ")]
     ways += [
