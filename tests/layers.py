@@ -98,6 +98,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.services.authentication",
         "controlplane.services.context",
         "controlplane.services.hub_assertions",
+        # The index stores rows as the cells' lists have them.
+        "controlplane.services.alerts",
+        "controlplane.services.schemas",
         "controlplane.state",
         "shared",
     ),

@@ -65,7 +65,8 @@ class CellRouter:
         if route is not global_vms.CREATE:
             raise MalformedRequest(
                 f"{route.method} {route.path} cannot be asked of all cells: name one in "
-                f"{CELL_HEADER} (novacron --cell NAME)"
+                f"{CELL_HEADER} (novacron --cell NAME), or use a list such as "
+                f"{BASE}/federation/vms"
             )
         return await global_vms.serve_creation(request)
 
