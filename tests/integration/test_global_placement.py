@@ -38,6 +38,6 @@ async def test_vm_is_planned_and_created_in_the_cell_with_a_label() -> None:
         code, text = await create("--cell-label region=us --dry-run")
         assert (code, "no cell can take web-1" in text) == (Exit.UNSCHEDULABLE, True), text
         code, text = await create("--cell-label region=eu")
-        assert (code, "web-1 created: running" in text) == (Exit.OK, True), text
+        assert (code, "web-1 created: Running on rome" in text) == (Exit.OK, True), text
         assert [vm.name for vm in await rome.vms()] == ["web-1"]
         assert (await create(""))[0] == Exit.CONFLICT

@@ -94,9 +94,9 @@ def plan_anywhere(invocation: Invocation, output: Output, body: Document, query:
             (
                 offer.cell,
                 "yes" if offer.fits else "no",
-                f"{offer.price} {offer.currency}" if offer.price else "",
-                f"{measured[offer.cell]} ms" if offer.cell in measured else "",
-                offer.reason,
+                f"{offer.price} {offer.currency}" if offer.price else "-",
+                f"{measured[offer.cell]} ms" if offer.cell in measured else "-",
+                offer.reason or "-",
             )
             for offer in plan.cells
         )
