@@ -31,6 +31,7 @@ from shared.errors import ConfigInvalid
 from standalone.demo.builder import HISTORY_DAYS
 from standalone.demo.clock import DemoClock, SkippingLoop
 from standalone.demo.cluster import CELL, sample_setup
+from standalone.demo.topics.federation import with_member_cell
 from standalone.demo.topics.tenants import MEMBER
 from standalone.ports import in_use
 from standalone.simulated import Login, serve_cluster
@@ -101,7 +102,9 @@ def run(terminal: Terminal, environ: Mapping[str, str], port: int) -> None:
         async def serve() -> None:
             setup = sample_setup(clock, port, password)
             setup.adapters[TraceExport] = replace(traces, is_paused=lambda: not is_ready)
-            await serve_cluster(setup, stop_on_signal(), ready)
+            async with contextlib.AsyncExitStack() as member:
+                setup = with_member_cell(setup, clock, member)
+                await serve_cluster(setup, stop_on_signal(), ready)
 
         with asyncio.Runner(loop_factory=partial(SkippingLoop, clock)) as runner:
             runner.run(serve())

@@ -44,6 +44,7 @@ PAGES = (
     "/activity",
     "/webhooks",
     "/library",
+    "/cells",
     "/cluster",
     "/access",
 )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import socket
 import subprocess
+import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -67,10 +68,20 @@ def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
         check_history(demo)
         user, password = re.findall(r"log in as (\w+) with the password (\w+)", demo.output)[0]
         del demo.api.headers["Authorization"]
-        assert demo.api.post("sessions", json={"user": user, "password": password}).is_success
+        login = demo.api.post("sessions", json={"user": user, "password": password}).json()
+        demo.api.headers["Authorization"] = f"Bearer {login['access_token']}"
+        check_federation(demo)
 
     assert load_config(config_path(demo.environ)) == ConfigFile()
     assert [path.name for path in tmp_path.iterdir()] == [".config"]
+
+
+def check_federation(demo: Demo) -> None:
+    deadline_s, cells = time.monotonic() + 60, set()
+    while cells != {"berlin", "rome"}:
+        assert time.monotonic() < deadline_s, f"the member sees only the VMs of {cells}"
+        cells = {vm["cell"] for vm in demo.api.get("federation/vms").json()["items"]}
+        time.sleep(0.1)
 
 
 def check_health(demo: Demo) -> None:

@@ -1,15 +1,19 @@
 /** The menu of the person who is logged in, and the choice of a tenant. */
 
 import { h } from "../vendor/ui.js";
-import { tenant } from "./core/api.js";
+import { cell, tenant } from "./core/api.js";
+import { openCell } from "./core/cells.js";
 import { loaded } from "./core/modules.js";
 import { choose, chosen } from "./core/prefs.js";
+import { useRead } from "./core/read.js";
 import { go } from "./core/router.js";
-import { chooseTenant, findMe, logOut, me, seesCell } from "./core/session.js";
+import { chooseTenant, findMe, logOut, may, me, seesCell } from "./core/session.js";
 import { tables } from "./core/store.js";
 import { withValue } from "./parts/fields.js";
 import { attempt } from "./parts/notices.js";
 import { openMenu } from "./parts/overlay.js";
+
+const CELLS_QUERY = { query: { limit: 500 } };
 
 /** @param {Event} event */
 export function openAccountMenu(event) {
@@ -60,6 +64,24 @@ function leave() {
     provider
       ? import("./actions/own_login.js").then((own) => own.endSignOn(provider)).catch(logOut)
       : logOut(),
+  );
+}
+
+/** Chooses among the cells of a federation in which the caller has a role. */
+export function CellPicker() {
+  const { data } = useRead(cell.id || may("cells:read") ? "/cells" : null, [], CELLS_QUERY);
+  const cells = data?.items.filter(({ state }) => state === "joined") ?? [];
+  if (!cells.some(({ is_hub: isHub }) => !isHub)) return null;
+  const change = withValue((id) => {
+    const chosenCell = cells.find((member) => member.cell_id === id);
+    openCell(chosenCell, "/");
+  });
+  const hub = cells.find(({ is_hub: isHub }) => isHub);
+  return h(
+    "select",
+    { class: "tenant", "aria-label": "Cell", value: cell.id, onChange: change },
+    h("option", { value: "" }, hub?.name ?? "hub"),
+    cells.map((member) => member !== hub && h("option", { value: member.cell_id }, member.name)),
   );
 }
 

@@ -259,6 +259,11 @@ export interface Answers {
   "GET /schedules/{}": ScheduleView;
   "DELETE /schedules/{}": ScheduleView;
   "PATCH /schedules/{}": ScheduleView | SchedulePlan;
+  "GET /cells": CellList;
+  "POST /cells": CellView | JoinPlan;
+  "GET /cells/{}": CellView;
+  "DELETE /cells/{}": CellView;
+  "PATCH /cells/{}": CellView;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
@@ -320,6 +325,24 @@ export interface Answers {
   "GET /vm-groups/{}/load": GroupLoadView;
   "GET /schedules/{}/plan": SchedulePlan;
   "POST /schedules/{}/actions/skip": ScheduleView;
+  "POST /cells/{}/actions/forget": CellView;
+  "POST /federation/join-tokens": CellTokenView;
+  "GET /federation/membership": MembershipView;
+  "PATCH /federation/membership": MembershipView;
+  "DELETE /federation/membership": MembershipView;
+  "GET /federation/tenants": TenantMap;
+  "POST /federation/offer": Offer;
+  "POST /federation/actions/join": JoinResult;
+  "POST /federation/directory": BatchResult;
+  "POST /federation/actions/release": MembershipView;
+  "GET /federation/vms": GlobalVmList;
+  "POST /federation/vms": CellCreationView | CellPlanView | OperationView | CellPlanView;
+  "GET /federation/nodes": GlobalNodeList;
+  "GET /federation/alerts": GlobalAlertList;
+  "GET /federation/index": IndexView;
+  "GET /federation/operations": GlobalOperationList;
+  "GET /federation/events": GlobalEventList;
+  "GET /federation/summary": GlobalSummaryView;
 }
 
 /** The bodies of requests, in the same way. */
@@ -417,6 +440,8 @@ export interface Bodies {
   "PATCH /vm-groups/{}": VmGroupPatchInput;
   "POST /schedules": NewScheduleInput;
   "PATCH /schedules/{}": VmSchedulePatchInput;
+  "POST /cells": NewCellInput;
+  "PATCH /cells/{}": CellPatchInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
@@ -442,6 +467,12 @@ export interface Bodies {
   "POST /selftests": NewSelftestInput;
   "PUT /cluster/certificate": CertificateRequestInput;
   "POST /schedules/{}/actions/skip": SkipOrderInput;
+  "POST /federation/join-tokens": NewCellTokenInput;
+  "PATCH /federation/membership": MembershipPatchInput;
+  "POST /federation/offer": OfferRequestInput;
+  "POST /federation/actions/join": JoinRequestInput;
+  "POST /federation/directory": DirectoryBatchInput;
+  "POST /federation/vms": VmOrderInput;
 }
 
 /**
@@ -940,6 +971,15 @@ export interface BatchOrderInput {
   labels?: Record<string, string | null> | null;
 }
 
+/**
+ * `applied`: how many of the withdrawn ids, then entries, fitted into one transaction. An empty
+ * batch gets the `inventory`: the digest of each entry that the cell has.
+ */
+export interface BatchResult {
+  applied: number;
+  inventory: Record<string, string>;
+}
+
 /** One item for each VM, in the order of the request. */
 export interface BatchView {
   items: BatchItem[];
@@ -1017,6 +1057,12 @@ export interface CandidateView {
   reasons: ReasonView[];
   scores: Record<string, number>;
 }
+
+/** The highest role that anybody from the hub has in a cell. */
+export type Cap = "cluster-admin" | "operator" | "viewer";
+
+/** The highest role that anybody from the hub has in a cell. */
+export type CapInput = "cluster-admin" | "operator" | "viewer";
 
 /**
  * The capacity of all nodes, and the VMs waiting for capacity. `largest_vm` and `cannot_lose`
@@ -1116,6 +1162,119 @@ export interface Cdrom {
 export interface CdromInput {
   image?: string | null;
   pinned?: string | null;
+}
+
+/** The chosen cell, the name of the tenant at the hub, and the operation in that cell. */
+export interface CellCreationView {
+  cell: string;
+  tenant: string;
+  operation: OperationView;
+}
+
+export interface CellList {
+  items: CellView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * Whether a cell can take a VM; if not, `code` and `reason` say why. `price` is per month while
+ * the VM runs, and null without a price list. `endpoints` are for measuring latency.
+ */
+export interface CellOfferView {
+  cell: string;
+  fits: boolean;
+  code: string;
+  reason: string;
+  price: string | null;
+  currency: string | null;
+  endpoints: string[];
+}
+
+/**
+ * The state of one cell's part of an answer. `as_of` is when the part was last known to be
+ * current; null if the answer has no complete list of the cell. `problem` says why the part is
+ * old, incomplete or missing; else it is empty.
+ */
+export interface CellPartView {
+  cell: string;
+  reachable: boolean;
+  as_of: string | null;
+  problem: string;
+}
+
+/** `labels` and `endpoints` replace all earlier ones. */
+export interface CellPatchInput {
+  name?: string | null;
+  labels?: Record<string, string> | null;
+  endpoints?: string[] | null;
+}
+
+/**
+ * The cell that would be chosen now, and the result for every cell, best first. `problem` says
+ * why `cell` is null.
+ */
+export interface CellPlanView {
+  cell: string | null;
+  problem: string;
+  cells: CellOfferView[];
+}
+
+/**
+ * A role in the whole of the `cell` with this name, or of all cells (`*`). `group` is the
+ * provider's group that has it; null if it was granted directly.
+ */
+export interface CellRoleView {
+  role: Role;
+  cell: string;
+  group: string | null;
+}
+
+/** `left`: the cell has ended its membership itself. Only a joined cell gets requests. */
+export type CellState = "joined" | "joining" | "leaving" | "left" | "unknown";
+
+/** The summary of one cell: of one tenant, or of all if `tenant_name` is empty. */
+export interface CellSummaryView {
+  revision: string;
+  vms: VmCounts;
+  nodes: NodeStates | null;
+  operations: OperationCounts;
+  room: RoomView | null;
+  largest_vm: LargestVmView | null;
+  can_lose_any_node: boolean | null;
+  cannot_lose: string[];
+  cell: string;
+  tenant_name: string;
+}
+
+export interface CellTokenView {
+  token: string;
+  expires_at: string;
+  endpoints: string[];
+}
+
+/**
+ * `cell_id` is in every id that the cell makes. `at_most` is its cap on the hub's roles. It has
+ * not confirmed the current accounts and roles since `behind_since`; `problem` says why the last
+ * call failed. `withheld` names the accounts to which it gives less than the hub grants: they
+ * are disabled there, or lost a role before the hub was restored.
+ */
+export interface CellView {
+  id: string;
+  name: string;
+  cell_id: string;
+  created_at: string;
+  updated_at: string;
+  is_hub: boolean;
+  state: CellState;
+  labels: Record<string, string>;
+  at_most: Role;
+  release: string;
+  endpoints: string[];
+  tenants: string[];
+  behind_since: string | null;
+  problem: string;
+  withheld: string[];
 }
 
 export interface CephPatchInput {
@@ -1503,6 +1662,43 @@ export interface DeviceSpecInput {
   amount?: number;
 }
 
+/** A part of the directory with a `number`; `withdrawn` are ids that it no longer has. */
+export interface DirectoryBatchInput {
+  number: DirectoryNumberInput;
+  name: string;
+  hub_name: string;
+  labels?: Record<string, string>;
+  withdrawn?: string[];
+  entries?: DirectoryEntryInput[];
+}
+
+/**
+ * A tenant or account of the hub. `roles` are by tenant id, or "" for the whole cell.
+ * `regranted` and `reenabled` were given since the hub's last restore. `tenant` manages a
+ * service account. `password` is a hash, and `secret` that of the second factor.
+ */
+export interface DirectoryEntryInput {
+  id: string;
+  kind: EntryKindInput;
+  name: string;
+  description?: string;
+  digest?: string;
+  enabled?: boolean;
+  reenabled?: boolean;
+  roles?: Record<string, RoleInput>;
+  regranted?: Record<string, RoleInput>;
+  tenant?: string;
+  password?: string;
+  secret?: string;
+  logins?: EntryLoginInput[];
+}
+
+/** The hub's epoch and revision when it made a directory; later ones compare greater. */
+export interface DirectoryNumberInput {
+  epoch: number;
+  revision: number;
+}
+
 /** A user's login name in a directory; the user does not need an account yet. */
 export interface DirectoryUserInput {
   user: string;
@@ -1655,6 +1851,14 @@ export interface EnrolmentInput {
 export interface EnrolmentView {
   approved: boolean;
   certificates: Issued | null;
+}
+
+export type EntryKindInput = "service-account" | "tenant" | "user";
+
+/** A user's `subject` at a provider, which `provider` describes alike in every cell. */
+export interface EntryLoginInput {
+  provider: string;
+  subject: string;
 }
 
 export interface EventList {
@@ -1870,7 +2074,8 @@ export interface FirstCodeInput {
 /**
  * A VM as in a request to create it; it needs no name, and nothing to boot from. `lose`: count
  * also without this many of the fullest nodes. `lose_label`: count also without all nodes that
- * have the same value of a label, such as `rack`, whichever value it is.
+ * have the same value of a label, such as `rack`, whichever value it is. `only_now`: skip the
+ * counts after failures, which take far longer.
  */
 export interface FitOrderInput {
   name?: string;
@@ -1884,6 +2089,7 @@ export interface FitOrderInput {
   expiry?: ExpiryOrderInput | null;
   lose?: number | null;
   lose_label?: string | null;
+  only_now?: boolean;
 }
 
 /**
@@ -2053,6 +2259,175 @@ export interface FreedRoom {
   at_most: boolean;
 }
 
+export interface GlobalAlertList {
+  revision: string;
+  cells: CellPartView[];
+  items: GlobalAlertView[];
+  next_cursor: string | null;
+}
+
+/** An alert with the name of its cell. `stale`: the cell is unreachable. */
+export interface GlobalAlertView {
+  id: string;
+  rule: string;
+  severity: Severity;
+  summary: string;
+  labels: Record<string, string>;
+  value: number;
+  began_at: string;
+  resolved_at: string | null;
+  runbook: string;
+  silenced_until: string | null;
+  silences: string[];
+  cell: string;
+  stale: boolean;
+}
+
+export interface GlobalEventList {
+  items: GlobalEventView[];
+  cells: CellPartView[];
+}
+
+/** An event with the name of its cell; `id` and `seq` are valid only in that cell. */
+export interface GlobalEventView {
+  id: string;
+  seq: number;
+  kind: string;
+  object: string;
+  object_kind: string;
+  object_name: string;
+  tenant: string;
+  at: string;
+  by: string;
+  data: Record<string, unknown>;
+  cell: string;
+  tenant_name: string;
+}
+
+export interface GlobalNodeList {
+  revision: string;
+  cells: CellPartView[];
+  items: GlobalNodeRow[];
+  next_cursor: string | null;
+}
+
+/** A node summary with the name of its cell. `stale`: the cell is unreachable. */
+export interface GlobalNodeRow {
+  id: string;
+  name: string;
+  revision: string;
+  created_at: string;
+  labels: Record<string, string>;
+  state: NodeState;
+  state_since: string;
+  cordoned: boolean;
+  cordon_reason: string;
+  hands_off: boolean;
+  taints: Taint[];
+  address: string;
+  left_at: string | null;
+  off_at: string | null;
+  gone: boolean;
+  must_tell: boolean;
+  not_switched_off: ReasonView | null;
+  has_power: boolean;
+  power_proven: boolean;
+  power_says_on: boolean | null;
+  power_faults: number;
+  faults: NodeFault[];
+  vcpus: number | null;
+  memory_mib: number | null;
+  machine: MachineSize | null;
+  allocated: Allocated;
+  pools: PoolFacts[];
+  virtualization: string;
+  agent_version: string;
+  cell: string;
+  stale: boolean;
+}
+
+export interface GlobalOperationList {
+  items: GlobalOperationView[];
+  cells: CellPartView[];
+}
+
+/** An operation with the name of its cell. */
+export interface GlobalOperationView {
+  id: string;
+  kind: string;
+  target: string;
+  target_kind: string;
+  target_name: string;
+  tenant: string;
+  state: OperationState;
+  phase: string;
+  steps: OperationStep[];
+  progress: Progress | null;
+  error: Problem | null;
+  by: string;
+  created_at: string;
+  updated_at: string;
+  deadline_at: string;
+  cancellable: boolean;
+  parent: string | null;
+  notes: string[];
+  details: MigrationJournal | DrainJournal | FenceJournal | PowerTestJournal | BackupJournal | RestoreJournal | DiskMoveJournal | VerifyJournal | CloneJournal | StandbyJournal | WayBackJournal | RebalanceJournal | SelftestJournal | null;
+  trace: string;
+  waits: string;
+  cell: string;
+  tenant_name: string;
+}
+
+/** `items` has the summary of each cell that has answered. */
+export interface GlobalSummaryView {
+  items: CellSummaryView[];
+  cells: CellPartView[];
+}
+
+export interface GlobalVmList {
+  revision: string;
+  cells: CellPartView[];
+  items: GlobalVmRow[];
+  next_cursor: string | null;
+}
+
+/**
+ * A VM summary with the name of its cell. `tenant` is the tenant's id in that cell. `stale`: the
+ * cell is unreachable, and the row shows the last known state.
+ */
+export interface GlobalVmRow {
+  id: string;
+  name: string;
+  tenant: string;
+  revision: string;
+  created_at: string;
+  updated_at: string;
+  description: string;
+  labels: Record<string, string>;
+  protected: boolean;
+  power: Power;
+  phase: VmPhase;
+  node: string | null;
+  node_name: string | null;
+  generation: number;
+  vcpus: number;
+  memory_mib: number;
+  disk_gib: number;
+  addresses: string[];
+  flavor: string | null;
+  migration: string | null;
+  waits: ReasonView | null;
+  node_silent_since: string | null;
+  node_off_since: string | null;
+  adoption: string | null;
+  on_node_loss: NodeLoss;
+  started_at: string | null;
+  vm_group: string | null;
+  cell: string;
+  stale: boolean;
+  tenant_name: string;
+}
+
 /** `cpu_percent` is the latest mean of the ready members; null without metrics. */
 export interface GroupLoadView {
   cpu_percent: number | null;
@@ -2075,16 +2450,18 @@ export interface GroupMemberView {
   next: string;
 }
 
-/** Revokes a group's role in a `tenant` or, without one, in the whole cluster. */
+/** Revokes a group's role in a `tenant`, a `cell` or, without either, the whole cluster. */
 export interface GroupRoleEndInput {
   group: string;
   tenant?: string | null;
+  cell?: string | null;
 }
 
 /** A role for a group's members, from their next sign-on; `label` describes the group. */
 export interface GroupRoleOrderInput {
   group: string;
   tenant?: string | null;
+  cell?: string | null;
   role: RoleInput;
   label?: string | null;
 }
@@ -2358,6 +2735,7 @@ export interface IdentityProviderView {
   kind: ProviderKind;
   setup: ProviderSetup | null;
   rules: GroupRoleView[];
+  cell_rules: CellRoleView[];
 }
 
 /** The images that can be imported by name. */
@@ -2548,6 +2926,15 @@ export interface ImportView {
   old_runs_since: string | null;
 }
 
+/**
+ * `cells` are all that the caller may see. `revision` changes when their rows or their
+ * reachability do: poll it, and list again when it differs.
+ */
+export interface IndexView {
+  revision: string;
+  cells: CellPartView[];
+}
+
 export interface InsertCdOrderInput {
   image: string;
 }
@@ -2651,6 +3038,33 @@ export interface IssuedToVault {
   ca: string;
   peers_ca: string;
   expires_at: string;
+}
+
+/** `unmatched` are the tenants that the cell would share, and that the hub does not have. */
+export interface JoinPlan {
+  name: string;
+  hub_name: string;
+  cell_id: string;
+  release: string;
+  endpoints: string[];
+  at_most: Cap;
+  clashes: NameClash[];
+  unmatched: string[];
+}
+
+/** `cell` is the id of the cell's record at the hub, and `public` the hub's key in hex. */
+export interface JoinRequestInput {
+  secret: string;
+  cell: string;
+  name: string;
+  labels?: Record<string, string>;
+  hub_cell_id: string;
+  hub_name: string;
+  public: string;
+}
+
+export interface JoinResult {
+  release: string;
 }
 
 export interface JoinTokenList {
@@ -2970,6 +3384,27 @@ export interface MemberView {
   problem: string;
 }
 
+export interface MembershipPatchInput {
+  at_most: CapInput;
+}
+
+/**
+ * This cluster as a member. `digest` identifies the directory that it has. `withheld` has, by
+ * the hub's account ids, the accepted roles where the hub grants more.
+ */
+export interface MembershipView {
+  name: string;
+  hub_name: string;
+  hub_cell_id: string;
+  labels: Record<string, string>;
+  at_most: Cap;
+  created_at: string;
+  leaving: boolean;
+  release: string;
+  digest: string;
+  withheld: Record<string, Record<string, Role>>;
+}
+
 /**
  * `destination`: a node's id or name; by default the best node is chosen. `with_group`: VMs that
  * must run together with this one move, too, as far as that is needed. Their migrations have the
@@ -3141,6 +3576,17 @@ export interface MovedFile {
   image: string | null;
 }
 
+/**
+ * A user or tenant of the hub whose name the cell has too; `becomes` is its name there.
+ * `shared`: the cell has declared its tenant the same as the hub's.
+ */
+export interface NameClash {
+  kind: string;
+  name: string;
+  becomes: string;
+  shared: boolean;
+}
+
 export interface NetworkList {
   items: NetworkView[];
   next_cursor: string | null;
@@ -3263,6 +3709,24 @@ export interface NewBackupTargetInput {
   name: string;
   vault?: string | null;
   url: string;
+}
+
+/** `token` is from the cell itself. `hub_name` names this cluster, at its first join. */
+export interface NewCellInput {
+  name: string;
+  token: string;
+  labels?: Record<string, string>;
+  hub_name?: string | null;
+}
+
+/**
+ * `same` names the tenants that are the same as the hub's of that name. `endpoints` are the URLs
+ * at which the hub reaches this cluster; by default its replicas'.
+ */
+export interface NewCellTokenInput {
+  at_most?: CapInput;
+  same?: string[];
+  endpoints?: string[] | null;
 }
 
 /** `monitors` are HOST, HOST:PORT or [IPV6]:PORT. */
@@ -4084,7 +4548,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "cell" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -4095,6 +4559,21 @@ export type ObservedPower = "absent" | "crashed" | "failed" | "paused" | "runnin
 
 /** The evidence that a node is off: manual confirmation, or fencing by a power device. */
 export type OffProof = "device" | "person" | "unknown";
+
+/** What a join token offers, and the names that are taken in its cell. */
+export interface Offer {
+  release: string;
+  cell_id: string;
+  at_most: Cap;
+  same: string[];
+  tenants: string[];
+  users: string[];
+}
+
+/** The `secret` of a cell's join token. */
+export interface OfferRequestInput {
+  secret: string;
+}
 
 /**
  * `running` covers every state that is not definitely off, such as shutting down. `unknown`: the
@@ -4605,6 +5084,9 @@ export interface PowerView {
   faults: PowerFault[];
 }
 
+/** What decides among the cells that can take a VM. */
+export type PreferenceInput = "capacity" | "latency" | "price";
+
 export interface PriceListList {
   items: PriceListView[];
   next_cursor: string | null;
@@ -5095,18 +5577,23 @@ export interface RevokeOrderInput {
 /** What an account may do, in one tenant or in the whole cluster. */
 export type Role = "cluster-admin" | "operator" | "tenant-admin" | "unknown" | "viewer";
 
-/** Revokes an account's role in a `tenant` or, without one, in the whole cluster. */
+/** Revokes an account's role in a `tenant`, a `cell` or, without either, the cluster. */
 export interface RoleEndInput {
   tenant?: string | null;
+  cell?: string | null;
 }
 
 /** What an account may do, in one tenant or in the whole cluster. */
 export type RoleInput = "cluster-admin" | "operator" | "tenant-admin" | "viewer";
 
-/** A role for an account, in a `tenant` or, without one, in the whole cluster. */
+/**
+ * A role for an account, in a `tenant` or, without one, in the whole cluster. With `cell`, a hub
+ * grants it in the whole of that cell, or of all cells (`*`).
+ */
 export interface RoleOrderInput {
   role: RoleInput;
   tenant?: string | null;
+  cell?: string | null;
 }
 
 /** `tenant` is null for a role in the whole cluster. */
@@ -5488,6 +5975,8 @@ export interface ServiceAccountView {
   disabled: boolean;
   roles: RoleView[];
   trusts: TrustView[];
+  cell_roles: CellRoleView[];
+  from_hub: boolean;
 }
 
 export interface SessionList {
@@ -6019,6 +6508,15 @@ export interface TenantList {
   revision: string;
 }
 
+/**
+ * The hub's id of each tenant that it shares with this cell, by the tenant's id here. `names`
+ * has the names of all tenants here, for the hub's lists.
+ */
+export interface TenantMap {
+  tenants: Record<string, string>;
+  names: Record<string, string>;
+}
+
 export interface TenantMemberList {
   items: TenantMemberView[];
   next_cursor: string | null;
@@ -6041,13 +6539,15 @@ export interface TenantMemberView {
 /**
  * `quota` replaces all limits: an omitted or null limit is removed. `placement_policy`: null
  * removes it, so that the cluster's applies. `budget` is the monthly cost limit, in the currency
- * of its price list; it only warns, and null removes it.
+ * of its price list; it only warns, and null removes it. `cells` are the other cells of a
+ * federation in which the tenant and its roles count.
  */
 export interface TenantPatchInput {
   description?: string | null;
   quota?: QuotaInput | null;
   placement_policy?: PlacementPolicyInput | null;
   budget?: string | null;
+  cells?: string[] | null;
 }
 
 export interface TenantRole {
@@ -6056,7 +6556,10 @@ export interface TenantRole {
   role: string;
 }
 
-/** `usage` has a number for each field of `quota`. */
+/**
+ * `usage` has a number for each field of `quota`. `cells`: the other cells in which a hub's
+ * tenant counts. `from_hub`: in a member, it is one.
+ */
 export interface TenantView {
   id: string;
   name: string;
@@ -6067,6 +6570,8 @@ export interface TenantView {
   placement_policy: PlacementPolicy | null;
   budget: string | null;
   usage: Record<string, number>;
+  cells: string[];
+  from_hub: boolean;
 }
 
 /** A single-use code that logs a terminal in as the requester; `command` uses it. */
@@ -6247,7 +6752,8 @@ export interface UserPatchInput {
 /**
  * `second_factor`: a one-time password is needed besides the password. `roles` were granted
  * directly, `group_roles` follow from the groups of the last SSO logins. Where there are
- * several, the strongest applies.
+ * several, the strongest applies. `cell_roles` are those in the cells of a federation.
+ * `from_hub`: the user is a copy, which only the hub changes.
  */
 export interface UserView {
   id: string;
@@ -6261,6 +6767,8 @@ export interface UserView {
   second_factor: boolean;
   logins: ProviderLoginView[];
   group_roles: GroupRoleView[];
+  cell_roles: CellRoleView[];
+  from_hub: boolean;
 }
 
 /**

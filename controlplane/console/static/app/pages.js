@@ -48,6 +48,7 @@ export const PAGES = [
   { path: /^\/webhooks$/, load: () => import("./pages/webhooks.js"), section: "/webhooks" },
   { path: /^\/library$/, load: () => import("./pages/library.js"), section: "/library" },
   { path: /^\/cluster$/, load: () => import("./pages/cluster.js"), section: "/cluster" },
+  { path: /^\/cells$/, load: () => import("./pages/cells.js"), section: "/cells" },
   { path: /^\/access$/, load: () => import("./pages/access.js"), section: "/access" },
 ];
 
@@ -82,6 +83,7 @@ const GROUPS = {
     ["/imports", "Imports", "enter", "i", "imports:read", "move-in"],
     ["/webhooks", "Notifications", "bell", "w", "webhooks:read", "webhooks"],
     ["/access", "Access", "user", "u", "me:read", "teams"],
+    ["/cells", "Federation", "network", "x", "cells:read", "federation"],
     ["/cluster", "Cluster", "sliders", "c", "cluster:read", "maintenance"],
   ],
 };

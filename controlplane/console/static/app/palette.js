@@ -59,6 +59,7 @@ const TERMS = {
   "/": "dashboard,summary,health,status,quota",
   "/vms": "virtual machines,guests,instances,clone,console,vnc,ip addresses,ip address",
   "/nodes": "hosts,servers,hypervisors,esxi",
+  "/cells": "cells,hub,sites,clusters,datacenter manager",
   "/storage": "datastores,nfs",
   "/networks":
     "sdn,vlans,bridges,vswitch,port groups,nsx,ovn,overlay,nat,ipam,dhcp,private networks",

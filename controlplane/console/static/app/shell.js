@@ -1,8 +1,9 @@
 /** Draws what is around every page: the header, the sections, the state of the connection. */
 
 import { Fragment, h, useEffect, useState } from "../vendor/ui.js";
-import { openAccountMenu, TenantPicker } from "./account_menu.js";
-import { tenant, waiting } from "./core/api.js";
+import { CellPicker, openAccountMenu, TenantPicker } from "./account_menu.js";
+import { cell, tenant, waiting } from "./core/api.js";
+import { openCell } from "./core/cells.js";
 import { now } from "./core/clock.js";
 import { time } from "./core/format.js";
 import { useKeys } from "./core/keys.js";
@@ -31,7 +32,10 @@ export function App() {
   useEffect(() => {
     void ask();
   }, []);
-  if (problem && !me.value) return h(ProblemBand, { problem, retry: ask });
+  if (problem && !me.value) {
+    const toHub = h(Button, { onClick: () => openCell(undefined, "/cells") }, "Go to the hub");
+    return [h(ProblemBand, { problem, retry: ask }), cell.id && toHub];
+  }
   if (me.value === undefined) return h("main", { class: "login" }, h(Loading, {}));
   const path = place.value.path;
   if (me.value === null || path === "/login") {
@@ -101,6 +105,7 @@ function Shell() {
       h(SampleMark, {}),
       h(Connection, {}),
       h(OpenWork, {}),
+      h(CellPicker, {}),
       h(TenantPicker, {}),
       h(
         Button,
@@ -226,7 +231,7 @@ function Lost() {
       h(
         Band,
         { key: "lost", look: "warn" },
-        `No connection to this replica since ${time(since)}. The page may be out of date. VMs are not affected.`,
+        `No connection to ${cell.name || "this replica"} since ${time(since)}. The page may be out of date. VMs are not affected.`,
       ),
     waiting.value && h(Band, { key: "waiting", look: "info" }, waiting.value),
   ];

@@ -61,6 +61,13 @@ const RETRY_AFTER_MAX_S = 60;
 /** The tenant that requests name; "" lets the API choose, "*" lists the objects of all tenants. */
 export const tenant = signal(sessionStorage.getItem("tenant") ?? "");
 
+const [cellId = "", cellName = ""] = (sessionStorage.getItem("cell") ?? "").split(" ");
+/** The member of a federation that the hub passes requests to; empty for this cluster itself. */
+export const cell = { id: cellId, name: cellName };
+
+/** The login, the preferences and the list of cells are the hub's in every cell. */
+const OF_THE_HUB = /^\/(sessions|sign-ons|login-|terminal-codes|me\/|cells)/;
+
 /** Why a write has no answer yet, in words; empty otherwise. */
 export const waiting = signal("");
 
@@ -140,12 +147,20 @@ export function segment(text) {
   return encodeURIComponent(text);
 }
 
-/** Headers that every request needs. */
-export function headers() {
+/** Headers that every request needs. @param {string} [path] */
+export function headers(path = "") {
   /** @type {Record<string, string>} */
   const all = { "X-Novacron-Console": "1", Accept: "application/json" };
+  if (cell.id && OF_THE_HUB.test(path)) return all;
+  if (cell.id) all["X-Novacron-Cell"] = cell.id;
   if (tenant.value) all["X-Novacron-Tenant"] = tenant.value;
   return all;
+}
+
+/** Return the chosen cell's revision in a response. @param {Response} response */
+function momentOf(response) {
+  if (!cell.id) return response.headers.get("X-Novacron-Revision") ?? "";
+  return response.headers.get("X-Novacron-Cell-Revision")?.split(":")[1] ?? "";
 }
 
 /**
@@ -171,9 +186,10 @@ export function address(path, query = {}) {
  * @returns {Promise<{data: Answer<`GET ${Path}`>, moment: string, etag: string}>}
  */
 export async function read(path, options = {}) {
-  const sent = headers();
+  const sent = headers(path);
   if (options.tenant) sent["X-Novacron-Tenant"] = options.tenant;
-  if (newest) sent["X-Novacron-Min-Revision"] = newest;
+  if (newest && cell.id) sent["X-Novacron-Min-Cell-Revision"] = `${cell.id}:${newest}`;
+  else if (newest) sent["X-Novacron-Min-Revision"] = newest;
   for (let attempt = 1; ; attempt++) {
     try {
       const response = await withinLimit(() => {
@@ -183,7 +199,7 @@ export async function read(path, options = {}) {
           signal: options.signal ? AbortSignal.any([options.signal, limit]) : limit,
         });
       }, options.signal);
-      const moment = response.headers.get("X-Novacron-Revision") ?? "";
+      const moment = momentOf(response);
       const etag = response.headers.get("ETag") ?? "";
       return { data: await response.json(), moment, etag };
     } catch (error) {
@@ -217,7 +233,7 @@ export async function get(path, query, signal) {
  * @returns {Promise<Answer<`${Method} ${Path}`>>}
  */
 export async function send(method, path, body, options = {}) {
-  const sent = headers();
+  const sent = headers(path);
   sent["Idempotency-Key"] = options.key ?? newKey();
   if (body !== undefined) sent["Content-Type"] = "application/json";
   if (options.tenant) sent["X-Novacron-Tenant"] = options.tenant;
@@ -236,7 +252,7 @@ export async function send(method, path, body, options = {}) {
           clearTimeout(timer);
           waiting.value = "your account has reached its rate limit: your change will be retried";
         });
-        noteMoment(response.headers.get("X-Novacron-Revision") ?? "");
+        noteMoment(momentOf(response));
         return await response.json();
       } catch (error) {
         const isOver = performance.now() - started > WRITE_LIMIT_MS;

@@ -1,7 +1,8 @@
 /** Knows who is logged in and what they may do; logs in and out. */
 
 import { batch, computed, signal } from "../../vendor/ui.js";
-import { ApiProblem, loginsEnded, noteMoment, read, refusals, send, tenant } from "./api.js";
+import { ApiProblem, cell, loginsEnded, noteMoment, read, refusals, send, tenant } from "./api.js";
+import { openCell } from "./cells.js";
 
 /** @typedef {import("../api").MeView} Me */
 /** @typedef {import("../api").NewSessionInput} Proof */
@@ -58,6 +59,8 @@ export async function findMe() {
       await findMe();
       return;
     }
+    // The role in the chosen cell, or the cell itself, can be gone too.
+    if ((error.status === 404 || error.status === 403) && cell.id) openCell(undefined, "/cells");
     if (error.status !== 401) throw error;
     if (before) loginNote.value = "Your session has expired. Log in again to continue.";
     if (before && document.querySelector("dialog[open]")) isSuspended.value = true;

@@ -1,0 +1,120 @@
+/** Lists the VMs, nodes or alerts of all cells, page by page, and says how old each part is. */
+
+import { h, useState } from "../../../vendor/ui.js";
+import { openCell } from "../../core/cells.js";
+import { now } from "../../core/clock.js";
+import { mib } from "../../core/format.js";
+import { useRead } from "../../core/read.js";
+import { nodePath, vmPath } from "../../core/router.js";
+import { Badge, NodeState, Phase } from "../../parts/badge.js";
+import { Button } from "../../parts/button.js";
+import { TextField } from "../../parts/fields.js";
+import { listing } from "../../parts/listing.js";
+import { Ago, Band, Card, Empty, ProblemBand } from "../../parts/page.js";
+
+/** @import { Children } from "../../../vendor/ui.js" */
+/** @import { CellView, GlobalAlertView, GlobalNodeRow, GlobalVmRow } from "../../api" */
+/** @typedef {(text: string, path: string, tenant?: string) => Children} Link into the row's cell */
+
+export const POLL_MS = 3000;
+const PAGE = 100;
+
+/** @type {Record<string, {label: string, head: string[], row: (item: any, link: Link) => Children[]}>} */
+const KINDS = {
+  vms: {
+    label: "VMs",
+    head: ["VM", "Tenant", "State", "Size", "Addresses"],
+    row: (/** @type {GlobalVmRow} */ vm, link) => [
+      link(vm.name, vmPath(vm), vm.tenant_name),
+      vm.tenant_name,
+      h(Phase, { vm }),
+      `${vm.vcpus} vCPU, ${mib(vm.memory_mib)}`,
+      vm.addresses.join(", "),
+    ],
+  },
+  nodes: {
+    label: "nodes",
+    head: ["Node", "State", "Address", "Agent"],
+    row: (/** @type {GlobalNodeRow} */ node, link) => [
+      link(node.name, nodePath(node)),
+      h(NodeState, { node }),
+      node.address,
+      node.agent_version,
+    ],
+  },
+  alerts: {
+    label: "alerts",
+    head: ["Alert", "Severity", "Summary"],
+    row: (/** @type {GlobalAlertView} */ alert, link) => [
+      link(alert.rule, "/"),
+      alert.severity,
+      alert.summary,
+    ],
+  },
+};
+
+/** @param {{kind: string, cells: readonly CellView[]}} props */
+export function GlobalList({ kind, cells }) {
+  const [search, setSearch] = useState("");
+  const [cursors, setCursors] = useState(/** @type {string[]} */ ([]));
+  const known = KINDS[kind];
+  const path = /** @type {"/federation/vms"} */ (`/federation/${kind}`);
+  const query = { limit: PAGE, search: search.trim(), cursor: cursors.at(-1) };
+  const answer = useRead(known ? path : null, [Math.floor(now.value / POLL_MS)], { query });
+  if (!known) return null;
+  const next = answer.data?.next_cursor;
+  /** @param {string} text */
+  const onChange = (text) => {
+    setSearch(text);
+    setCursors([]);
+  };
+  /** @param {GlobalVmRow} item */
+  const row = (item) => {
+    const owner = cells.find(({ name }) => name === item.cell);
+    /** @type {Link} */
+    const link = (text, href, tenant) => {
+      /** @param {Event} event */
+      const onClick = (event) => {
+        event.preventDefault();
+        event.stopPropagation();
+        if (owner) openCell(owner, href, tenant);
+      };
+      return h("a", { href, onClick }, text);
+    };
+    const stale = item.stale && h(Badge, { look: "warn", icon: "alert" }, "last known");
+    return [[item.cell, " ", stale], ...known.row(item, link)];
+  };
+  return [
+    answer.data && h(ProblemBand, { problem: answer.problem, retry: answer.reload }),
+    answer.data?.cells
+      .filter((part) => part.problem)
+      .map((part) =>
+        h(
+          Band,
+          { key: part.cell, look: "warn" },
+          h("strong", null, part.cell),
+          `: ${part.problem}. `,
+          part.as_of ? ["Its rows are from ", h(Ago, { at: part.as_of })] : "Its rows are missing",
+        ),
+      ),
+    h(
+      Card,
+      { class: "long-words" },
+      kind !== "alerts" && h(TextField, { label: "Part of a name", value: search, onChange }),
+      listing({
+        answer,
+        label: `All ${known.label}`,
+        head: ["Cell", ...known.head],
+        empty: h(Empty, null, `No ${known.label} found.`),
+        row,
+      }),
+      h(
+        "p",
+        { class: "buttons" },
+        cursors.length > 0 &&
+          h(Button, { onClick: () => setCursors(cursors.slice(0, -1)) }, "Previous page"),
+        next && h(Button, { onClick: () => setCursors([...cursors, next]) }, "Next page"),
+      ),
+    ),
+  ];
+}

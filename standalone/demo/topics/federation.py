@@ -1,0 +1,66 @@
+"""Joins a second, small cell to the sample cluster, with which it shares one tenant."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+
+from msgspec.structs import replace
+
+from standalone.demo.builder import Builder
+from standalone.demo.clock import DemoClock
+from standalone.demo.topics.tenants import ANALYTICS
+from standalone.demo.usage import Usage
+from standalone.simulated import ClusterSetup, SimulatedCluster, serve_cluster
+from standalone.simulated_node import SimulatedNode
+
+HUB, MEMBER = "berlin", "rome"
+VMS = ("etl-rome-1", "etl-rome-2")
+
+
+def with_member_cell(setup: ClusterSetup, clock: DemoClock, stack: AsyncExitStack) -> ClusterSetup:
+    """Return a setup that starts the member once its own history is complete.
+
+    The member runs until ``stack`` is closed.
+    """
+
+    async def populate(hub: SimulatedCluster) -> None:
+        if setup.populate is not None:
+            await setup.populate(hub)
+        member = await stack.enter_async_context(_running_member(clock))
+        await _join(Builder(hub, clock, Usage()), Builder(member, clock, Usage()))
+
+    return replace(setup, populate=populate)
+
+
+@asynccontextmanager
+async def _running_member(clock: DemoClock) -> AsyncIterator[SimulatedCluster]:
+    stop = asyncio.Event()
+    started: asyncio.Future[SimulatedCluster] = asyncio.Future()
+
+    async def populate(cluster: SimulatedCluster) -> None:
+        started.set_result(cluster)
+
+    setup = ClusterSetup(nodes=(SimulatedNode(name="r1"),), clock=clock, populate=populate)
+    serving = asyncio.create_task(serve_cluster(setup, stop, lambda _: None))
+    try:
+        await asyncio.wait((started, serving), return_when=asyncio.FIRST_COMPLETED)
+        if serving.done():
+            serving.result()
+        yield started.result()
+    finally:
+        stop.set()
+        await serving
+
+
+async def _join(hub: Builder, member: Builder) -> None:
+    await member.post("/tenants", name=ANALYTICS)
+    spec = {"vcpus": 1, "memory_mib": 1024, "boot": {"kernel": "tiny-kernel"}}
+    await member.post("/templates", name="tiny", spec=spec)
+    for name in VMS:
+        await member.post("/vms", ANALYTICS, name=name, template="tiny")
+    offer = await member.post("/federation/join-tokens", same=[ANALYTICS])
+    labels = {"region": "south"}
+    await hub.post("/cells", name=MEMBER, hub_name=HUB, token=offer["token"], labels=labels)
+    await hub.request("PATCH", f"/tenants/{ANALYTICS}", {"cells": [MEMBER]})

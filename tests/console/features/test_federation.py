@@ -1,0 +1,108 @@
+"""Two clusters are joined in the console, and a user works in both with one login."""
+
+from __future__ import annotations
+
+import json
+import ssl
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import expect
+
+from tests.console.accessibility import barriers
+from tests.console.browser import HEADLESS_SHELL, Faults, chromium
+from tests.console.forms import press, row, submit
+from tests.console.served_world import pin
+from tests.worlds.integration.declared import Team, simulated_cluster
+
+PASSWORD = "a long password 1"
+LIBRARY = "template: [{name: tiny, spec: {vcpus: 1, memory_mib: 64, boot: {kernel: tiny-kernel}}}]"
+WAIT_MS = 30_000
+
+
+@pytest.fixture
+def sites(tmp_path):
+    with simulated_cluster() as berlin, simulated_cluster() as rome:
+        admins = Team(berlin, tmp_path / "berlin"), Team(rome, tmp_path / "rome")
+        for admin in admins:
+            admin.write(LIBRARY)
+            admin.apply()
+            admin.run("vm", "create", f"{admin.directory.parent.name}-1", "--template", "tiny")
+        yield admins
+
+
+def key_pin(admin):
+    url = urlsplit(admin.environ["NOVACRON_ENDPOINT"])
+    return pin(ssl.get_server_certificate((url.hostname, url.port)).encode())
+
+
+def open_console(browser, admin, path, proof):
+    page = browser.new_context().new_page()
+    page.set_default_timeout(WAIT_MS)
+    url = admin.environ["NOVACRON_ENDPOINT"]
+    page.goto(f"{url}/healthz")
+    session = page.context.request.post(
+        f"{url}/api/v1/sessions",
+        data=proof | {"browser": True},
+        headers={"Origin": url, "X-Novacron-Console": "1"},
+        ignore_https_errors=True,
+    )
+    assert session.ok, session.text()
+    faults = Faults(page)
+    page.goto(url + path)
+    return page, faults
+
+
+def test_cells_are_joined_listed_and_used(sites):
+    berlin, rome = sites
+    with chromium(key_pin(berlin), key_pin(rome), package=HEADLESS_SHELL) as browser:
+        tokens = [{"token": admin.environ["NOVACRON_TOKEN"]} for admin in sites]
+        member, member_faults = open_console(browser, rome, "/cells?tab=membership", tokens[1])
+        press(member, "Create join token")
+        submit(member, "Create", {"Add: Tenants to share": "default"})
+        token = member.locator(".secret code").inner_text()
+
+        hub, hub_faults = open_console(browser, berlin, "/cells", tokens[0])
+        press(hub, "Join cell")
+        names = {"Name of the cell": "rome", "Name of this cluster": "berlin"}
+        submit(hub, "Join", {**names, "Join token": token, "Labels": "region=south"})
+        expect(hub.get_by_text("count there up to operator")).to_be_visible()
+        press(hub.get_by_role("dialog").last, "Join")
+        expect(row(hub, "region=south")).to_contain_text("joined")
+
+        berlin.run("api", "POST", "users", json.dumps({"name": "ada", "password": PASSWORD}))
+        berlin.run("tenant", "set", "default", "--cells", "rome")
+        berlin.run("user", "grant", "ada", "operator", "--all-cells")
+        proof = {"user": "ada", "password": PASSWORD}
+        page, faults = open_console(browser, berlin, "/cells?tab=all-vms", proof)
+        expect(row(page, "berlin-1")).to_contain_text("Running")
+        expect(row(page, "rome-1")).to_contain_text("Running")
+        page.get_by_label("Part of a name").fill("ome")
+        expect(row(page, "berlin-1")).to_have_count(0)
+
+        page.get_by_role("link", name="rome-1").click()
+        expect(page.get_by_role("heading", name="rome-1")).to_be_visible()
+        expect(page.get_by_label("Cell", exact=True).locator("option:checked")).to_have_text("rome")
+        rome.run("vm", "stop", "rome-1")
+        expect(page.locator(".page-head")).to_contain_text("Stopped")
+        press(page, "Start")
+        expect(page.locator(".page-head")).to_contain_text("Running")
+
+        page.get_by_label("Cell", exact=True).select_option(label="berlin")
+        page.get_by_role("link", name="Federation").click()
+        press(page, "Create VM in any cell")
+        submit(
+            page,
+            "Create",
+            {"Name": "new", "Template": "tiny", "Labels of the cell": "region=south"},
+        )
+        expect(page.get_by_text("Create it in rome?")).to_be_visible()
+        press(page.get_by_role("dialog").last, "Create")
+        expect(page.get_by_role("heading", name="new", exact=True)).to_be_visible()
+        assert "new" in rome.ids("vm")
+
+        page.get_by_label("Cell", exact=True).select_option(label="berlin")
+        page.get_by_role("link", name="Federation").click()
+        expect(row(page, "region=south")).to_be_visible()
+        assert barriers(page) == {}
+        assert [*hub_faults.found(), *faults.found("screenshot"), *member_faults.found("409")] == []
