@@ -348,6 +348,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.commands.cluster.settings",
         "controlplane.commands.vm.vm_patch",
         "controlplane.console",
+        # The proxy calls other cells in a user's name.
+        "controlplane.features.federation.assertions",
+        "controlplane.features.federation.port",
         "controlplane.ports.tracing",
         "controlplane.services",
         # Only to wait for a revision or a change; what is in it is read by the services.

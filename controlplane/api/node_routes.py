@@ -1,4 +1,4 @@
-"""Defines the routes of nodes."""
+"""Defines the routes of nodes and their power devices."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ from functools import partial
 
 from msgspec import Struct
 
-from controlplane.api.route import Call, Route, delete, get, post
+from controlplane.api.route import Call, Route, delete, get, post, put
 from controlplane.services.cluster import usage
 from controlplane.services.node import (
     drains,
@@ -15,6 +15,7 @@ from controlplane.services.node import (
     lost_nodes,
     nodes,
     off_plans,
+    power,
     standby_copies,
 )
 from controlplane.services.schemas.requests import RemoveNodeQuery
@@ -110,5 +111,22 @@ ROUTES: tuple[Route, ...] = (
         drains.drain_node,
         "Drain a node: cordon it and migrate its VMs to other nodes",
         plan=drains.plan_drain,
+    ),
+)
+
+_POWER = "/nodes/{node}/power"
+
+POWER_ROUTES: tuple[Route, ...] = (
+    get(
+        _POWER,
+        power.get_power,
+        "Get a node's power devices, and the replicas that cannot query them",
+    ),
+    put(_POWER, power.set_power, "Set the power devices (fence devices) of a node"),
+    delete(_POWER, power.remove_power, "Remove a node's power devices"),
+    post(
+        "/nodes/{node}/actions/test-power",
+        power.test_power,
+        "Test a node's power devices by power-cycling the empty, cordoned node",
     ),
 )

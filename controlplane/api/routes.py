@@ -14,7 +14,6 @@ from controlplane.api import (
     node_routes,
     operation_routes,
     pool_routes,
-    power_routes,
     share_routes,
     vm_routes,
 )
@@ -31,7 +30,7 @@ CORE_ROUTES: tuple[Route, ...] = (
     *cluster_routes.ROUTES,
     *capacity_routes.ROUTES,
     *admission_routes.ROUTES,
-    *power_routes.ROUTES,
+    *node_routes.POWER_ROUTES,
     *identity_routes.ROUTES,
     *login_routes.ROUTES,
     *share_routes.ROUTES,

@@ -27,7 +27,7 @@ from shared.errors import CellUnreachable, Disconnected, OutcomeUnknown
 from shared.runtime.clock import SystemClock
 from shared.text.units import KIB, MIB
 from shared.transport.tls import Identity, ProcessRole
-from tests.worlds.features.tcp_relay import TcpRelay
+from tests.worlds.integration.tcp_relay import TcpRelay
 
 CELL_ID = "r00002"
 READ, WRITE = CellRequest("GET", "/echo"), CellRequest("POST", "/echo", body=b"x")

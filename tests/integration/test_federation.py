@@ -22,9 +22,9 @@ from shared.text.units import KIB, MIB
 from tests.integration.console_client import console, ticket_for
 from tests.integration.replica_api import BASE, WAIT_LIMIT_S, Api, Lost, new_vm, until
 from tests.integration.replica_process import ReplicaProcess
-from tests.worlds.features.tcp_relay import TcpRelay
 from tests.worlds.integration.federation import Lab, done, has_status, is_current, timed
 from tests.worlds.integration.restore import another_etcd, novacron, restore
+from tests.worlds.integration.tcp_relay import TcpRelay
 from tests.worlds.integration.two_replicas import follower
 
 pytestmark = pytest.mark.etcd

@@ -17,43 +17,11 @@ from click.shell_completion import split_arg_string
 from controlplane.cli.core.aliases import aliases_in
 from controlplane.cli.core.command_tree import Level, plugin_summaries, summaries_of, walk
 from controlplane.cli.core.invocation import Invocation
-from controlplane.cli.core.name_lookup import KINDS, find_names
+from controlplane.cli.core.name_lookup import find_names
+from controlplane.cli.core.parameter_kinds import kind_of, label_of
 
 # Marks the word at the cursor while the line is parsed. No real argument can contain it.
 _CURSOR = "\0"
-# The first argument of these commands is the name of a new object.
-_CREATING = frozenset({"create", "backup target adopt", "backup vault join-token"})
-# A parameter takes the kind of object that its metavar or option names, with these synonyms.
-_SYNONYMS = {
-    "nic": "network",
-    "plan": "backup-plan",
-    "provider": "identity-provider",
-    "route": "alert-route",
-    "sink": "event-sink",
-    "source": "import-source",
-    "target": "backup-target",
-    "token-id": "join-token",
-    "of-tenant": "tenant",
-    "silence|alert": "silence",
-    "vm_or_volume": "vm",
-}
-# By command and metavar or option, where that rule does not hold.
-EXCEPTIONS = {
-    "vm snapshot revert": {"name": "snapshot"},
-    "vm snapshot rm": {"name": "snapshot"},
-    "node approve": {"node": "admission"},
-    "floating-ip create": {"network": "network"},
-    "import copy": {"vm": "", "network": ""},
-    "import source create": {"network": ""},
-    "import source rm": {"name": "import-source"},
-    "import source set": {"name": "import-source", "network": ""},
-    "import source vms": {"name": "import-source"},
-    "backup restore": {"volume": ""},
-    "init": {"node": ""},
-    "login": {"user": "", "provider": "", "service-account": ""},
-    "me add-login": {"user": ""},
-    "sink create": {"user": ""},
-}
 
 
 def print_candidates(top: click.Group, line: str, invocation: Invocation) -> None:
@@ -79,14 +47,17 @@ def _candidates(
     command = level.context.command
     if level.rest[1:] and level.rest[0] in plugin_summaries(command, invocation.environ):
         return None  # a plugin's arguments are unknown
-    parameter = next((p for p in command.params if _CURSOR in texts_of(level, p.name)), None)
+    parameter = next((p for p in command.params if _CURSOR in level.texts(p.name)), None)
     if typed.startswith("-") and not (prefix and isinstance(parameter, click.Option)):
         return _options(level.context)
     if parameter is None:
         return _commands(command, typed, invocation) if level.rest == [_CURSOR] else {}
     if isinstance(parameter.type, click.Choice):
         return {f"{prefix}{choice}": "" for choice in parameter.type.choices}
-    if parameter.type.name.lower() in {"file", "path", "directory"} or _label(parameter) == "file":
+    if (
+        parameter.type.name.lower() in {"file", "path", "directory"}
+        or label_of(parameter) == "file"
+    ):
         return None
     if not (kind := kind_of(level.context, parameter)):
         return {}
@@ -95,25 +66,8 @@ def _candidates(
     is_own = any("--cell" in p.opts and p.expose_value for p in command.params)
     invocation.cell = _option_value(levels[:1] if is_own else levels, "--cell")
     invocation.tenant = _option_value(levels, "--tenant")
-    names = find_names(invocation, kind, "".join(texts_of(level, "vm")))
-    return {prefix + name: "" for name in names if name not in texts_of(level, parameter.name)}
-
-
-def kind_of(context: click.Context, parameter: click.Parameter) -> str:
-    """Return the kind of existing object that a parameter names; empty if it names none."""
-    path = context.command_path.partition(" ")[2]
-    arguments = [p for p in context.command.params if isinstance(p, click.Argument)]
-    is_new = parameter in arguments[:1] and not _CREATING.isdisjoint((path, context.info_name))
-    label = _label(parameter)
-    kind = EXCEPTIONS.get(path, {}).get(label, "" if is_new else _SYNONYMS.get(label, label))
-    return kind if kind in KINDS else ""
-
-
-def _label(parameter: click.Parameter) -> str:
-    """Return the first word of a parameter's metavar, or an option's name if that says more."""
-    name = parameter.opts[-1].lstrip("-")
-    word = (parameter.metavar or name).split()[0].strip("[].").lower()
-    return name if word == "name" and isinstance(parameter, click.Option) else word
+    names = find_names(invocation, kind, "".join(level.texts("vm")))
+    return {prefix + name: "" for name in names if name not in level.texts(parameter.name)}
 
 
 def _commands(group: click.Command, typed: str, invocation: Invocation) -> Mapping[str, str]:
@@ -133,13 +87,6 @@ def _options(context: click.Context) -> Mapping[str, str]:
     }
 
 
-def texts_of(level: Level, name: str | None) -> list[str]:
-    """Return the words that were given for a parameter."""
-    value = level.values.get(name or "")
-    values = value if isinstance(value, list | tuple) else [value]
-    return [text for text in values if isinstance(text, str)]
-
-
 def _option_value(levels: Sequence[Level], option: str) -> str | None:
     """Return the value of a global option, before or after the command."""
     texts = (
@@ -147,6 +94,6 @@ def _option_value(levels: Sequence[Level], option: str) -> str | None:
         for level in levels
         for parameter in level.given
         if option in parameter.opts
-        for text in texts_of(level, parameter.name)
+        for text in level.texts(parameter.name)
     )
     return next(texts, None)

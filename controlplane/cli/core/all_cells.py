@@ -8,13 +8,14 @@ from typing import Any, TypeVar
 import click
 import msgspec
 from msgspec import Struct
-from sdk.views.all_cells import CellPartView
 
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Query, decode
 from controlplane.cli.core.errors import CliError, Exit
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import Format, Output, Table
+from controlplane.cli.core.parameter_kinds import kind_of
+from sdk.views.all_cells import CellPartView
 from shared.runtime.ids import looks_like_id
 
 PAGE_ROWS = {"vms": 1000, "nodes": 1000, "alerts": 500}
@@ -126,8 +127,6 @@ def with_cells(invocation: Invocation, table: Table, origins: Sequence[Origin]) 
 
 def cell_of_vms(context: click.Context, invocation: Invocation, arguments: dict[str, Any]) -> str:
     """Return the cell of the VMs that a command names; empty for ids, which find their own."""
-    from controlplane.cli.completion.candidates import kind_of
-
     words: list[str] = []
     for parameter in context.command.params:
         if isinstance(parameter, click.Argument) and kind_of(context, parameter) == "vm":

@@ -6,9 +6,9 @@ import re
 
 import click
 
-from controlplane.cli.completion.candidates import kind_of, texts_of
 from controlplane.cli.core.command_tree import Level
 from controlplane.cli.core.invocation import Invocation
+from controlplane.cli.core.parameter_kinds import kind_of
 
 # What lists of all cells show in this form. No name of these kinds has a slash.
 _KINDS = frozenset({"vm", "node"})
@@ -25,7 +25,7 @@ def without_cell_prefixes(command: Level, words: list[str], invocation: Invocati
         is_name = is_creation or kind_of(context, parameter) in _KINDS
         if not (isinstance(parameter, click.Argument) and is_name):
             continue
-        matches = [_PREFIXED.fullmatch(text) for text in texts_of(command, parameter.name)]
+        matches = [_PREFIXED.fullmatch(text) for text in command.texts(parameter.name)]
         if any(matches) and not all(matches):
             raise click.UsageError("write the cell before all names, or use --cell", context)
         for match in filter(None, matches):

@@ -91,6 +91,12 @@ class Level(Struct, frozen=True):
     given: list[click.Parameter]
     rest: list[str]
 
+    def texts(self, name: str | None) -> list[str]:
+        """Return the words that were given for a parameter."""
+        value = self.values.get(name or "")
+        values = value if isinstance(value, list | tuple) else [value]
+        return [text for text in values if isinstance(text, str)]
+
 
 def walk(top: click.Group, words: Sequence[str]) -> Iterator[Level]:
     """Yield each group and the command that ``words`` name, directly or by an alias.

@@ -62,6 +62,7 @@ class TlsSocket:
             await self._flush()
 
     async def receive(self) -> bytes:
+        await asyncio.sleep(0)  # a flood of buffered messages must not hold up other requests
         while not self._received:
             if (close := self._protocol.close_rcvd) is not None:
                 raise SocketClosed(close.code, close.reason)

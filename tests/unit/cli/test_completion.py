@@ -9,7 +9,6 @@ import threading
 
 import pytest
 
-from controlplane.cli.completion.candidates import EXCEPTIONS
 from controlplane.cli.core import name_lookup
 from controlplane.cli.core.context import (
     ClientContext,
@@ -18,6 +17,7 @@ from controlplane.cli.core.context import (
     load_config,
     remember,
 )
+from controlplane.cli.core.parameter_kinds import EXCEPTIONS
 from controlplane.registry import ROUTES
 from tests.reference.cli import find_command
 from tests.worlds.cli.fake_api import (

@@ -14,7 +14,7 @@ from shared.transport import client_tls
 from tests.integration.replica_api import BASE, Api, until
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.world import LONG_LEASE, SHORT_LEASE, World, new_world
-from tests.worlds.features.tcp_relay import TcpRelay
+from tests.worlds.integration.tcp_relay import TcpRelay
 
 PASSWORD = "correct horse"
 

@@ -6,7 +6,6 @@ outlasts its login at the hub.
 
 from __future__ import annotations
 
-import asyncio
 import re
 
 from controlplane.api.console_socket import CONSOLE_PATH
@@ -80,7 +79,6 @@ async def relay(
 async def _show(socket: CellSocket, client: ConsoleClient) -> None:
     while True:
         await client.show(await socket.receive())
-        await asyncio.sleep(0)  # a flood of buffered messages must not hold up other requests
 
 
 async def _type(socket: CellSocket, client: ConsoleClient) -> None:
