@@ -116,6 +116,38 @@ class DeviceSpec(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     amount: int | UnsetType = UNSET
 
 
+class DirectoryEntry(Secret, frozen=True, kw_only=True, repr_omit_defaults=True):
+    """A tenant or account of the hub. ``roles`` are by tenant id, or "" for the whole cell.
+    ``regranted`` and ``reenabled`` were given since the hub's last restore. ``tenant`` manages
+    a service account. ``password`` is a hash, and ``secret`` that of the second factor.
+    """
+
+    id: str
+    kind: Literal["tenant", "user", "service-account"]
+    name: str
+    description: str | UnsetType = UNSET
+    digest: str | UnsetType = UNSET
+    enabled: bool | UnsetType = UNSET
+    reenabled: bool | UnsetType = UNSET
+    roles: (
+        Mapping[str, Literal["viewer", "operator", "tenant-admin", "cluster-admin"]] | UnsetType
+    ) = UNSET
+    regranted: (
+        Mapping[str, Literal["viewer", "operator", "tenant-admin", "cluster-admin"]] | UnsetType
+    ) = UNSET
+    tenant: str | UnsetType = UNSET
+    password: str | UnsetType = UNSET
+    secret: str | UnsetType = UNSET
+    logins: Sequence[EntryLogin] | UnsetType = UNSET
+
+
+class DirectoryNumber(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
+    """The hub's epoch and revision when it made a directory; later ones compare greater."""
+
+    epoch: int
+    revision: int
+
+
 class DiskSource(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     """The image that a disk is created from, by id or name. ``copy``: a full copy of it, which
     takes longer to create; otherwise the node's one copy is the disk's backing file, and the
@@ -124,6 +156,13 @@ class DiskSource(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
 
     image: str
     copy: bool | UnsetType = UNSET
+
+
+class EntryLogin(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
+    """A user's ``subject`` at a provider, which ``provider`` describes alike in every cell."""
+
+    provider: str
+    subject: str
 
 
 class ExpiryOrder(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):

@@ -11,6 +11,11 @@ PREVIOUS_RELEASE = "0.6"
 UNREPEATABLE = (
     "POST /api/v1/backup-targets/actions/adopt",
     "POST /api/v1/enrolments",
+    "POST /api/v1/federation/actions/join",
+    "POST /api/v1/federation/actions/release",
+    "POST /api/v1/federation/directory",
+    "POST /api/v1/federation/join-tokens",
+    "POST /api/v1/federation/offer",
     "POST /api/v1/identity-providers/{}/actions/test",
     "POST /api/v1/identity-providers/{}/back-channel-logout",
     "POST /api/v1/import-sources/actions/probe",

@@ -18,11 +18,13 @@ from .backups import BackupsResource
 from .batches import BatchesResource
 from .ca import CaResource
 from .capacity import CapacityResource
+from .cells import CellsResource
 from .cluster import ClusterResource
 from .costs import CostsResource
 from .enrolments import EnrolmentsResource
 from .event_sinks import EventSinksResource
 from .events import EventsResource
+from .federation import FederationResource
 from .findings import FindingsResource
 from .flavors import FlavorsResource
 from .floating_ips import FloatingIpsResource
@@ -128,6 +130,10 @@ class Resources:
         return CapacityResource(self._calls)
 
     @property
+    def cells(self) -> CellsResource:
+        return CellsResource(self._calls)
+
+    @property
     def cluster(self) -> ClusterResource:
         return ClusterResource(self._calls)
 
@@ -146,6 +152,10 @@ class Resources:
     @property
     def events(self) -> EventsResource:
         return EventsResource(self._calls)
+
+    @property
+    def federation(self) -> FederationResource:
+        return FederationResource(self._calls)
 
     @property
     def findings(self) -> FindingsResource:

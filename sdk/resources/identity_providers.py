@@ -157,6 +157,7 @@ class IdentityProvidersResource(Resource):
         *,
         group: str,
         tenant: str | UnsetType | None = UNSET,
+        cell: str | UnsetType | None = UNSET,
         role: Literal["viewer", "operator", "tenant-admin", "cluster-admin"],
         label: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
@@ -171,7 +172,7 @@ class IdentityProvidersResource(Resource):
             "POST",
             f"/api/v1/identity-providers/{segment(identity_provider)}/actions/grant",
             None,
-            {"group": group, "tenant": tenant, "role": role, "label": label},
+            {"group": group, "tenant": tenant, "cell": cell, "role": role, "label": label},
             **options,
         ).decode(IdentityProviderView)
 
@@ -181,11 +182,13 @@ class IdentityProvidersResource(Resource):
         *,
         group: str,
         tenant: str | UnsetType | None = UNSET,
+        cell: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> IdentityProviderView:
         """Revoke the role of a provider's group in a tenant or in the cluster.
 
-        Revokes a group's role in a ``tenant`` or, without one, in the whole cluster.
+        Revokes a group's role in a ``tenant``, a ``cell`` or, without either, the whole
+        cluster.
 
         ``POST /api/v1/identity-providers/{identity_provider}/actions/revoke``
         """
@@ -193,7 +196,7 @@ class IdentityProvidersResource(Resource):
             "POST",
             f"/api/v1/identity-providers/{segment(identity_provider)}/actions/revoke",
             None,
-            {"group": group, "tenant": tenant},
+            {"group": group, "tenant": tenant, "cell": cell},
             **options,
         ).decode(IdentityProviderView)
 

@@ -86,11 +86,13 @@ class ServiceAccountsResource(Resource):
         *,
         role: Literal["viewer", "operator", "tenant-admin", "cluster-admin"],
         tenant: str | UnsetType | None = UNSET,
+        cell: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> ServiceAccountView:
         """Grant a service account a role in a tenant or in the cluster.
 
-        A role for an account, in a ``tenant`` or, without one, in the whole cluster.
+        A role for an account, in a ``tenant`` or, without one, in the whole cluster. With
+        ``cell``, a hub grants it in the whole of that cell, or of all cells (``*``).
 
         ``POST /api/v1/service-accounts/{service_account}/actions/grant``
         """
@@ -98,7 +100,7 @@ class ServiceAccountsResource(Resource):
             "POST",
             f"/api/v1/service-accounts/{segment(service_account)}/actions/grant",
             None,
-            {"role": role, "tenant": tenant},
+            {"role": role, "tenant": tenant, "cell": cell},
             **options,
         ).decode(ServiceAccountView)
 
@@ -107,11 +109,12 @@ class ServiceAccountsResource(Resource):
         service_account: str,
         *,
         tenant: str | UnsetType | None = UNSET,
+        cell: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> ServiceAccountView:
         """Revoke a service account's role in a tenant or in the cluster.
 
-        Revokes an account's role in a ``tenant`` or, without one, in the whole cluster.
+        Revokes an account's role in a ``tenant``, a ``cell`` or, without either, the cluster.
 
         ``POST /api/v1/service-accounts/{service_account}/actions/revoke``
         """
@@ -119,7 +122,7 @@ class ServiceAccountsResource(Resource):
             "POST",
             f"/api/v1/service-accounts/{segment(service_account)}/actions/revoke",
             None,
-            {"tenant": tenant},
+            {"tenant": tenant, "cell": cell},
             **options,
         ).decode(ServiceAccountView)
 

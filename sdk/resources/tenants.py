@@ -5,6 +5,7 @@ Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Literal, Unpack
 
 from msgspec import UNSET, UnsetType
@@ -81,6 +82,7 @@ class TenantsResource(Resource):
         | UnsetType
         | None = UNSET,
         budget: str | UnsetType | None = UNSET,
+        cells: Sequence[str] | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> TenantView:
         """Change a tenant's description, quota, placement policy or budget.
@@ -88,7 +90,8 @@ class TenantsResource(Resource):
         ``quota`` replaces all limits: an omitted or null limit is removed.
         ``placement_policy``: null removes it, so that the cluster's applies. ``budget`` is the
         monthly cost limit, in the currency of its price list; it only warns, and null removes
-        it.
+        it. ``cells`` are the other cells of a federation in which the tenant and its roles
+        count.
 
         ``PATCH /api/v1/tenants/{tenant}``
         """
@@ -101,6 +104,7 @@ class TenantsResource(Resource):
                 "quota": quota,
                 "placement_policy": placement_policy,
                 "budget": budget,
+                "cells": cells,
             },
             **options,
         ).decode(TenantView)

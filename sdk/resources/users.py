@@ -93,11 +93,13 @@ class UsersResource(Resource):
         *,
         role: Literal["viewer", "operator", "tenant-admin", "cluster-admin"],
         tenant: str | UnsetType | None = UNSET,
+        cell: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> UserView:
         """Grant a user a role in a tenant or in the cluster.
 
-        A role for an account, in a ``tenant`` or, without one, in the whole cluster.
+        A role for an account, in a ``tenant`` or, without one, in the whole cluster. With
+        ``cell``, a hub grants it in the whole of that cell, or of all cells (``*``).
 
         ``POST /api/v1/users/{user}/actions/grant``
         """
@@ -105,16 +107,21 @@ class UsersResource(Resource):
             "POST",
             f"/api/v1/users/{segment(user)}/actions/grant",
             None,
-            {"role": role, "tenant": tenant},
+            {"role": role, "tenant": tenant, "cell": cell},
             **options,
         ).decode(UserView)
 
     def revoke(
-        self, user: str, *, tenant: str | UnsetType | None = UNSET, **options: Unpack[WriteOptions]
+        self,
+        user: str,
+        *,
+        tenant: str | UnsetType | None = UNSET,
+        cell: str | UnsetType | None = UNSET,
+        **options: Unpack[WriteOptions],
     ) -> UserView:
         """Revoke a user's role in a tenant or in the cluster.
 
-        Revokes an account's role in a ``tenant`` or, without one, in the whole cluster.
+        Revokes an account's role in a ``tenant``, a ``cell`` or, without either, the cluster.
 
         ``POST /api/v1/users/{user}/actions/revoke``
         """
@@ -122,7 +129,7 @@ class UsersResource(Resource):
             "POST",
             f"/api/v1/users/{segment(user)}/actions/revoke",
             None,
-            {"tenant": tenant},
+            {"tenant": tenant, "cell": cell},
             **options,
         ).decode(UserView)
 

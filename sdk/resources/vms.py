@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 from .. import inputs
 from ..calls import OperationOptions, Resource, WriteOptions, segment
 from ..transport import Page
+from ..views.cell_choice import CellCreationView, CellPlanView
 from ..views.guest import GuestFacts
 from ..views.operation import OperationView
 from ..views.plan import PlacementView, PlanView
@@ -976,3 +977,95 @@ class VmsResource(Resource):
             {"dry_run": True},
             {"groups": groups, "unfiltered": unfiltered},
         ).decode(FirewallPlan)
+
+    def create_anywhere(
+        self,
+        *,
+        name: str,
+        description: str | UnsetType = UNSET,
+        template: str | UnsetType | None = UNSET,
+        spec: inputs.SpecParts | UnsetType = UNSET,
+        labels: Mapping[str, str | None] | UnsetType | None = UNSET,
+        flavor: str | UnsetType | None = UNSET,
+        cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
+        os: Literal["windows"] | UnsetType | None = UNSET,
+        expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
+        cell_label: Sequence[str] | None = None,
+        prefer: Literal["capacity", "price", "latency"] | None = None,
+        latency: Sequence[str] | None = None,
+        **options: Unpack[WriteOptions],
+    ) -> CellCreationView:
+        """Create a VM in the cell that suits it best.
+
+        A VM to create or to plan. ``spec`` is a merge patch over the spec of the ``template``:
+        null removes a value. ``flavor`` sets the size, unless the spec has one. The size of a
+        disk with an image is optional, and so is that of the first disk if the flavor has one.
+        ``os`` fills in the firmware, devices and first disk that this system needs; it
+        overrides the template, and ``spec`` overrides it.
+
+        The cell must have every ``cell_label``. ``latency`` has the client's own measurements.
+
+        ``POST /api/v1/federation/vms``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/federation/vms",
+            {"cell_label": cell_label, "prefer": prefer, "latency": latency},
+            {
+                "name": name,
+                "description": description,
+                "template": template,
+                "spec": spec,
+                "labels": labels,
+                "flavor": flavor,
+                "cloud_init": cloud_init,
+                "os": os,
+                "expiry": expiry,
+            },
+            **options,
+        ).decode(CellCreationView)
+
+    def plan_create_anywhere(
+        self,
+        *,
+        name: str,
+        description: str | UnsetType = UNSET,
+        template: str | UnsetType | None = UNSET,
+        spec: inputs.SpecParts | UnsetType = UNSET,
+        labels: Mapping[str, str | None] | UnsetType | None = UNSET,
+        flavor: str | UnsetType | None = UNSET,
+        cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
+        os: Literal["windows"] | UnsetType | None = UNSET,
+        expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
+        cell_label: Sequence[str] | None = None,
+        prefer: Literal["capacity", "price", "latency"] | None = None,
+        latency: Sequence[str] | None = None,
+    ) -> CellPlanView:
+        """Return what ``create_anywhere`` would do, and change nothing.
+
+        A VM to create or to plan. ``spec`` is a merge patch over the spec of the ``template``:
+        null removes a value. ``flavor`` sets the size, unless the spec has one. The size of a
+        disk with an image is optional, and so is that of the first disk if the flavor has one.
+        ``os`` fills in the firmware, devices and first disk that this system needs; it
+        overrides the template, and ``spec`` overrides it.
+
+        The cell must have every ``cell_label``. ``latency`` has the client's own measurements.
+
+        ``POST /api/v1/federation/vms``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/federation/vms",
+            {"cell_label": cell_label, "prefer": prefer, "latency": latency, "dry_run": True},
+            {
+                "name": name,
+                "description": description,
+                "template": template,
+                "spec": spec,
+                "labels": labels,
+                "flavor": flavor,
+                "cloud_init": cloud_init,
+                "os": os,
+                "expiry": expiry,
+            },
+        ).decode(CellPlanView)

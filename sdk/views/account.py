@@ -63,6 +63,12 @@ class TrustView(Struct, frozen=True):
     warning: str | None = None
 
 
+class CellRoleView(Struct, frozen=True):
+    role: str = ""
+    cell: str = ""
+    group: str | None = None
+
+
 class ServiceAccountView(Struct, frozen=True):
     id: str = ""
     name: str = ""
@@ -73,6 +79,8 @@ class ServiceAccountView(Struct, frozen=True):
     disabled: bool = False
     roles: tuple[RoleView, ...] = ()
     trusts: tuple[TrustView, ...] = ()
+    cell_roles: tuple[CellRoleView, ...] = ()
+    from_hub: bool = False
 
 
 class GroupRoleView(Struct, frozen=True):
@@ -97,6 +105,8 @@ class UserView(Struct, frozen=True):
     second_factor: bool = False
     logins: tuple[ProviderLoginView, ...] = ()
     group_roles: tuple[GroupRoleView, ...] = ()
+    cell_roles: tuple[CellRoleView, ...] = ()
+    from_hub: bool = False
 
 
 class ShareView(Struct, frozen=True):
@@ -126,3 +136,5 @@ class TenantView(Struct, frozen=True):
     placement_policy: str | None = None
     budget: str | None = None
     usage: dict[str, int] = {}
+    cells: tuple[str, ...] = ()
+    from_hub: bool = False

@@ -9,7 +9,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from .account import GroupRoleView
+from .account import CellRoleView, GroupRoleView
 
 
 class ProviderSetup(Struct, frozen=True):
@@ -38,6 +38,7 @@ class IdentityProviderView(Struct, frozen=True):
     kind: str = ""
     setup: ProviderSetup | None = None
     rules: tuple[GroupRoleView, ...] = ()
+    cell_rules: tuple[CellRoleView, ...] = ()
 
 
 class ProviderTestView(Struct, frozen=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Sequence
 from datetime import datetime
 
@@ -118,7 +119,7 @@ def join(
     """
     output, client = invocation.output(form), invocation.client
     if token == "-":
-        token = click.get_text_stream("stdin").read()
+        token = sys.stdin.read()
     body = {"name": name, "token": token, "labels": dict(labels), "hub_name": hub_name}
     with naming_options({"/token": "TOKEN", "/labels": "--label", "/hub_name": "--hub-name"}):
         answer = client.post(path_of("cells"), body, (("dry_run", "true"),) if dry_run else ())

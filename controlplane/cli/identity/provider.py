@@ -160,7 +160,7 @@ def try_provider(invocation: Invocation, name: str, form: str | None) -> None:
 @click.option("--label", metavar="TEXT", help="Display name, if the group's name is only an ID.")
 @pass_invocation
 def grant_role(
-    invocation: Invocation, name: str, group: str, role: str, label: str | None, **scope: Any
+    invocation: Invocation, /, name: str, group: str, role: str, label: str | None, **scope: Any
 ) -> None:
     """Grant a provider's group a tenant or cluster role.
 
@@ -181,7 +181,7 @@ def grant_role(
 @cell_option
 @all_cells_option
 @pass_invocation
-def revoke_role(invocation: Invocation, name: str, group: str, **scope: Any) -> None:
+def revoke_role(invocation: Invocation, /, name: str, group: str, **scope: Any) -> None:
     """Revoke a group's tenant or cluster role. This also affects logged-in users."""
     where, place = meant_place(invocation, **scope)
     body = {"group": group, **where}

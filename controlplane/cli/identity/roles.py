@@ -101,7 +101,7 @@ def _grant(collection: str, metavar: str, word: str) -> click.Command:
     @cell_option
     @all_cells_option
     @pass_invocation
-    def command(invocation: Invocation, name: str, role: str, **scope: Any) -> None:
+    def command(invocation: Invocation, /, name: str, role: str, **scope: Any) -> None:
         where, place = meant_place(invocation, **scope)
         path = path_of(collection, name, "actions", "grant")
         invocation.client.post(path, {"role": role, **where})
@@ -121,7 +121,7 @@ def _revoke(collection: str, metavar: str, word: str) -> click.Command:
     @cell_option
     @all_cells_option
     @pass_invocation
-    def command(invocation: Invocation, name: str, **scope: Any) -> None:
+    def command(invocation: Invocation, /, name: str, **scope: Any) -> None:
         body, place = meant_place(invocation, **scope)
         path = path_of(collection, name, "actions", "revoke")
         account = invocation.client.post(path, body).decode(UserView)

@@ -56,7 +56,6 @@ from shared.records.alerts import Alert, AlertRoute, Severity, Silence
 from shared.records.backups import BackupPlan
 from shared.records.cloud_init import SshKey
 from shared.records.event_sinks import EventSink, SinkType
-from shared.records.federation import Cell, CellState
 from shared.records.flavors import Flavor
 from shared.records.identity import (
     WHOLE_CLUSTER,
@@ -315,13 +314,6 @@ class Cluster:
             "tenant": tenant,
         }
 
-    def _own_cell(self) -> str:
-        """Make the cluster a hub without members."""
-        cell_id = self.world.ids.new("cell")
-        own = Cell(id=cell_id, name="home", cell_id="", created_at=BORN, updated_at=BORN)
-        self.world.state.put(replace(own, is_hub=True, state=CellState.JOINED), 1)
-        return cell_id
-
     def _cell(self) -> dict[str, str]:
         world = self.world
         network = Network(id="", name="lan", created_at=BORN, updated_at=BORN, bridge="br0")
@@ -360,7 +352,7 @@ class Cluster:
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
         rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
         return {
-            "cell": self._own_cell(),
+            "cell": "rome",
             "rebalance": world.apply(rebalance),
             "selftest": world.apply(_selftest()),
             "vault": VAULT.id,

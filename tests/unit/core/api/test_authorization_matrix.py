@@ -57,6 +57,10 @@ async def send(
     )
 
 
+def needs_hub(route: Route) -> bool:
+    return "{cell}" in route.path or name_of(route).startswith("GET /federation/")
+
+
 def test_every_route_has_a_rule() -> None:
     ruled = {*(f"{BASE} {rule}" for rule in RULES), *(f" {rule}" for rule in RULES_AT_ROOT)}
     routes = {f"{BASE if route.path.startswith(BASE) else ''} {name_of(route)}" for route in ROUTES}
@@ -78,7 +82,9 @@ async def test_a_role_allows_what_the_rules_say(user: str, by: str) -> None:
             answer = await send(client, route, names)
             rule, status = rule_of(route), answer.status_code
             if may(user, rule):
-                is_right = rule is OPEN or status not in (401, 403, 404, 500)
+                # This cluster is no hub, so it has no cell to find.
+                is_missing = status == 404 and needs_hub(route)
+                is_right = rule is OPEN or is_missing or status not in (401, 403, 404, 500)
             else:
                 is_right = status == 403 and not here.reached
             if not is_right:
@@ -126,7 +132,7 @@ async def test_no_page_of_a_list_tells_of_another_tenant(user: str) -> None:
     async with here.client(user) as client:
         for route in ROUTES:
             is_list = issubclass(route.query, PageQuery) and name_of(route) != NAMES_GUESTS
-            if not is_list or not may(user, rule_of(route)):
+            if not is_list or needs_hub(route) or not may(user, rule_of(route)):
                 continue
             async for page in pages(client, route.path):
                 seen += "red" in page

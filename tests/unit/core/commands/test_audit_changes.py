@@ -56,6 +56,7 @@ OPEN = frozenset(
     | {"address", "addresses", "user", "api_key", "key_id", "credential"}
     | {"nodes", "vault", "reason", "serials", "created_by", "used_by"}
     | {"provider", "subject", "groups", "names", "places", "sub", "sid", "trust", "claims"}
+    | {"granted_in", "hub_id"}
 )
 BY = Author("ann", "req-9", "user-ann", "192.0.2.7")
 

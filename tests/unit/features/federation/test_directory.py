@@ -66,6 +66,10 @@ async def test_only_accounts_with_a_role_there_are_copied(cells: Federation) -> 
         None,
     ]
     assert not cells.oslo.state.count(User)
+    at_hub = await cells.login(cells.berlin, "ada")
+    seen = (await ok(cells.berlin, "GET /cells", token=at_hub))["items"]
+    assert [(cell["name"], cell["endpoints"]) for cell in seen] == [("rome", [])]
+    assert (await send(cells.berlin, "GET /cells/oslo", None, at_hub)).status_code == 404
     session = await cells.login(cells.rome, "ada")
     key = (await ok(cells.rome, "POST /api-keys", {"name": "k"}, session))["token"]
     await cells.revoke("ada", cell="rome")
