@@ -272,7 +272,7 @@ def _scan(arguments: Sequence[str], invocation: Invocation) -> list[str]:
             invocation.error_format = level.values.get("form")
         refuse_repeats(level.context, level.given)
     if any("/" in word for word in words):
-        from controlplane.cli.core.cell_prefixes import without_cell_prefixes
+        from controlplane.cli.cell_prefixes import without_cell_prefixes
 
         return without_cell_prefixes(level, words, invocation)
     return words
