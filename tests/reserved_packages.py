@@ -15,6 +15,7 @@ RESERVED: dict[str, dict[str, str]] = {
     "libvirt": {"agent/libvirt/": "the one driver of libvirt"},
     "cel_expr_python": {"controlplane/rules/expression.py": "the language of placement rules"},
     "time": {
+        "controlplane/cli/vm/any_cell.py": "measures how near the cells are",
         "sdk/retries.py": "the SDK's own clock",
         "shared/runtime/clock.py": "the port's adapter",
         "shared/runtime/spans.py": "dates spans, which no decision reads",
@@ -63,6 +64,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/": "its connections are few and long, and copy data",
     },
     "concurrent": {
+        "controlplane/cli/vm/any_cell.py": "connects to several cells at once",
         "controlplane/cli/terraform/": "Terraform makes several calls at once, and each blocks",
         "agent/libvirt/storage/ceph_worker.py": "a process without a loop; librbd's calls block",
         "shared/runtime/executor.py": "the port's adapter",
@@ -81,6 +83,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/api/app.py": "the prefix of a process's request ids; no decision reads them",
     },
     "socket": {
+        "controlplane/cli/vm/any_cell.py": "measures how near the cells are",
         "sdk/connection.py": "repeats a handshake without SNI",
         "controlplane/features/alerts/lookups.py": "asks the system's resolver",
         "controlplane/api/server.py": "uvicorn hands its sockets over",

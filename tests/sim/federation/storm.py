@@ -130,9 +130,10 @@ class Storm:
 
     async def share(self, tenant: str, name: str, *, is_shared: bool) -> None:
         (self.intent.shared.add if is_shared else self.intent.shared.discard)((tenant, name))
-        if is_shared:
-            self.judges[name].shared_again(tenant)
         cells = [cell for cell in MEMBERS if (tenant, cell) in self.intent.shared]
+        # The request names every cell, so after a restore it shares the tenant again with each.
+        for cell in cells:
+            self.judges[cell].shared_again(tenant)
         await self._change(self.ask(self.hub, "PATCH", f"/tenants/{tenant}", {"cells": cells}))
 
     async def disable(self, user: str, *, is_disabled: bool) -> None:
