@@ -16,7 +16,6 @@ from tests.bench import (
     bench_apply,
     bench_backup,
     bench_capacity,
-    bench_cells,
     bench_console,
     bench_create,
     bench_events,
@@ -42,6 +41,7 @@ from tests.bench import (
     bench_telemetry,
     bench_traces,
 )
+from tests.bench.cells import bench_cells
 from tests.bench.result import BenchResult
 
 BENCHES: dict[str, Callable[[], list[BenchResult]]] = {

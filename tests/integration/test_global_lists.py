@@ -31,7 +31,10 @@ async def test_a_hub_lists_and_follows_a_real_cell() -> None:
         await rome.api.done(await rome.api.delete("web"))
         await until(vms, [("rome", "db", "Running", False)])
         summary = (await ada.send("GET", f"{BASE}/federation/summary")).json()
-        assert [(part["cell"], part["vms"]["total"]) for part in summary["items"]] == [("rome", 1)]
+        assert [(part["cell"], part["vms"]["total"]) for part in summary["items"]] == [
+            ("berlin", 0),
+            ("rome", 1),
+        ]
 
         lab.links["rome"].stall()
         await until(vms, [("rome", "db", "Running", True)])

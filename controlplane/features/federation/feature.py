@@ -17,6 +17,7 @@ from controlplane.features.federation.routes import cells, global_lists, global_
 from controlplane.features.federation.routes.routing import CellRouter
 from controlplane.features.federation.services.cells import CELLS
 from controlplane.features.federation.services.membership import MembershipCache, membership_view
+from controlplane.features.federation.services.sights import SightCache
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.identity.reencryption import Secrets
 from controlplane.services.extensions import Checks, RepeatedResult
@@ -36,6 +37,7 @@ def _defaults(ports: Ports) -> None:
     ports[DirectoryChanges] = DirectoryChanges()
     ports[AssertionCache] = AssertionCache()
     ports[IndexSlot] = IndexSlot()
+    ports[SightCache] = SightCache()
     ports[OtherCells] = CellRouter()
 
 

@@ -87,19 +87,13 @@ class IndexReader:
         if not trigrams:
             return None
         match = " AND ".join(f'"{trigram}"' for trigram in sorted(trigrams))
-        ((count, numbers),) = self._query(
-            "SELECT count(*), json_group_array(rowid) "
-            "FROM (SELECT rowid FROM words WHERE words MATCH ? LIMIT ?)",
-            [match, limit + 1],
+        ((count, found),) = self._query(
+            f"SELECT count(*), {aggregate} FILTER (WHERE instr(name, ?)) "
+            "FROM (SELECT rowid AS found FROM words WHERE words MATCH ? LIMIT ?) "
+            "CROSS JOIN object ON n = found",
+            [search, match, limit + 1],
         )
-        if count > limit:
-            return None
-        ((found,),) = self._query(
-            f"SELECT {aggregate} FROM json_each(?) CROSS JOIN object ON n = value "
-            "WHERE instr(name, ?)",
-            [numbers, search],
-        )
-        return json.loads(found)
+        return None if count > limit else json.loads(found)
 
     def _query(self, query: str, values: Sequence[object]) -> list[sqlite3.Row]:
         try:
@@ -128,7 +122,7 @@ def _select(
     terms = [(term, value) for term, value in terms if value is not None]
     if numbers is not None:
         index = "NOT INDEXED"
-    elif wanted.name is not None or (wanted.search is not None and part.tenants is None):
+    elif wanted.name is not None:
         index = "INDEXED BY by_name"
     else:
         index = "INDEXED BY by_id" if part.tenants is None else "INDEXED BY by_tenant"

@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from controlplane.features.federation.index.feed import CellFeed
     from controlplane.features.federation.index.global_index import GlobalIndex
 
+# Each has up to 10 KiB.
+CACHED_MAX = 1000
 UNCONFIRMED = "the hub was restored, and the cell has not confirmed your roles since"
 
 
@@ -45,6 +47,13 @@ class Sight(Struct, frozen=True, gc=False):
     def part(self) -> CellPartView:
         part = self.feed.part(self.cell.name)
         return replace(part, as_of=None, problem=UNCONFIRMED) if self.is_unconfirmed else part
+
+
+class SightCache(Struct):
+    """The sights of recent requests: with 100 cells, they take as long as a page of rows."""
+
+    basis: object = None
+    sights: dict[object, list[Sight]] = {}
 
 
 def joined_cells(state: ClusterState) -> list[Cell]:
@@ -81,7 +90,31 @@ def sights_of(
     ``asked`` is the tenant header. Where a cell would make the caller choose one of their tenants,
     for ``*`` or for no header, all of those are shown. Raises Forbidden, NotFound, Unavailable.
     """
-    state, index, needed = context.state, index_of(context), frozenset(permissions)
+    state, index, cache = context.state, index_of(context), context.ports[SightCache]
+    feeds = [*index.feeds.values()]
+    # Everything that the result follows from. Lists compare their items by identity first.
+    basis = (
+        state.identity_version,
+        [*state.all_of(Cell)],
+        feeds,
+        [feed.state.tenants for feed in feeds],
+    )
+    if basis != cache.basis or len(cache.sights) >= CACHED_MAX:
+        cache.basis, cache.sights = basis, {}
+    key = (principal.credential, asked, permissions)
+    if key not in cache.sights:
+        cache.sights[key] = _sights(state, index, principal, asked, permissions)
+    return cache.sights[key]
+
+
+def _sights(
+    state: ClusterState,
+    index: GlobalIndex,
+    principal: Principal,
+    asked: str,
+    permissions: tuple[Permission, ...],
+) -> list[Sight]:
+    needed = frozenset(permissions)
     account = account_of(state, principal.account)
     hub_tenant = state.named(Tenant, asked)
     epoch, sights = epoch_of(state), []

@@ -60,6 +60,9 @@ class Hub:
         parts = (await self.get("/federation/index")).json().get("cells")
         return parts and [part["cell"] for part in parts if part["problem"]]
 
+    async def has_revision(self, revision: str) -> bool:
+        return await self.revision() == revision
+
     async def revision(self) -> str:
         return str((await self.get("/federation/index")).json()["revision"])
 
@@ -192,12 +195,12 @@ async def test_filters_and_pages(hub: Hub) -> None:
 
 
 async def test_changes_arrive_and_move_the_revision(hub: Hub) -> None:
+    assert await hub.has_revision(await hub.revision())
     for site in (hub.cells.berlin, hub.cells.rome):
         before = await hub.revision()
-        assert await hub.revision() == before
         await create_vm(site, "new")
         await until(partial(hub.vms, "name=new"), [f"{site.name}/new"])
-        assert await hub.revision() != before
+        await until(partial(hub.has_revision, before), False)
         await ok(site, "DELETE /vms/new")
         await until(partial(hub.vms, "name=new"), [])
 

@@ -15,7 +15,7 @@ import msgspec
 
 from controlplane.features.federation.index.rows import SCHEMA, compressed
 from controlplane.features.federation.index.writer import PRAGMAS
-from tests.bench.rigs.replayed_cells import cell_id, page_of, recorded_pages
+from tests.bench.cells.replayed_cells import cell_id, page_of, recorded_pages
 
 
 class _Page(msgspec.Struct, gc=False):

@@ -31,9 +31,9 @@ from controlplane.features.federation.tls_cells import TlsCells
 from shared.records.federation import Cell, CellState
 from shared.records.identity import ALL_CELLS, Role, User
 from shared.text.units import MIB
+from tests.bench.cells import bare_index, replayed_cells
+from tests.bench.cells.replayed_cells import RECORDED, cell_id
 from tests.bench.result import BenchResult, at_least, at_most, figure, percentile
-from tests.bench.rigs import bare_index, replayed_cells
-from tests.bench.rigs.replayed_cells import RECORDED, cell_id
 from tests.bench.rigs.served_apps import (
     NODES,
     VMS,

@@ -1,0 +1,1 @@
+"""The bench of a federation, with the processes that it starts."""
