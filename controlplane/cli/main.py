@@ -59,7 +59,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     ),
     "image": ("resources.image", "image", "Upload, import and delete disk and ISO images."),
     "template": ("resources.template", "template", "Create and delete VM templates."),
-    "cell": ("cluster.cell", "cell", "Join clusters into a federation, and list its cells."),
+    "cell": ("identity.cell", "cell", "Join clusters into a federation, and list its cells."),
     "flavor": ("resources.flavor", "flavor", "Create and delete flavors (predefined VM sizes)."),
     "ssh-key": ("resources.ssh_key", "ssh_key", "Add and delete SSH public keys for VMs."),
     "backup": ("backup.commands", "backup", "Back up and restore VMs, and schedule backups."),

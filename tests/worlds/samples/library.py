@@ -163,6 +163,7 @@ LIBRARY: tuple[Struct, ...] = (
         secret=b"s",
         key_id="k1",
     ),
+    federation.DirectoryNumber(2, 7),
     federation.HubKey(id="hub-key", public=b"p", private=b"s", key_id="k1"),
     federation.CellToken(
         id="join-token",
