@@ -12,7 +12,7 @@ from typing import Any
 
 from controlplane.features.federation.simulated import SimulatedCells
 from shared.records.federation import MEMBERSHIP, Cell, CellState, Membership
-from shared.records.identity import Tenant
+from shared.records.identity import Tenant, User
 from tests.sim.components.process import adopt_by_context
 from tests.sim.components.replica import leaves
 from tests.sim.disaster import Disaster
@@ -75,6 +75,7 @@ class Storm:
             await self.ask(self.hub, "POST", "/users", {"name": user})
         await self.ask(self.hub, "POST", "/users", {"name": MAKER, "password": PASSWORD})
         await self.grant(MAKER, SAME, RANKS.index("operator"))
+        await self.until(lambda: all(it.named(User, MAKER) for it in self.hub.serving_states()))
         login = await self.ask(self.hub, "POST", "/sessions", {"user": MAKER, "password": PASSWORD})
         await asyncio.sleep(1)  # until every replica has the session
         key = await self.ask(self.hub, "POST", "/api-keys", {"name": "ci"}, login["access_token"])
