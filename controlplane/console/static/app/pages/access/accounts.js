@@ -73,11 +73,15 @@ function Accounts({ kind, title, about }) {
   );
 }
 
-/** Return the roles that were given by hand, then those of groups. @param {Account} account */
+/** Return the direct roles, those of groups, and those in cells. @param {Account} account */
 function rolesOf(account) {
   const own = account.roles.map((each) => `${each.role} in ${placeOf(each)}`).join(", ");
   const ofGroups = "group_roles" in account ? account.group_roles : [];
-  if (!own && !ofGroups.length) return h("span", { class: "warn" }, "no roles assigned");
+  // A replica of 0.6 sends no roles in cells.
+  const inCells = account.cell_roles ?? [];
+  if (!own && !ofGroups.length && !inCells.length) {
+    return h("span", { class: "warn" }, "no roles assigned");
+  }
   /** @param {string} role @param {string} source */
   const line = (role, source) => h("div", null, role, h("small", { class: "quiet" }, source));
   return [
@@ -86,6 +90,12 @@ function rolesOf(account) {
       line(
         `${each.role} in ${placeOf(each)}`,
         ` from group ${each.label || each.group} of ${each.provider_name}`,
+      ),
+    ),
+    inCells.map(({ role, cell, group }) =>
+      line(
+        `${role} in ${cell === "*" ? "all cells" : `cell ${cell}`}`,
+        group ? ` from group ${group}` : "",
       ),
     ),
   ];
