@@ -41,6 +41,9 @@ RELIST_PERIOD_S = 2.0
 # goes on after LISTING_TURN_S, but no longer keeps others waiting.
 LISTINGS_MAX = 4
 LISTING_TURN_S = 20.0
+# If a busy replica dials all cells at once, no handshake ends in time, and all are tried again.
+DIALS_MAX = 4
+DIAL_TURN_S = 1.0
 PAGE_ROWS = {Kind.VM: 1000, Kind.NODE: 1000, Kind.ALERT: 500}
 # A larger row is refused by itself; a larger frame ends the stream.
 FRAME_BYTES_MAX = MIB
@@ -83,6 +86,14 @@ class FeedState(Struct):
     is_incomplete: bool = False
 
 
+class Turns:
+    """Limits how many feeds connect, and how many list, at a time."""
+
+    def __init__(self) -> None:
+        self.dials = asyncio.Semaphore(DIALS_MAX)
+        self.listings = asyncio.Semaphore(LISTINGS_MAX)
+
+
 class CellFeed:
     """``write`` runs a job of the writer, and raises Unavailable if it has failed."""
 
@@ -92,14 +103,14 @@ class CellFeed:
         source: Source,
         state: FeedState,
         write: Callable[[Job], Awaitable[Outcome]],
-        listings: asyncio.Semaphore,
+        turns: Turns,
         clock: Clock,
     ) -> None:
         self.state = state
         self._cell = cell_id
         self._source = source
         self._write = write
-        self._listings = listings
+        self._turns = turns
         self._clock = clock
         self._reachable = False
         self._failure = NOT_ASKED
@@ -116,7 +127,8 @@ class CellFeed:
         await asyncio.sleep(delay_s)
         while True:
             try:
-                await self._read_tenants()
+                async with _turn(self._turns.dials, DIAL_TURN_S):
+                    await self._read_tenants()
                 await until_one_ends(self._poll_tenants(), self._keep_current())
             except NovacronError as error:
                 self._note_failure(error)
@@ -154,7 +166,7 @@ class CellFeed:
     async def _keep_current(self) -> None:
         while True:
             if not self.state.position:
-                async with _turn(self._listings):
+                async with _turn(self._turns.listings, LISTING_TURN_S):
                     await self._list()
             earliest_s = asyncio.get_running_loop().time() + RELIST_PERIOD_S
             async with contextlib.aclosing(self._source.follow(self.state.position)) as pieces:
@@ -224,18 +236,18 @@ class CellFeed:
 
 
 @contextlib.asynccontextmanager
-async def _turn(listings: asyncio.Semaphore) -> AsyncIterator[None]:
-    """Hold the semaphore during the block, but for at most LISTING_TURN_S."""
-    await listings.acquire()
+async def _turn(turns: asyncio.Semaphore, limit_s: float) -> AsyncIterator[None]:
+    """Hold the semaphore during the block, but for at most ``limit_s``."""
+    await turns.acquire()
     is_held = True
 
     def release() -> None:
         nonlocal is_held
         if is_held:
             is_held = False
-            listings.release()
+            turns.release()
 
-    timer = asyncio.get_running_loop().call_later(LISTING_TURN_S, release)
+    timer = asyncio.get_running_loop().call_later(limit_s, release)
     try:
         yield
     finally:

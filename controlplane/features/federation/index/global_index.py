@@ -11,11 +11,11 @@ from typing import TypeVar
 import msgspec
 
 from controlplane.features.federation.index.feed import (
-    LISTINGS_MAX,
     RETRY_MAX_S,
     CellFeed,
     FeedState,
     Source,
+    Turns,
 )
 from controlplane.features.federation.index.filters import Filter, Range
 from controlplane.features.federation.index.reader import IndexDamaged, IndexReader
@@ -114,16 +114,14 @@ class GlobalIndex:
                 f"cannot create the index of cells: {opened.damage or opened.failure}"
             )
         saved, running = opened.states, dict[str, asyncio.Task[None]]()
-        listings = asyncio.Semaphore(LISTINGS_MAX)
+        turns = Turns()
         async with asyncio.TaskGroup() as tasks:
             while not self._damage:
                 self._wake.clear()
                 wanted = cells()
                 for number, cell in enumerate(sorted(wanted - running.keys())):
                     state = self._saved_state(saved.pop(cell, None))
-                    feed = CellFeed(
-                        cell, source_of(cell), state, self._write, listings, self._clock
-                    )
+                    feed = CellFeed(cell, source_of(cell), state, self._write, turns, self._clock)
                     self.feeds[cell] = feed
                     running[cell] = tasks.create_task(feed.run(number * STAGGER_S))
                 self._is_open = True
