@@ -59,7 +59,7 @@ def hardware(invocation: Invocation, node: str, form: str | None) -> None:
 @output_option
 @pass_invocation
 def accept_fault(invocation: Invocation, node: str, part: str, form: str | None) -> None:
-    """Accept a part's fault: its alerts clear, and new VMs no longer avoid the node for it.
+    """Accept a part's fault, so that only further growth warns.
 
     PART is a serial number, name or device from novacron node hardware. The part warns again only
     if its counters grow further.
