@@ -155,8 +155,18 @@ SUBSCRIPTIONS: tuple[type[Subscription], ...] = (Webhook, EventSink)
 
 # The records that decide who may do what; the cluster's says for how long.
 IDENTITY: frozenset[type[Record]] = frozenset(
-    {ApiKey, Tenant, User, ServiceAccount, Session, SigningKey, IdentityProvider, Cluster}
-    | {Membership, HubCopy}
+    {
+        ApiKey,
+        Tenant,
+        User,
+        ServiceAccount,
+        Session,
+        SigningKey,
+        IdentityProvider,
+        Cluster,
+        Membership,
+        HubCopy,
+    }
 )
 
 # The records that are listed page by page.

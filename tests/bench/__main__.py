@@ -1,4 +1,4 @@
-"""`./dev bench [NAME…] [--data DIR] [--json FILE]`: measure, and fail when a gate does not hold."""
+"""`./dev bench [NAME…] [--data DIR] [--json FILE]`: measure, and fail on a missed gate."""
 
 from __future__ import annotations
 

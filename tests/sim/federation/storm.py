@@ -258,9 +258,11 @@ class Storm:
     ) -> Answer:
         key = key or f"request-{next(self._numbers)}"
         async with asyncio.timeout(STEP_LIMIT_S):
-            while (answer := await cell.send(method, path, body, token, key)).is_open:  # noqa: ASYNC110
+            while True:
+                answer = await cell.send(method, path, body, token, key)
+                if not answer.is_open:
+                    return answer
                 await asyncio.sleep(1)
-        return answer
 
     def _part(self) -> random.Random:
         return random.Random(self.rng.getrandbits(64))
