@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import re
+import textwrap
 from collections.abc import Iterator, Sequence
 
 from controlplane.features.alerts.rules import (
@@ -27,6 +28,7 @@ LEADER = "novacron_is_leader"
 # The replicas whose figures of records count.
 TRUSTED = "novacron:trusted_replica"
 UNITS_S = {"h": 3600, "m": 60, "s": 1}
+YAMLLINT_WIDTH = 160
 
 
 def render_rules(rules: Sequence[AlertRule] = RULES, docs: str = "docs/") -> str:
@@ -78,7 +80,14 @@ def _alert(rule: AlertRule, docs: str) -> Iterator[str]:
     yield "        labels:"
     yield f"          severity: {rule.severity.value}"
     yield "        annotations:"
-    yield f"          summary: {json.dumps(SUMMARY_PART.sub(_template, rule.summary))}"
+    # YAML reads a line break in a quoted string as one space.
+    yield from textwrap.wrap(
+        f"summary: {json.dumps(SUMMARY_PART.sub(_template, rule.summary))}",
+        YAMLLINT_WIDTH,
+        initial_indent=" " * 10,
+        subsequent_indent=" " * 12,
+        break_on_hyphens=False,
+    )
     yield f"          runbook_url: {docs}{rule.runbook}"
 
 

@@ -133,7 +133,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The {{ $labels.kind }} {{ $labels.part }} of {{ $labels.node }} is failing: {{ $labels.counter }} rose from {{ $labels.before }} to {{ $value | printf `%.0f` }}"
+          summary: "The {{ $labels.kind }} {{ $labels.part }} of {{ $labels.node }} is failing: {{ $labels.counter }} rose from {{ $labels.before }} to {{
+            $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/hardware-failing.md
       - alert: NovaCronNodeCannotRunGuests
         expr: novacron:node_cannot_run_guests > 0
@@ -249,7 +250,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The {{ $labels.kind }} {{ $labels.part }} of {{ $labels.node }} is worn: {{ $labels.counter }} rose from {{ $labels.before }} to {{ $value | printf `%.0f` }}"
+          summary: "The {{ $labels.kind }} {{ $labels.part }} of {{ $labels.node }} is worn: {{ $labels.counter }} rose from {{ $labels.before }} to {{ $value |
+            printf `%.0f` }}"
           runbook_url: docs/runbooks/hardware-worn.md
       - alert: NovaCronNodeNotFenceable
         expr: novacron:node_power_unreachable > 0
