@@ -54,7 +54,7 @@ SECTIONS = {
         "High availability (HA) and fencing": "power fence confirm-off declare-gone",
         "Existing libvirt domains": "adopt release",
     },
-    "novacron vm create": _VM_OPTIONS,
+    "novacron vm create": {**_VM_OPTIONS, "Federation": "--cell-label --prefer"},
     "novacron template create": _VM_OPTIONS,
     "novacron capacity fit": _VM_OPTIONS,
     "novacron vm set": {

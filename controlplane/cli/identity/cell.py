@@ -178,7 +178,7 @@ def set_cell(
     endpoints: tuple[str, ...],
     at_most: str | None,
 ) -> None:
-    """Change a cell's name, labels or endpoints at the hub, or a member's cap in the member."""
+    """Change a cell's name, labels or endpoints; in a member, its cap."""
     client = invocation.client
     if name is None and at_most and not (new_name or labels or endpoints):
         client.patch(MEMBERSHIP, {"at_most": at_most})

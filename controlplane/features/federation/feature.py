@@ -48,8 +48,10 @@ def _on_replica(setup: ReplicaSetup) -> None:
 
 
 def _on_term(setup: TermSetup) -> None:
-    changes = setup.term.ports[DirectoryChanges]
-    setup.tasks.create_task(keep_cells(setup.replica.context, setup.term.applier.submit, changes))
+    replica, term = setup.replica, setup.term
+    changes = term.ports[DirectoryChanges]
+    keeping = keep_cells(replica.state, replica.context, term.applier.submit, changes)
+    setup.tasks.create_task(keeping)
 
 
 FEATURE = Feature(

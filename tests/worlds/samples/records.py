@@ -42,7 +42,9 @@ from shared.runtime.span_data import Span, SpanKind
 from shared.version import VERSION
 from tests.source_tree import ROOT
 from tests.worlds.samples.backups import BACKUPS
+from tests.worlds.samples.certificate import CERTIFICATE
 from tests.worlds.samples.consoles import CONSOLES
+from tests.worlds.samples.federation import FEDERATION
 from tests.worlds.samples.history import HISTORY
 from tests.worlds.samples.images import IMAGES
 from tests.worlds.samples.library import (
@@ -332,6 +334,8 @@ SAMPLES: tuple[Struct, ...] = (
     ),
     *IMAGES,
     *LIBRARY,
+    *FEDERATION,
+    CERTIFICATE,
     *BACKUPS,
     backups.ArchivedVm(vm=VM, tenant_name="acme", tpm_state=b"state"),
     peer_messages.ReadCpuUse(week_before=2, quarter=1),

@@ -38,7 +38,7 @@ from controlplane.services.authentication import account_of
 from controlplane.services.context import Context, Execute
 from controlplane.services.identity.second_factor import secret_of
 from controlplane.services.schemas.requests import NoBody
-from controlplane.state import Changes
+from controlplane.state import Changes, ClusterState
 from shared.errors import LeadershipLost, NotMember, NovacronError, StateConflict
 from shared.model import Record
 from shared.records.federation import (
@@ -94,10 +94,10 @@ def _set(cell: Any) -> object:
 
 
 async def keep_cells(
-    context: Callable[[], Context], submit: Execute, changes: DirectoryChanges
+    state: ClusterState, context: Callable[[], Context], submit: Execute, changes: DirectoryChanges
 ) -> None:
     """Run a ``CellKeeper`` for each member, or finish leaving in a member, until cancelled."""
-    state, kept = context().state, set[str]()
+    kept = set[str]()
     async with asyncio.TaskGroup() as tasks:
         while True:
             for cell in (stored.record for stored in state.all_of(Cell)):

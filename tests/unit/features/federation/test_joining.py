@@ -204,7 +204,8 @@ async def test_the_leader_of_a_member_finishes_a_long_leave(cells: Federation) -
     await ok(rome, "DELETE /federation/membership")
     assert rome.state.count(HubCopy) > 0
     assert (await rome.get(session, "/vms")).status_code == 403
-    loop = asyncio.create_task(keep_cells(lambda: rome.context, rome.submit, DirectoryChanges()))
+    keeping = keep_cells(rome.context.state, lambda: rome.context, rome.submit, DirectoryChanges())
+    loop = asyncio.create_task(keeping)
     await asyncio.sleep(0)
     loop.cancel()
 

@@ -19,7 +19,8 @@ import { Ago, Band, Card, Empty, ProblemBand } from "../../parts/page.js";
 export const POLL_MS = 3000;
 const PAGE = 100;
 
-/** @type {Record<string, {label: string, head: string[], row: (item: any, link: Link) => Children[]}>} */
+/** @typedef {GlobalVmRow & GlobalNodeRow & GlobalAlertView} Row each kind reads its own part */
+/** @type {Record<string, {label: string, head: string[], row: (item: Row, link: Link) => Children[]}>} */
 const KINDS = {
   vms: {
     label: "VMs",
@@ -82,7 +83,7 @@ export function GlobalList({ kind, cells }) {
       return h("a", { href, onClick }, text);
     };
     const stale = item.stale && h(Badge, { look: "warn", icon: "alert" }, "last known");
-    return [[item.cell, " ", stale], ...known.row(item, link)];
+    return [[item.cell, " ", stale], ...known.row(/** @type {Row} */ (item), link)];
   };
   return [
     answer.data && h(ProblemBand, { problem: answer.problem, retry: answer.reload }),
