@@ -45,6 +45,7 @@ class MeView(Struct, frozen=True):
     provider: str | None = None
     logins: tuple[ProviderLoginView, ...] = ()
     plan_only: bool = False
+    is_hub: bool = False
 
 
 class SessionTokens(Secret, frozen=True):

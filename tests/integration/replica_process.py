@@ -68,7 +68,8 @@ class Cell:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        shutil.rmtree(self.directory)
+        # The index writer of a killed hub may still be removing its own files.
+        shutil.rmtree(self.directory, ignore_errors=True)
 
     @property
     def token(self) -> str:

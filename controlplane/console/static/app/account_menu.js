@@ -1,8 +1,7 @@
 /** The menu of the person who is logged in, and the choice of a tenant. */
 
 import { h } from "../vendor/ui.js";
-import { cell, tenant } from "./core/api.js";
-import { openCell } from "./core/cells.js";
+import { cell, openCell, tenant } from "./core/api.js";
 import { loaded } from "./core/modules.js";
 import { choose, chosen } from "./core/prefs.js";
 import { useRead } from "./core/read.js";
@@ -69,7 +68,8 @@ function leave() {
 
 /** Chooses among the cells of a federation in which the caller has a role. */
 export function CellPicker() {
-  const { data } = useRead(cell.id || may("cells:read") ? "/cells" : null, [], CELLS_QUERY);
+  const hasCells = cell.id || (me.value?.is_hub && may("cells:read"));
+  const { data } = useRead(hasCells ? "/cells" : null, [], CELLS_QUERY);
   const cells = data?.items.filter(({ state }) => state === "joined") ?? [];
   if (!cells.some(({ is_hub: isHub }) => !isHub)) return null;
   const change = withValue((id) => {

@@ -3329,6 +3329,7 @@ export interface MachineSize {
  * The caller. `kind` is user, service-account or token; a token of `novacron init` has no `id`.
  * `permissions` are those in `tenant`. `provider` is the name of the identity provider at which
  * this session began. With a `plan_only` API key, permissions to write count only for dry runs.
+ * `is_hub`: this cluster is the hub of a federation.
  */
 export interface MeView {
   id: string | null;
@@ -3345,6 +3346,7 @@ export interface MeView {
   provider: string | null;
   logins: ProviderLoginView[];
   plan_only: boolean;
+  is_hub: boolean;
 }
 
 export interface MemberAddress {

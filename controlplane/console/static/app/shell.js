@@ -2,8 +2,7 @@
 
 import { Fragment, h, useEffect, useState } from "../vendor/ui.js";
 import { CellPicker, openAccountMenu, TenantPicker } from "./account_menu.js";
-import { cell, tenant, waiting } from "./core/api.js";
-import { openCell } from "./core/cells.js";
+import { cell, openCell, tenant, waiting } from "./core/api.js";
 import { now } from "./core/clock.js";
 import { time } from "./core/format.js";
 import { useKeys } from "./core/keys.js";

@@ -65,6 +65,20 @@ const [cellId = "", cellName = ""] = (sessionStorage.getItem("cell") ?? "").spli
 /** The member of a federation that the hub passes requests to; empty for this cluster itself. */
 export const cell = { id: cellId, name: cellName };
 
+/**
+ * Show a page of another cell. The console is loaded again, since revisions, tenants and
+ * permissions are all the cell's own.
+ * @param {Pick<import("../api").CellView, "cell_id" | "name" | "is_hub"> | undefined} to none for the hub
+ * @param {string} path
+ * @param {string} [inTenant]
+ */
+export function openCell(to, path, inTenant = "") {
+  const isMember = to && !to.is_hub;
+  sessionStorage.setItem("cell", isMember ? `${to.cell_id} ${to.name}` : "");
+  sessionStorage.setItem("tenant", inTenant);
+  location.assign(path);
+}
+
 /** The login, the preferences and the list of cells are the hub's in every cell. */
 const OF_THE_HUB = /^\/(sessions|sign-ons|login-|terminal-codes|me\/|cells)/;
 

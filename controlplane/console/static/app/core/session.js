@@ -1,8 +1,17 @@
 /** Knows who is logged in and what they may do; logs in and out. */
 
 import { batch, computed, signal } from "../../vendor/ui.js";
-import { ApiProblem, cell, loginsEnded, noteMoment, read, refusals, send, tenant } from "./api.js";
-import { openCell } from "./cells.js";
+import {
+  ApiProblem,
+  cell,
+  loginsEnded,
+  noteMoment,
+  openCell,
+  read,
+  refusals,
+  send,
+  tenant,
+} from "./api.js";
 
 /** @typedef {import("../api").MeView} Me */
 /** @typedef {import("../api").NewSessionInput} Proof */

@@ -1,8 +1,7 @@
 /** Federation: the cells of this hub, the VMs, nodes and alerts of all of them, and membership. */
 
 import { h } from "../../vendor/ui.js";
-import { cell } from "../core/api.js";
-import { openCell } from "../core/cells.js";
+import { cell, openCell } from "../core/api.js";
 import { now } from "../core/clock.js";
 import { useRead } from "../core/read.js";
 import { place } from "../core/router.js";

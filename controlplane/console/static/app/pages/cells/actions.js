@@ -1,8 +1,7 @@
 /** The hub's dialogs: joining, changing and removing a cell, and creating a VM in any cell. */
 
 import { h } from "../../../vendor/ui.js";
-import { newKey, segment, send } from "../../core/api.js";
-import { openCell } from "../../core/cells.js";
+import { newKey, openCell, segment, send } from "../../core/api.js";
 import { quoted } from "../../core/format.js";
 import { openForm } from "../../parts/form.js";
 import { ask } from "../../parts/overlay.js";

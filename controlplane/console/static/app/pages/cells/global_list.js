@@ -1,7 +1,7 @@
 /** Lists the VMs, nodes or alerts of all cells, page by page, and says how old each part is. */
 
 import { h, useState } from "../../../vendor/ui.js";
-import { openCell } from "../../core/cells.js";
+import { openCell } from "../../core/api.js";
 import { now } from "../../core/clock.js";
 import { mib } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
