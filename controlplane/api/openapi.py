@@ -139,7 +139,7 @@ def _operation(route: Route, schemas: dict[str, Schema]) -> Schema:
         "parameters": [
             *_path_parameters(route),
             *_query_parameters(route, schemas),
-            *(_WRITE_HEADERS if route.changes else ()),
+            *(_write_headers(route) if route.changes else ()),
             *((_IF_MATCH,) if _stores_document(route) else ()),
             *(_READ_HEADERS if _has_etag(route) and route.method == "GET" else ()),
         ],
@@ -169,6 +169,14 @@ def _operation(route: Route, schemas: dict[str, Schema]) -> Schema:
     if _stores_document(route):
         operation["requestBody"] = {"required": True, "content": _json({"type": "object"})}
     return operation
+
+
+def _write_headers(route: Route) -> list[Schema]:
+    if not route.answers_once:
+        return _WRITE_HEADERS
+    key, *others = _WRITE_HEADERS
+    ignored = {"description": "ignored: the response is not stored", "schema": {"type": "string"}}
+    return [key | ignored, *others]
 
 
 def _path_parameters(route: Route) -> list[Schema]:

@@ -46,6 +46,7 @@ class MeView(Struct, frozen=True):
     logins: tuple[ProviderLoginView, ...] = ()
     plan_only: bool = False
     is_hub: bool = False
+    is_member: bool = False
 
 
 class SessionTokens(Secret, frozen=True):

@@ -40,7 +40,7 @@ from controlplane.services.scope import needs
 from controlplane.state import ClusterState
 from shared.errors import FieldError, Forbidden, StateConflict, ValidationFailed
 from shared.model import DEFAULT_TENANT
-from shared.records.federation import Cell
+from shared.records.federation import Cell, Membership
 from shared.records.identity import WHOLE_CLUSTER, Role, ServiceAccount, Session, Tenant, User
 from shared.records.sign_on import IdentityProvider
 
@@ -71,6 +71,7 @@ async def show_me(context: Context, principal: Principal) -> MeView:
         logins=() if user is None or principal.scope.limit else tuple(login_views(state, user)),
         plan_only=principal.plan_only,
         is_hub=state.count(Cell) > 0,
+        is_member=state.count(Membership) > 0,
     )
 
 

@@ -146,7 +146,7 @@ class MeView(Struct, frozen=True, kw_only=True):
     """The caller. ``kind`` is user, service-account or token; a token of ``novacron init`` has no
     ``id``. ``permissions`` are those in ``tenant``. ``provider`` is the name of the identity
     provider at which this session began. With a ``plan_only`` API key, permissions to write count
-    only for dry runs. ``is_hub``: this cluster is the hub of a federation.
+    only for dry runs. ``is_hub`` and ``is_member`` are this cluster's part in a federation.
     """
 
     id: str | None
@@ -164,6 +164,7 @@ class MeView(Struct, frozen=True, kw_only=True):
     logins: tuple[ProviderLoginView, ...]
     plan_only: bool
     is_hub: bool
+    is_member: bool
 
 
 class PasswordChange(Struct, frozen=True, kw_only=True):

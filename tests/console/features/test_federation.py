@@ -105,4 +105,4 @@ def test_cells_are_joined_listed_and_used(sites):
         page.get_by_role("link", name="Federation").click()
         expect(row(page, "region=south")).to_be_visible()
         assert barriers(page) == {}
-        assert [*hub_faults.found(), *faults.found("screenshot"), *member_faults.found("409")] == []
+        assert [*hub_faults.found(), *faults.found("screenshot"), *member_faults.found()] == []

@@ -3329,7 +3329,7 @@ export interface MachineSize {
  * The caller. `kind` is user, service-account or token; a token of `novacron init` has no `id`.
  * `permissions` are those in `tenant`. `provider` is the name of the identity provider at which
  * this session began. With a `plan_only` API key, permissions to write count only for dry runs.
- * `is_hub`: this cluster is the hub of a federation.
+ * `is_hub` and `is_member` are this cluster's part in a federation.
  */
 export interface MeView {
   id: string | null;
@@ -3347,6 +3347,7 @@ export interface MeView {
   logins: ProviderLoginView[];
   plan_only: boolean;
   is_hub: boolean;
+  is_member: boolean;
 }
 
 export interface MemberAddress {

@@ -5,7 +5,7 @@ import { cell, openCell } from "../core/api.js";
 import { now } from "../core/clock.js";
 import { useRead } from "../core/read.js";
 import { place } from "../core/router.js";
-import { forbidden, may } from "../core/session.js";
+import { findMe, forbidden, may } from "../core/session.js";
 import { Badge, Labels } from "../parts/badge.js";
 import { Button } from "../parts/button.js";
 import { listing } from "../parts/listing.js";
@@ -40,7 +40,11 @@ export default function Cells() {
     ...(items.length ? [{ id: "all-alerts", label: "All alerts" }] : []),
     ...(!items.length && may("cluster:read") ? [{ id: "membership", label: "Membership" }] : []),
   ].map((tab) => ({ ...tab, href: `/cells?tab=${tab.id}` }));
-  const join = () => joinCell(!items.length, cells.reload);
+  const join = () =>
+    joinCell(!items.length, () => {
+      cells.reload();
+      void findMe();
+    });
   return h(
     "div",
     null,

@@ -3,7 +3,7 @@
 import { h } from "../../../vendor/ui.js";
 import { newKey, send } from "../../core/api.js";
 import { useRead } from "../../core/read.js";
-import { forbidden } from "../../core/session.js";
+import { findMe, forbidden, me } from "../../core/session.js";
 import { Button } from "../../parts/button.js";
 import { choices, openForm } from "../../parts/form.js";
 import { ask } from "../../parts/overlay.js";
@@ -13,9 +13,10 @@ import { showSecret } from "../../parts/secret.js";
 const PATH = "/federation/membership";
 
 export function Membership() {
-  const { data, problem, reload } = useRead(PATH);
+  const isMember = me.value?.is_member;
+  const { data, problem, reload } = useRead(isMember ? PATH : null);
   const not = forbidden("cells:write");
-  if (problem?.code === "state_conflict") {
+  if (!isMember || problem?.code === "state_conflict") {
     const action = h(Button, { not, onClick: createToken }, "Create join token");
     return h(Empty, { action }, "This cluster is not a member of a federation.");
   }
@@ -27,7 +28,7 @@ export function Membership() {
       text: "This cluster keeps all tenants and VMs. Accounts from the hub are disabled until you enable them.",
       typed: data.name,
       verb: "Leave",
-      run: () => send("DELETE", PATH, undefined, { key }).then(reload),
+      run: () => send("DELETE", PATH, undefined, { key }).then(findMe),
     });
   };
   return h(
