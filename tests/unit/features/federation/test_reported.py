@@ -1,0 +1,59 @@
+"""Tests situations in which other multi-cluster products have failed."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.worlds.features.joined_cells import Federation, ok, roles, send
+
+IN_ROME = {"X-Novacron-Cell": "rome"}
+
+
+@pytest.fixture
+async def cells() -> Federation:
+    cells = Federation()
+    await cells.join(cells.rome)
+    await cells.user("ada", "operator", cell="rome")
+    return cells
+
+
+async def test_a_first_request_before_the_copy_is_refused_only_until_it_arrives(cells) -> None:
+    await cells.user("bob", "viewer", tenant="default")
+    token = await cells.login(cells.berlin, "bob")
+    await ok(cells.berlin, "POST /users/bob/actions/grant", {"role": "viewer", "cell": "rome"})
+
+    early = await send(cells.berlin, "GET /vms", token=token, **IN_ROME)
+    await cells.settle()
+
+    assert early.status_code == 403
+    assert (await send(cells.berlin, "GET /vms", token=token, **IN_ROME)).is_success
+
+
+async def test_a_cell_that_was_removed_after_the_hubs_backup_joins_again(cells) -> None:
+    backup = cells.back_up()
+    await ok(cells.berlin, "DELETE /cells/rome")
+    await cells.settle()
+    cells.restore(backup)
+    await cells.settle()
+    assert (await ok(cells.berlin, "GET /cells/rome"))["state"] == "left"
+    assert (await ok(cells.rome, "GET /users/ada"))["disabled"]
+
+    await ok(cells.berlin, "DELETE /cells/rome")
+    await cells.settle()
+    await cells.join(cells.rome)
+    await cells.grant("ada", "viewer", cell="rome")
+
+    token = await cells.login(cells.berlin, "ada")
+    assert (await send(cells.berlin, "GET /vms", token=token, **IN_ROME)).is_success
+    assert await roles(cells.rome, "ada.berlin") == {None: "viewer"}
+
+
+async def test_new_leaders_and_repeated_grants_leave_one_copy(cells) -> None:
+    for _ in range(3):
+        cells.change_leader()
+        await cells.revoke("ada", cell="rome")
+        await cells.grant("ada", "operator", cell="rome")
+
+    users = (await ok(cells.rome, "GET /users"))["items"]
+
+    assert [user["name"] for user in users if user["from_hub"]] == ["ada"]
