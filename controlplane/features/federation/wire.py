@@ -28,7 +28,7 @@ Endpoint = Annotated[
 ]
 # More than a cluster has replicas.
 Endpoints = Annotated[tuple[Endpoint, ...], Meta(min_length=1, max_length=16)]
-# An entry takes four writes, and a transaction of etcd has room for 126.
+# An entry takes four writes, and an etcd transaction allows at most 126.
 ENTRIES_MAX = 25
 # Follows a digest in an inventory: the entry is current, but the cell must apply it again.
 STALE = "~"

@@ -27,5 +27,5 @@ def test_generated_code_is_current(proto: Path, suffix: str, tmp_path: Path) -> 
     generated = (tmp_path / proto).with_name(name).read_text()
     committed = (ROOT / proto).with_name(name).read_text()
     assert committed == generated, (
-        "generate anew: python -m grpc_tools.protoc -I. --python_out=. --pyi_out=. " + str(proto)
+        "regenerate it: python -m grpc_tools.protoc -I. --python_out=. --pyi_out=. " + str(proto)
     )
