@@ -27,7 +27,9 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── InUse                      another object needs it
     │   ├── CellTooOld                 another cell's release lacks what was asked
     │   ├── CellRefused                another cell does not accept the hub's assertion
-    │   ├── QuotaExceeded              the tenant would use more than it may
+    │   ├── CloudRefused               a cloud provider has rejected the request
+    │   ├── UnsupportedAtCloud         only VMs on the cluster's own nodes can do that
+    │   ├── QuotaExceeded              the tenant would use, or spend, more than it may
     │   └── UpgradeUnfinished          it needs a schema level that the cluster has not reached
     ├── UpgradeBlocked            409  lists the replicas and agents of an older release
     ├── RestoreRefused            409  lists the reasons against restoring the backup
@@ -49,6 +51,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── StoreUnavailable
     │   ├── NodeUnreachable
     │   ├── CellUnreachable            another cell of the federation does not answer
+    │   ├── CloudUnreachable           a cloud provider does not answer, or cannot be called
     │   └── Overloaded
     ├── OutcomeUnknown            503  the change may or may not have happened: read back
     ├── StoreError                500
@@ -254,8 +257,20 @@ class CellRefused(Conflict):
     code = "cell_refused"
 
 
+class CloudRefused(Conflict):
+    code = "cloud_refused"
+
+
+class UnsupportedAtCloud(Conflict):
+    code = "unsupported_at_cloud"
+
+
 class QuotaExceeded(Conflict):
     code = "quota_exceeded"
+
+
+class CloudLimitExceeded(QuotaExceeded):
+    code = "cloud_limit_exceeded"
 
 
 class UpgradeUnfinished(Conflict):
@@ -370,6 +385,20 @@ class NodeUnreachable(Unavailable):
 
 class CellUnreachable(Unavailable):
     code = "cell_unreachable"
+
+
+class CloudUnreachable(Unavailable):
+    """The provider may have carried out the request, unless this is a ``CloudNotAsked``."""
+
+    code = "cloud_unreachable"
+
+
+class CloudNotAsked(CloudUnreachable):
+    code = "cloud_not_asked"
+
+
+class CloudThrottled(CloudNotAsked):
+    code = "cloud_throttled"
 
 
 class SourceUnreachable(Unavailable):

@@ -1,0 +1,197 @@
+"""Defines the interface that each cloud provider implements.
+
+A provider only translates. Every decision, such as whether an instance is ours or gone, is made
+by the callers, so that it is the same for all providers.
+
+Each call raises one of these, and does not retry by itself:
+
+- ``CloudRefused``: the provider has rejected this request, and nothing was done.
+- ``CloudNotAsked``: nothing was done, for a reason that concerns all calls and may pass: a host
+  that is not allowed, a failed login or another account. ``CloudThrottled`` is one such reason.
+- ``CloudUnreachable``: there was no usable answer, so the request may have been carried out.
+"""
+
+from __future__ import annotations
+
+import enum
+from typing import Protocol
+
+from msgspec import Struct
+
+from shared.errors import CloudNotAsked
+from shared.parts.cloud_instance import CloudDisk, CloudNic, InstanceState
+from shared.records.clouds import InstanceType
+
+# The key of the tag whose value is ``CLUSTER/VM``, both as ids.
+TAG = "novacron"
+
+
+class Account(Struct, frozen=True, kw_only=True):
+    """All that a provider needs for a call. ``key`` is the text of the credentials file.
+
+    ``url`` is ``aws://REGION`` or ``openstack://HOST/v3``. ``endpoint`` is a URL that replaces the
+    provider's own, for an emulator or a private endpoint. Unless ``id`` is empty, no call is made
+    with credentials of another account.
+    """
+
+    url: str
+    region: str
+    endpoint: str = ""
+    id: str = ""
+    key: str
+
+    def __repr__(self) -> str:
+        return f"Account({self.url!r}, …)"  # the key stays out of logs
+
+
+class Identity(Struct, frozen=True, kw_only=True):
+    """``missing`` are the permissions that the credentials lack, ``untested`` those that cannot
+    be tested without a change. ``region`` is the one in use, if the account left it open.
+    """
+
+    account: str
+    region: str
+    missing: tuple[str, ...] = ()
+    untested: tuple[str, ...] = ()
+
+
+class Instance(Struct, frozen=True, kw_only=True, gc=False):
+    """An instance as its provider describes it; ``detail`` explains a state such as ERROR.
+
+    ``disks`` are the attached disks that are billed separately. ``token`` is the one of the
+    request that created it, if the provider returns that: tags can be copied. ``addresses`` has
+    the private ones first. ``managed_by`` names a service that would replace it, such as an
+    autoscaling group. ``stop_loses`` says what a stop would destroy, such as an instance store.
+    """
+
+    id: str
+    name: str = ""
+    state: InstanceState
+    detail: str = ""
+    type: str
+    vcpus: int
+    memory_mib: int
+    tags: dict[str, str] = {}
+    token: str = ""
+    disks: tuple[CloudDisk, ...] = ()
+    addresses: tuple[str, ...] = ()
+    public_addresses: tuple[str, ...] = ()
+    managed_by: str = ""
+    stop_loses: str = ""
+
+
+class ResourceType(enum.StrEnum):
+    INSTANCE = "instance"
+    DISK = "disk"
+    SNAPSHOT = "snapshot"
+    ADDRESS = "address"
+
+
+class Resource(Struct, frozen=True, kw_only=True, gc=False):
+    """A disk, a snapshot or a reserved address, whose ``name`` is the address.
+
+    ``tag`` is the value of ``TAG``. ``instance`` is the one that it is attached to.
+    """
+
+    kind: ResourceType
+    id: str
+    name: str = ""
+    type: str = ""
+    size_gib: int = 0
+    tag: str = ""
+    instance: str = ""
+
+
+class Resources(Struct, frozen=True):
+    """``unlisted`` says, for each kind that could not be listed, why not."""
+
+    items: tuple[Resource, ...]
+    unlisted: dict[ResourceType, str] = {}
+
+
+class NewInstance(Struct, frozen=True, kw_only=True):
+    """The instance and its disks get ``tag`` in the same request, and the disks are deleted with
+    it. ``token`` makes the request idempotent where the provider supports that. The request is
+    not sent after ``send_by_s`` on the boot-time clock: a later leader relies on that.
+    """
+
+    name: str
+    tag: str
+    token: str
+    type: str
+    image: str
+    disks_gib: tuple[int, ...]
+    nics: tuple[CloudNic, ...]
+    user_data: bytes
+    send_by_s: float
+
+    def __repr__(self) -> str:
+        return f"NewInstance({self.name!r}, …)"  # user data stays out of logs
+
+
+class PowerAction(enum.StrEnum):
+    START = "start"
+    SHUTDOWN = "shutdown"
+    STOP = "stop"
+    REBOOT = "reboot"
+
+
+class CloudApi(Protocol):
+    """The calls to one account."""
+
+    async def identify(self) -> Identity:
+        """Log in and test the permissions; changes nothing."""
+        ...
+
+    async def instances(self) -> tuple[Instance, ...]:
+        """Return all instances, from all pages and without filters. Some may be missing."""
+        ...
+
+    async def instance(self, instance_id: str) -> Instance | None:
+        """Return an instance; None only if the provider says that this id does not exist."""
+        ...
+
+    async def resources(self) -> Resources:
+        """Return the account's disks, snapshots and reserved addresses."""
+        ...
+
+    async def disk(self, disk_id: str) -> Resource | None:
+        """Return a disk; None only if the provider says that it is deleted or does not exist."""
+        ...
+
+    async def types(self, names: tuple[str, ...]) -> tuple[InstanceType, ...]:
+        """Return those of some instance types that exist."""
+        ...
+
+    async def create(self, new: NewInstance) -> str:
+        """Create an instance, and return its id."""
+        ...
+
+    async def power(self, instance_id: str, action: PowerAction) -> None:
+        """Request a change of power; succeeds also if the instance already has that state."""
+        ...
+
+    async def set_tag(self, instance_id: str, tag: str | None) -> None:
+        """Set ``TAG`` on an instance; None removes it, also from its disks that have the same."""
+        ...
+
+    async def delete(self, instance_id: str) -> None:
+        """Request an instance's deletion; succeeds also if it does not exist."""
+        ...
+
+    async def delete_disk(self, disk_id: str) -> None:
+        """Request the deletion of a detached disk; succeeds also if it does not exist."""
+        ...
+
+    async def serial_log(self, instance_id: str) -> bytes: ...
+
+
+class Providers(Protocol):
+    def api(self, account: Account) -> CloudApi:
+        """Return the calls to an account; they are made one at a time."""
+        ...
+
+
+class NoProviders:
+    def api(self, account: Account) -> CloudApi:
+        raise CloudNotAsked("this replica cannot call cloud providers")

@@ -1,0 +1,94 @@
+"""Records clouds: accounts at providers, with their name maps and spending limits."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import Struct, field
+
+from shared.model import Record
+from shared.parts.cloud_instance import CloudNic
+
+# Each one is polled by a process of its own, of about 60 MiB.
+CLOUDS_MAX = 16
+# A creation adds up the prices of a tenant's VMs there in the leader's transaction.
+VMS_PER_CLOUD_MAX = 1000
+# The most entries in each map of a cloud.
+MAPPINGS_MAX = 200
+# The part of a limit from which people are told.
+LIMIT_WARNING_PERCENT = 80
+
+
+class InstanceType(Struct, frozen=True, kw_only=True, gc=False):
+    """A provider's instance type or flavor.
+
+    ``root_gib``: it includes one disk of this size, and gets no others. Otherwise its disks are
+    created with it, as ``disk_type``. ``stop_loses`` says what a stop of such an instance destroys.
+    """
+
+    name: str
+    vcpus: int
+    memory_mib: int
+    root_gib: int | None = None
+    disk_type: str = ""
+    stop_loses: str = ""
+
+
+class Spent(Struct, frozen=True, gc=False):
+    """What a tenant's deleted and released VMs have cost in a month, as a decimal number."""
+
+    month: str
+    amount: str
+
+
+class Orphan(Struct, frozen=True, kw_only=True, gc=False):
+    """An instance or disk with this cluster's tag that belongs to no VM."""
+
+    kind: str
+    id: str
+    type: str
+    size_gib: int = 0
+
+
+class CloudStatus(Struct, frozen=True, kw_only=True, gc=False):
+    """``listed_at`` is when the instances were last listed, to within ten minutes.
+
+    ``problem`` is why calls have failed since ``problem_since``; it may name the account, so
+    tenants get ``summary``.
+    """
+
+    listed_at: datetime | None = None
+    problem: str = ""
+    summary: str = ""
+    problem_since: datetime | None = None
+    orphans: tuple[Orphan, ...] = ()
+
+
+class Cloud(Record, frozen=True, kw_only=True):
+    """One region of one account. ``endpoint`` replaces the provider's own addresses.
+
+    ``account`` is the AWS account or the OpenStack project of the credentials in ``secret``, and
+    never changes. ``limits`` and ``spent`` are by tenant id. While it is ``read_only``, nothing
+    is changed at the provider.
+    """
+
+    name: str
+    created_at: datetime
+    updated_at: datetime
+    url: str
+    region: str
+    endpoint: str = ""
+    account: str
+    key_id: str
+    secret: bytes
+    read_only: bool = False
+    images: dict[str, str] = field(default_factory=dict)
+    flavors: dict[str, InstanceType] = field(default_factory=dict)
+    networks: dict[str, CloudNic] = field(default_factory=dict)
+    limits: dict[str, str] = field(default_factory=dict)
+    spent: dict[str, Spent] = field(default_factory=dict)
+    status: CloudStatus = CloudStatus()
+
+    @property
+    def provider(self) -> str:
+        return self.url.partition(":")[0]
