@@ -26,6 +26,8 @@ from controlplane.features.backups.tls_calls import TlsVaults
 from controlplane.features.certificate.responder import ChallengeResponder
 from controlplane.features.certificate.serving import CertificateSelector
 from controlplane.features.certificate.transport import AcmeTransport, HttpsTransport
+from controlplane.features.clouds.port import Providers
+from controlplane.features.clouds.providers.process import ProviderProcesses
 from controlplane.features.federation.index.slot import IndexSlot
 from controlplane.features.federation.port import CellCalls
 from controlplane.features.federation.tls_cells import TlsCells
@@ -204,6 +206,7 @@ def _adapters(
     ports[HostLookup] = SystemHostLookup([host_and_port(at)[0] for at in config.etcd.endpoints])
     ports[ProviderTransport] = NetworkTransport()
     ports[CellCalls] = TlsCells()
+    ports[Providers] = ProviderProcesses(config.clouds)
     ports[IndexSlot] = IndexSlot(index_file(config.data_dir))
     ports[AcmeTransport] = HttpsTransport()
     ports[ChallengeResponder] = ChallengeResponder(_api_listen(config)[0])

@@ -10,6 +10,7 @@ from msgspec import Meta, Struct
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectionSettings
 from controlplane.features.alerts.settings import AlertSettings
+from controlplane.features.clouds.settings import CloudSettings
 from controlplane.features.ovn.settings import OvnSettings
 from controlplane.features.traces.settings import TraceSettings
 from controlplane.images.settings import ImageSettings
@@ -109,6 +110,7 @@ class ControlPlaneConfig(Struct, frozen=True, kw_only=True, forbid_unknown_field
     images: ImageSettings = ImageSettings()
     ovn: OvnSettings = OvnSettings()
     alerts: AlertSettings = AlertSettings()
+    clouds: CloudSettings = CloudSettings()
     prometheus: PrometheusSettings | None = None
     traces: TraceSettings = TraceSettings()
     backups: BackupsConfig = BackupsConfig()

@@ -13,6 +13,8 @@ RESERVED: dict[str, dict[str, str]] = {
         "shared/transport/grpc_channel.py": "a stream as a Channel, for both sides",
     },
     "libvirt": {"agent/libvirt/": "the one driver of libvirt"},
+    "boto3": {"controlplane/features/clouds/providers/aws.py": "loaded only in a child process"},
+    "botocore": {"controlplane/features/clouds/providers/aws.py": "the same"},
     "cel_expr_python": {"controlplane/rules/expression.py": "the language of placement rules"},
     "time": {
         "controlplane/cli/vm/any_cell.py": "measures how near the cells are",

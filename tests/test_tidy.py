@@ -78,6 +78,7 @@ ENTRY_POINTS = {
     "controlplane.__main__",
     "controlplane.cli.main",
     "controlplane.cli.start",
+    "controlplane.features.clouds.providers.worker",
     "vault.__main__",
     "vault.engine.run",
     # A vault sends the first to an import source, where it loads the second.
