@@ -9,6 +9,7 @@ from shared.records.admission import Admission, JoinToken
 from shared.records.alerts import Alert, AlertRoute, Silence
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.records.cloud_init import SealedSeed, SshKey
+from shared.records.clouds import Cloud
 from shared.records.event_sinks import EventSink
 from shared.records.federation import Cell, CellToken, HubCopy, HubKey, Membership
 from shared.records.flavors import Flavor
@@ -112,6 +113,7 @@ REGISTERED: dict[type[Record], Registration] = {
     VmSchedule: Registration("schedule", _VIEWERS, _OPERATORS),
     Pool: Registration("pool", _VIEWERS, _CELL_ADMINS),
     Cell: Registration("cell", _VIEWERS, _CELL_ADMINS),
+    Cloud: Registration("cloud", _VIEWERS, _CELL_ADMINS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (

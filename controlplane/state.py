@@ -206,6 +206,10 @@ class ClusterState:
         """Yield the members of a VM group, in no order."""
         return (self.vms[vm_id].record for vm_id in self._vm_index.by_vm_group.get(group_id, ()))
 
+    def vms_at(self, cloud_id: str) -> Iterator[Vm]:
+        """Yield the VMs at a cloud, in no order."""
+        return (self.vms[vm_id].record for vm_id in self._vm_index.by_cloud.get(cloud_id, ()))
+
     def ovn_nic_count(self) -> int:
         """Return the number of NICs in all overlay networks."""
         return self._vm_index.ovn_nics
@@ -242,7 +246,7 @@ class ClusterState:
         return self._sizes.common()
 
     def vm_count(self, tenant: str) -> int:
-        """Return how many VMs a tenant has."""
+        """Return how many VMs a tenant has, without those at clouds."""
         return self.usage(tenant)[0]
 
     def vm_ids_of(self, tenant: str) -> Collection[str]:
@@ -469,7 +473,7 @@ class ClusterState:
                 self._vms_of.setdefault(new, {})[after.id] = None
 
     def _note_size(self, before: Any, after: Any) -> None:
-        old, new = (None if vm is None else vm.spec for vm in (before, after))
+        old, new = (None if vm is None or vm.cloud else vm.spec for vm in (before, after))
         self._sizes.note(old, new)
 
     def _count(self, record: Any, sign: int) -> None:

@@ -29,6 +29,7 @@ class VmIndex:
         self.by_network: dict[str, set[str]] = {}
         self.by_group: dict[tuple[str, str], set[str]] = {}
         self.by_vm_group: dict[str, set[str]] = {}
+        self.by_cloud: dict[str, set[str]] = {}
         self.ovn_nics = 0
         self.by_address: dict[tuple[str, str], str] = {}
         self.by_mac: dict[str, str] = {}
@@ -106,6 +107,8 @@ class VmIndex:
             self.by_group.setdefault((vm.tenant, name), set()).add(vm.id)
         if vm.member is not None:
             self.by_vm_group.setdefault(vm.member.group, set()).add(vm.id)
+        if vm.cloud is not None:
+            self.by_cloud.setdefault(vm.cloud.cloud, set()).add(vm.id)
         self.ovn_nics += ovn_nics(vm)
         for held in held_addresses(vm):
             self.by_address.setdefault(held, vm.id)
@@ -123,6 +126,8 @@ class VmIndex:
             discard_member(self.by_group, (vm.tenant, name), vm.id)
         if vm.member is not None:
             discard_member(self.by_vm_group, vm.member.group, vm.id)
+        if vm.cloud is not None:
+            discard_member(self.by_cloud, vm.cloud.cloud, vm.id)
         self.ovn_nics -= ovn_nics(vm)
         for held in held_addresses(vm):
             if self.by_address.get(held) == vm.id:

@@ -26,6 +26,7 @@ from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import DiskOrigin, DiskState, Port
 from shared.parts.balancer_status import BalancerStatus
+from shared.parts.cloud_instance import CloudInstance
 from shared.parts.cluster_settings import (
     AuditSettings,
     BackupSlots,
@@ -128,6 +129,7 @@ class VmPhase(OpenEnum):
     STOPPED = "Stopped"
     CRASHED = "Crashed"
     DELETING = "Deleting"
+    GONE = "Gone"
     UNKNOWN = "Unknown"
 
 
@@ -389,7 +391,8 @@ class Vm(Record, frozen=True, kw_only=True):
     was made with. ``uefi_variables`` are the guest's, compressed by its agent. ``uefi_restored``:
     they came with restored disks, and replace those on its node at its next start.
     ``generation_id`` is the VM generation ID that the guest sees; empty without that device.
-    ``member`` is set while it belongs to a VM group.
+    ``member`` is set while it belongs to a VM group. A VM at a ``cloud`` has no disks or NICs in
+    its spec, whose power is always stopped: so nothing places or starts it here.
     """
 
     name: Name
@@ -416,6 +419,7 @@ class Vm(Record, frozen=True, kw_only=True):
     generation_id: str = ""
     old_self: OldSelf | None = None
     member: Membership | None = None
+    cloud: CloudInstance | None = None
     expiry: Expiry | None = None
     request: GuestRequest | None = None
     request_number: int = 0

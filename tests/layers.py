@@ -48,6 +48,18 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.telemetry.health",
         "shared",
     ),
+    # The interface of providers with its adapters, name maps, and what VMs there cost.
+    "controlplane/features/clouds": (
+        # Pure: what a VM holds, and which names a tenant may use.
+        "controlplane.commands.holdings",
+        "controlplane.commands.shared_objects",
+        "controlplane.encryption",
+        "controlplane.features.alerts.settings",
+        "controlplane.features.costs.prices",
+        "controlplane.http_client",
+        "controlplane.services.schemas.price_views",
+        "shared",
+    ),
     # Health figures are made of the records.
     "controlplane/telemetry": (
         # Pure: which API keys end soon.
@@ -116,6 +128,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # Which devices switch the same outlet.
     "controlplane/commands": (
+        # Pure: prices, and what VMs at clouds cost and are mapped to.
+        "controlplane.features.costs.prices",
+        *(f"controlplane.features.clouds.{m}" for m in ("billing", "mapping", "port", "tags")),
         # Pure: the hub's directory, and what a member accepts of it.
         "controlplane.features.federation.copies",
         "controlplane.features.federation.wire",

@@ -42,6 +42,7 @@ from shared.parts.node_power import ended_boot
 from shared.parts.restores import ENTRIES_PER_S, NodeRecovery, Restored, Unproven
 from shared.records.admission import Admission, JoinToken
 from shared.records.backups import BackupSeries
+from shared.records.clouds import Cloud
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
 from shared.records.identity import LoginLink, Session
@@ -153,6 +154,9 @@ class _RestorationBuilder:
             # Nodes have renewed their certificates since; the next renewal creates the record
             # again.
             return
+        elif isinstance(record, Cloud):
+            # The original cluster may still be running, as in a drill, and has the same instances.
+            self._puts.append(Put(key, pack(replace(record, read_only=True))))
         elif isinstance(record, Import):
             # Its old guest may have run since.
             self._puts.append(Put(key, pack(replace(record, rest="", confirmed_at=None))))
@@ -185,6 +189,10 @@ class _RestorationBuilder:
         Migrations and cleanups must first wait for the nodes' reports. A VM that is being deleted
         keeps its pending cleanups.
         """
+        if vm.cloud is not None:
+            # It may have been created, or released, since: so it is searched, and not deleted.
+            launch = vm.cloud.launch and replace(vm.cloud.launch, attempts=self._floor)
+            return replace(vm, deleting=False, cloud=replace(vm.cloud, launch=launch))
         status, claim = vm.status, None if stopped_move_of(vm) else vm.status.backup
         # etcd's keys of operations come before those of VMs.
         follows = claim is not None and claim.operation in self._following

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 from typing import Protocol, TypeVar
@@ -10,7 +11,9 @@ from msgspec import Struct
 
 from shared.derived.vm_properties import devices_by_name, is_deleted
 from shared.model import AttemptState, Cluster, Node, NodeState, Record, Vm
+from shared.parts.cloud_instance import CloudInstance
 from shared.records.ledger import Closing, Holding, Note, seconds_of
+from shared.records.price_lists import cloud_item
 from shared.records.volumes import Volume
 
 R = TypeVar("R", bound=Record)
@@ -51,6 +54,8 @@ class NoteOrder(Struct, frozen=True, kw_only=True):
 
 def holding_of(vm: Vm) -> Holding:
     """Return what a VM has; its vCPUs, memory and devices count only while it may run."""
+    if vm.cloud is not None:
+        return _at_cloud(vm, vm.cloud)
     spec, status = vm.spec, vm.status
     disk_gib: dict[str, int] = {}
     for disk in spec.disks:
@@ -74,12 +79,30 @@ def holding_of(vm: Vm) -> Holding:
     )
 
 
+def _at_cloud(vm: Vm, instance: CloudInstance) -> Holding:
+    disk_gib = Counter[str]()
+    for disk in instance.disks:
+        disk_gib[cloud_item(instance.cloud_name, disk.type)] += disk.size_gib
+    return Holding(
+        id=vm.id,
+        tenant=vm.tenant,
+        name=vm.name,
+        labels=vm.labels,
+        flavor=cloud_item(instance.cloud_name, instance.type),
+        disk_gib=dict(disk_gib),
+        addresses=len(instance.public_addresses),
+    )
+
+
 def held_by(records: Records, record: Vm | Volume | None) -> Held | None:
     """Return a record's holding and whether it may run; None if it is gone for its users."""
     if isinstance(record, Volume):
         return _of_volume(records, record), False
     if record is None or is_deleted(record):
         return None
+    if record.cloud is not None:
+        runs = record.cloud.running_since is not None
+        return (holding_of(record), runs) if record.cloud.exists else None
     return holding_of(record), _may_run(records, record)
 
 

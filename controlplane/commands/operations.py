@@ -206,7 +206,7 @@ def put_vm(transaction: Transaction, vm: Vm) -> None:
     vm = with_valid_expiry(transaction, while_idle(transaction, vm))
     transaction.put(replace(vm, updated_at=transaction.now))
     for operation in transaction.operations_on(vm.id):
-        if operation.saga is None:
+        if operation.saga is None and vm.cloud is None:
             settle(transaction, operation, vm)
 
 
@@ -483,12 +483,18 @@ def _superseded(what: str) -> Problem:
     return problem("superseded", f"the VM {what}: a later request replaced this one")
 
 
+def _waits_on(operation: Operation, vm: Vm) -> bool:
+    if vm.cloud is not None:
+        return operation.kind in (CREATE, ADOPT, *_LAST)
+    return operation.kind == CREATE and is_job(vm) and not vm.status.node
+
+
 class ExpireOperation(Struct, frozen=True, kw_only=True):
     """Fails an operation whose deadline has passed; a saga is undone instead (``GiveUpSaga``).
 
     A VM that fitted nowhere in all that time is set to stopped: a start days later would surprise
-    its user. The member of a VM group waits on, and so does a job, with its operation. Does nothing
-    when the operation has ended.
+    its user. The member of a VM group waits on. So do a job and, except for its power, a VM at a
+    cloud, with their operations. Does nothing when the operation has ended.
     """
 
     operation_id: str
@@ -501,7 +507,7 @@ class ExpireOperation(Struct, frozen=True, kw_only=True):
         if operation.deadline_at > transaction.now:
             raise StateConflict(f"{operation.id} does not expire before {operation.deadline_at}")
         vm = transaction.find(Vm, operation.target)
-        if operation.kind == CREATE and vm is not None and is_job(vm) and not vm.status.node:
+        if vm is not None and _waits_on(operation, vm):
             transaction.put(replace(operation, deadline_at=transaction.now + CREATE_DEADLINE))
             return
         fault = problem(

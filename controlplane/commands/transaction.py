@@ -230,6 +230,11 @@ class Transaction:
             if (Vm, vm.id) not in self._changes:
                 yield vm
 
+    def vms_at(self, cloud_id: str) -> Iterator[Vm]:
+        """Yield the VMs at a cloud, with this transaction's changes."""
+        yield from (vm for vm in self._changed(Vm) if vm.cloud and vm.cloud.cloud == cloud_id)
+        yield from (vm for vm in self._state.vms_at(cloud_id) if (Vm, vm.id) not in self._changes)
+
     def outside_networks(self) -> list[Network]:
         """Return the networks with an uplink, with this transaction's changes."""
         stored = (n for n in self._state.outside_networks() if (Network, n.id) not in self._changes)

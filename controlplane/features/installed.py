@@ -6,6 +6,7 @@ from controlplane.feature import Feature
 from controlplane.features.alerts.feature import FEATURE as ALERTS
 from controlplane.features.backups.feature import FEATURE as BACKUPS
 from controlplane.features.certificate.feature import FEATURE as CERTIFICATE
+from controlplane.features.clouds.feature import FEATURE as CLOUDS
 from controlplane.features.costs.feature import FEATURE as COSTS
 from controlplane.features.expiry.feature import FEATURE as EXPIRY
 from controlplane.features.federation.feature import FEATURE as FEDERATION
@@ -47,4 +48,5 @@ FEATURES: tuple[Feature, ...] = (
     SCHEDULES,
     TRACES,
     FEDERATION,
+    CLOUDS,
 )

@@ -32,7 +32,7 @@ from controlplane.services.schemas.batches import (
 from controlplane.services.schemas.plan_views import PlannedVm
 from controlplane.services.schemas.requests import MigrateOrder, ShutdownOrder
 from controlplane.services.schemas.views import OperationView, VmView
-from controlplane.services.scope import find_vm, needs
+from controlplane.services.scope import find_any_vm, needs
 from controlplane.services.vm import migrations, vms
 from shared.derived.problems import problem, problem_of
 from shared.derived.states import VmAction
@@ -136,7 +136,7 @@ class _Batch:
     def _named(self, reference: str) -> BatchItem:
         """Return the item of a VM before anything has happened to it."""
         try:
-            vm = find_vm(self._context, self._principal, reference).record
+            vm = find_any_vm(self._context, self._principal, reference).record
         except NotFound:
             return BatchItem(vm=None, vm_name=reference)
         return BatchItem(vm=vm.id, vm_name=vm.name)
@@ -165,7 +165,7 @@ class _Batch:
             case BatchAction.LABEL | BatchAction.PROTECT | BatchAction.UNPROTECT:
                 rehearsal = replace(context, execute=DryRun(context.state, context.clock))
                 await vms.change_vm(rehearsal, principal, reference, _patch(order))
-                vm = find_vm(context, principal, reference).record
+                vm = find_any_vm(context, principal, reference).record
                 return plans.planned_vm(context, vm, order.action, None)
             case _:
                 action, deadline_s = VmAction(order.action), _deadline_s(order)

@@ -23,7 +23,7 @@ from controlplane.services.schemas.image_views import ImageView
 from controlplane.services.schemas.node_views import NodeView
 from controlplane.services.schemas.summary_views import SummaryView
 from controlplane.services.schemas.views import OperationView, VmView
-from controlplane.services.scope import find_node, find_vm
+from controlplane.services.scope import find_any_vm, find_node
 from controlplane.state import ClusterState
 from shared.errors import FieldError, PreconditionFailed, ValidationFailed
 from shared.runtime.codec import to_json
@@ -103,7 +103,7 @@ def strong_tags(if_match: str) -> list[str]:
 
 def _object_id(context: Context, principal: Principal, path: dict[str, str]) -> str:
     if "vm" in path:
-        return find_vm(context, principal, path["vm"]).record.id
+        return find_any_vm(context, principal, path["vm"]).record.id
     if "image" in path:
         return find_item(context, principal, IMAGES, path["image"]).record.id
     if "node" in path:

@@ -39,6 +39,7 @@ _NOUNS = {
     "schedule": "schedule",
     "tenant": "tenant",
     "cell": "cell",
+    "cloud": "cloud",
     "api-key": "API key",
     "identity-provider": "identity provider",
 }

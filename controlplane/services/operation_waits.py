@@ -1,4 +1,4 @@
-"""Names the node that an open operation waits for, if that node is not reporting its guests."""
+"""Names the unreachable node, or the cloud, that an open operation waits for."""
 
 from __future__ import annotations
 
@@ -8,13 +8,17 @@ from controlplane.state import ClusterState
 from shared.derived.states import OPERATION_ENDS
 from shared.derived.vm_properties import nodes_of
 from shared.journals.migration import DrainJournal
-from shared.model import Node, NodeState, Operation, Vm
+from shared.model import Node, NodeState, Operation, StepState, Vm
+from shared.records.clouds import Cloud
 
 
 def node_to_wait_for(state: ClusterState, operation: Operation) -> str:
     """Return why an operation cannot go on yet, for people; empty if no node holds it up."""
     if operation.state in OPERATION_ENDS:
         return ""
+    vm = state.find(Vm, operation.target)
+    if vm is not None and vm.cloud and (cloud := state.find(Cloud, vm.cloud.cloud)):
+        return _cloud_to_wait_for(cloud, operation)
     nodes = (state.find(Node, node_id) for node_id in _nodes(state, operation))
     for node in nodes:
         since = None if node is None or node.is_off else node.unreachable_since
@@ -23,6 +27,17 @@ def node_to_wait_for(state: ClusterState, operation: Operation) -> str:
         if node.state is NodeState.SILENT:
             return f"node {node.name} has been unreachable since {since:%Y-%m-%d %H:%M} UTC"
         return f"libvirt on node {node.name} has not responded since {since:%Y-%m-%d %H:%M} UTC"
+    return ""
+
+
+def _cloud_to_wait_for(cloud: Cloud, operation: Operation) -> str:
+    request = operation.steps[0].state
+    if (since := cloud.status.problem_since) is not None:
+        return f"cloud {cloud.name} {cloud.status.summary} (since {since:%Y-%m-%d %H:%M} UTC)"
+    if cloud.read_only and request is not StepState.DONE:
+        return f"cloud {cloud.name} is read-only"
+    if request is StepState.RUNNING:
+        return f"cloud {cloud.name} has not confirmed the request yet"
     return ""
 
 

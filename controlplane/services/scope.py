@@ -14,6 +14,7 @@ from controlplane.services.context import EVERY_TENANT, Context, Permission, Pri
 from controlplane.services.other_tenants import other_tenants_hint
 from controlplane.state import ClusterState, Versioned
 from controlplane.store.history_filter import Owners
+from shared.derived.states import check_local
 from shared.derived.vm_properties import is_deleted
 from shared.errors import Forbidden, NotFound
 from shared.model import Node, Record, Vm
@@ -124,6 +125,13 @@ def find_named(
 
 
 def find_vm(context: Context, principal: Principal, reference: str) -> Versioned[Vm]:
+    """Return a VM like ``find_any_vm``. Raises UnsupportedAtCloud for one at a cloud."""
+    found = find_any_vm(context, principal, reference)
+    check_local(found.record)
+    return found
+
+
+def find_any_vm(context: Context, principal: Principal, reference: str) -> Versioned[Vm]:
     """Return the VM with this id or name in the principal's scope. Raises NotFound.
 
     In the scope of all tenants an id finds every VM, and a name those of one tenant.

@@ -151,6 +151,15 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("tenant", "vm_group"),
         "1 if a VM group cannot add, replace or update its members without a person.",
     ),
+    "novacron_cloud_unreachable": (("cloud",), "1 if calls to a cloud provider fail."),
+    "novacron_cloud_limit_used_percent": (
+        ("cloud", "tenant"),
+        "The cost of a tenant's VMs at a cloud, if all run, in percent of its monthly limit.",
+    ),
+    "novacron_cloud_deletions_stuck": (
+        ("cloud",),
+        "VMs whose deletion a cloud provider has not confirmed after an hour.",
+    ),
     "novacron_overlay_changes_wait": (
         (),
         "1 if there are overlay networks, and the leader does not serve their databases.",

@@ -19,6 +19,7 @@ from .batches import BatchesResource
 from .ca import CaResource
 from .capacity import CapacityResource
 from .cells import CellsResource
+from .clouds import CloudsResource
 from .cluster import ClusterResource
 from .costs import CostsResource
 from .enrolments import EnrolmentsResource
@@ -132,6 +133,10 @@ class Resources:
     @property
     def cells(self) -> CellsResource:
         return CellsResource(self._calls)
+
+    @property
+    def clouds(self) -> CloudsResource:
+        return CloudsResource(self._calls)
 
     @property
     def cluster(self) -> ClusterResource:

@@ -184,6 +184,7 @@ class FederationResource(Resource):
             "Stopped",
             "Crashed",
             "Deleting",
+            "Gone",
             "Unknown",
         ]
         | None = None,

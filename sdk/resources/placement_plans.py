@@ -28,6 +28,7 @@ class PlacementPlansResource(Resource):
         cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
         os: Literal["windows"] | UnsetType | None = UNSET,
         expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
+        cloud: str | UnsetType | None = UNSET,
     ) -> PlacementView:
         """Plan where a new VM would run, node by node, without creating it.
 
@@ -35,7 +36,8 @@ class PlacementPlansResource(Resource):
         null removes a value. ``flavor`` sets the size, unless the spec has one. The size of a
         disk with an image is optional, and so is that of the first disk if the flavor has one.
         ``os`` fills in the firmware, devices and first disk that this system needs; it
-        overrides the template, and ``spec`` overrides it.
+        overrides the template, and ``spec`` overrides it. With ``cloud``, the VM is created
+        there, by that cloud's maps of flavors, images and networks.
 
         ``POST /api/v1/placement-plans``
         """
@@ -53,5 +55,6 @@ class PlacementPlansResource(Resource):
                 "cloud_init": cloud_init,
                 "os": os,
                 "expiry": expiry,
+                "cloud": cloud,
             },
         ).decode(PlacementView)

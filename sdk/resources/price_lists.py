@@ -59,6 +59,8 @@ class PriceListsResource(Resource):
         label_hour: Mapping[str, str] | UnsetType = UNSET,
         label_month: Mapping[str, str] | UnsetType = UNSET,
         backdate: bool | UnsetType = UNSET,
+        cloud: str | UnsetType | None = UNSET,
+        bills_stopped: bool | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> PriceListView:
         """Create a price list for VMs and volumes, effective from a given month.
@@ -67,7 +69,10 @@ class PriceListsResource(Resource):
         past months then change, and a list that begins in the same month is replaced. Hourly
         prices apply while a VM runs; monthly prices always apply. A flavor's price replaces
         those of vCPUs and memory. The tables are keyed by the name of a flavor, device or pool;
-        those of surcharges by a label with its value, as ``os=windows``.
+        those of surcharges by a label with its value, as ``os=windows``. A list for a ``cloud``
+        has the provider's instance types as flavors, its disk types as pools, the snapshot
+        price as ``default``, and public addresses. ``bills_stopped``: stopped instances cost as
+        much as running ones; by default they do at OpenStack, and not at AWS.
 
         ``POST /api/v1/price-lists``
         """
@@ -90,6 +95,8 @@ class PriceListsResource(Resource):
                 "label_hour": label_hour,
                 "label_month": label_month,
                 "backdate": backdate,
+                "cloud": cloud,
+                "bills_stopped": bills_stopped,
             },
             **options,
         ).decode(PriceListView)

@@ -16,7 +16,7 @@ from ..transport import Page
 from ..views.cell_choice import CellCreationView, CellPlanView
 from ..views.guest import GuestFacts
 from ..views.operation import OperationView
-from ..views.plan import PlacementView, PlanView
+from ..views.plan import CloudPriceView, PlacementView, PlanView
 from ..views.security_group import FirewallPlan
 from ..views.standby import VmCopiesView, VmNodeLossView
 from ..views.usage import SeriesView
@@ -47,6 +47,7 @@ class VmsResource(Resource):
             "Stopped",
             "Crashed",
             "Deleting",
+            "Gone",
             "Unknown",
         ]
         | None = None,
@@ -80,6 +81,7 @@ class VmsResource(Resource):
             "Stopped",
             "Crashed",
             "Deleting",
+            "Gone",
             "Unknown",
         ]
         | None = None,
@@ -110,6 +112,7 @@ class VmsResource(Resource):
         cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
         os: Literal["windows"] | UnsetType | None = UNSET,
         expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
+        cloud: str | UnsetType | None = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Create a VM.
@@ -118,7 +121,8 @@ class VmsResource(Resource):
         null removes a value. ``flavor`` sets the size, unless the spec has one. The size of a
         disk with an image is optional, and so is that of the first disk if the flavor has one.
         ``os`` fills in the firmware, devices and first disk that this system needs; it
-        overrides the template, and ``spec`` overrides it.
+        overrides the template, and ``spec`` overrides it. With ``cloud``, the VM is created
+        there, by that cloud's maps of flavors, images and networks.
 
         ``POST /api/v1/vms``
         """
@@ -136,6 +140,7 @@ class VmsResource(Resource):
                 "cloud_init": cloud_init,
                 "os": os,
                 "expiry": expiry,
+                "cloud": cloud,
             },
             **options,
         )
@@ -152,6 +157,7 @@ class VmsResource(Resource):
         cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
         os: Literal["windows"] | UnsetType | None = UNSET,
         expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
+        cloud: str | UnsetType | None = UNSET,
     ) -> PlanView:
         """Return what ``create`` would do, and change nothing.
 
@@ -159,7 +165,8 @@ class VmsResource(Resource):
         null removes a value. ``flavor`` sets the size, unless the spec has one. The size of a
         disk with an image is optional, and so is that of the first disk if the flavor has one.
         ``os`` fills in the firmware, devices and first disk that this system needs; it
-        overrides the template, and ``spec`` overrides it.
+        overrides the template, and ``spec`` overrides it. With ``cloud``, the VM is created
+        there, by that cloud's maps of flavors, images and networks.
 
         ``POST /api/v1/vms``
         """
@@ -177,6 +184,7 @@ class VmsResource(Resource):
                 "cloud_init": cloud_init,
                 "os": os,
                 "expiry": expiry,
+                "cloud": cloud,
             },
         ).decode(PlanView)
 
@@ -990,6 +998,7 @@ class VmsResource(Resource):
         cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
         os: Literal["windows"] | UnsetType | None = UNSET,
         expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
+        cloud: str | UnsetType | None = UNSET,
         cell_label: Sequence[str] | None = None,
         prefer: Literal["capacity", "price", "latency"] | None = None,
         latency: Sequence[str] | None = None,
@@ -1001,7 +1010,8 @@ class VmsResource(Resource):
         null removes a value. ``flavor`` sets the size, unless the spec has one. The size of a
         disk with an image is optional, and so is that of the first disk if the flavor has one.
         ``os`` fills in the firmware, devices and first disk that this system needs; it
-        overrides the template, and ``spec`` overrides it.
+        overrides the template, and ``spec`` overrides it. With ``cloud``, the VM is created
+        there, by that cloud's maps of flavors, images and networks.
 
         The cell must have every ``cell_label``. ``latency`` has the client's own measurements.
 
@@ -1021,6 +1031,7 @@ class VmsResource(Resource):
                 "cloud_init": cloud_init,
                 "os": os,
                 "expiry": expiry,
+                "cloud": cloud,
             },
             **options,
         ).decode(CellCreationView)
@@ -1037,6 +1048,7 @@ class VmsResource(Resource):
         cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
         os: Literal["windows"] | UnsetType | None = UNSET,
         expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
+        cloud: str | UnsetType | None = UNSET,
         cell_label: Sequence[str] | None = None,
         prefer: Literal["capacity", "price", "latency"] | None = None,
         latency: Sequence[str] | None = None,
@@ -1047,7 +1059,8 @@ class VmsResource(Resource):
         null removes a value. ``flavor`` sets the size, unless the spec has one. The size of a
         disk with an image is optional, and so is that of the first disk if the flavor has one.
         ``os`` fills in the firmware, devices and first disk that this system needs; it
-        overrides the template, and ``spec`` overrides it.
+        overrides the template, and ``spec`` overrides it. With ``cloud``, the VM is created
+        there, by that cloud's maps of flavors, images and networks.
 
         The cell must have every ``cell_label``. ``latency`` has the client's own measurements.
 
@@ -1067,5 +1080,15 @@ class VmsResource(Resource):
                 "cloud_init": cloud_init,
                 "os": os,
                 "expiry": expiry,
+                "cloud": cloud,
             },
         ).decode(CellPlanView)
+
+    def get_cloud_price(self, vm: str) -> CloudPriceView:
+        """Get the monthly price of a VM at a cloud.
+
+        ``GET /api/v1/vms/{vm}/cloud-price``
+        """
+        return self._calls.send("GET", f"/api/v1/vms/{segment(vm)}/cloud-price").decode(
+            CloudPriceView
+        )

@@ -29,6 +29,24 @@ class RoomMovesView(Struct, frozen=True):
     under_way: bool = False
 
 
+class CloudPriceView(Struct, frozen=True):
+    month: str = ""
+    currency: str | None = None
+    running: str | None = None
+    stopped: str | None = None
+    unpriced: tuple[str, ...] = ()
+
+
+class CloudOffer(Struct, frozen=True):
+    cloud: str = ""
+    chosen: bool = False
+    type: str | None = None
+    price: CloudPriceView | None = None
+    limit: str = ""
+    available: str = ""
+    reasons: tuple[str, ...] = ()
+
+
 class PlacementView(Struct, frozen=True):
     node: str | None = None
     node_name: str | None = None
@@ -38,6 +56,7 @@ class PlacementView(Struct, frozen=True):
     policy: str = ""
     revision: str = ""
     fits_after: RoomMovesView | None = None
+    clouds: tuple[CloudOffer, ...] = ()
 
 
 class PlannedSpec(Struct, frozen=True):
@@ -81,6 +100,7 @@ class PlannedVm(Struct, frozen=True):
     notes: tuple[str, ...] = ()
     disk_move: PlannedDiskMove | None = None
     price: MonthPriceView | None = None
+    clouds: tuple[CloudOffer, ...] = ()
 
 
 class LossView(Struct, frozen=True):

@@ -161,6 +161,8 @@ class PriceListView(Struct, frozen=True):
     address_month: str | None = None
     label_hour: dict[str, str] = {}
     label_month: dict[str, str] = {}
+    cloud: str | None = None
+    bills_stopped: bool = False
     warnings: tuple[str, ...] = ()
 
 

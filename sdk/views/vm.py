@@ -37,6 +37,25 @@ class ExpiryView(Struct, frozen=True):
     expired_at: datetime | None = None
 
 
+class CloudDisk(Struct, frozen=True):
+    id: str = ""
+    type: str = ""
+    size_gib: int = 0
+    deleted_with_vm: bool = False
+
+
+class VmCloudView(Struct, frozen=True):
+    name: str = ""
+    instance: str | None = None
+    type: str = ""
+    state: str = ""
+    adopted: bool = False
+    disks: tuple[CloudDisk, ...] = ()
+    public_addresses: tuple[str, ...] = ()
+    stop_loses: str = ""
+    as_of: datetime | None = None
+
+
 class BootSpec(Struct, frozen=True):
     firmware: str = ""
     kernel: str | None = None
@@ -233,6 +252,7 @@ class VmView(Struct, frozen=True):
     next_size: NextSize | None = None
     expiry: ExpiryView | None = None
     vm_group: str | None = None
+    cloud: VmCloudView | None = None
     spec: VmSpec = VmSpec()
     status: VmStatusView = VmStatusView()
 
@@ -265,6 +285,8 @@ class VmRow(Struct, frozen=True):
     on_node_loss: str = ""
     started_at: datetime | None = None
     vm_group: str | None = None
+    cloud: str | None = None
+    cloud_as_of: datetime | None = None
 
 
 class ConsoleTicketView(Secret, frozen=True):

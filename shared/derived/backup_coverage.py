@@ -12,11 +12,12 @@ from shared.records.backups import Backup, BackupPlan, BackupSeries
 def covers(plan: BackupPlan, vm: Vm) -> bool:
     """Return whether a plan backs up a VM while it is not paused.
 
-    No plan is for a VM that NovaCron only watches: its owner's tools keep it.
+    No plan is for a VM that NovaCron only watches, or one at a cloud: other tools keep those.
     """
     return (
         not is_deleted(vm)
         and not is_watched(vm)
+        and vm.cloud is None
         and plan.labels.items() <= vm.labels.items()
         and (not plan.tenants or vm.tenant in plan.tenants)
     )

@@ -48,7 +48,7 @@ TENANT_EVENTS = _kinds(
         revert_requested running shut_off shutdown_requested snapshot_requested
         standby_placed start_failed start_requested started_from_standby starting
         stop_requested stopped tpm_rejected tpm_reset unproven""",
-    "vm: expired expiry_cancelled not_ready ready removal_cancelled removal_started",
+    "vm: expired expiry_cancelled gone not_ready ready removal_cancelled removal_started",
     "vm_group: changed created degraded delete_requested deleted recovered scaled",
     "volume: created deleted files_kept released restore_requested restored salvaged",
     "webhook: created deleted replayed secret_rotated tested",
@@ -61,6 +61,7 @@ CLUSTER_EVENTS = _kinds(
     "backup_plan: changed created deleted",
     "backup_target: adopted created deleted unusable usable",
     "cell: changed created deleted joined left",
+    "cloud: changed created deleted",
     "cluster: hub_joined hub_left",
     """cluster:
         backed_up leader_stepped_down made ovn_changed rebalance_planned rebalance_requested
@@ -100,6 +101,7 @@ AUDIT_ACTIONS = _kinds(
     "backup_plan: change create delete",
     "backup_target: adopt create delete",
     "cell: change create delete",
+    "cloud: change create delete",
     "cluster: create_cell_token join_hub leave_hub set_cap",
     """cluster:
         backup change_settings finalize_upgrade rebalance repair_store restore selftest

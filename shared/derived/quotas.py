@@ -63,7 +63,7 @@ _NOT_OF_VMS = NOTHING[MEASURES.index("addresses") + 1 :]
 
 def amounts_of(record: Record | None) -> Amounts:
     """Return what one record uses of its tenant's quota; nothing for records that do not count."""
-    if isinstance(record, Vm) and not is_deleted(record):
+    if isinstance(record, Vm) and not is_deleted(record) and record.cloud is None:
         spec, before = record.spec, record.disks_before
         disk_gib, snapshots = _disk_amounts(spec.disks, record.disks)
         if before is not None:

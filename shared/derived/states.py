@@ -17,7 +17,7 @@ from shared.derived.vm_properties import (
     is_watched,
     unknown_node,
 )
-from shared.errors import IllegalTransition, StateConflict
+from shared.errors import IllegalTransition, StateConflict, UnsupportedAtCloud
 from shared.model import (
     AttemptState,
     ObservedPower,
@@ -27,6 +27,7 @@ from shared.model import (
     Vm,
     VmPhase,
 )
+from shared.parts.cloud_instance import InstanceState
 
 
 class OperationEvent(enum.Enum):
@@ -151,6 +152,17 @@ _PHASES_SEEN: dict[ObservedPower, VmPhase] = {
     ObservedPower.UNKNOWN: _P.UNKNOWN,
 }
 
+_PHASES_AT_CLOUD: dict[InstanceState, VmPhase] = {
+    InstanceState.PENDING: _P.STARTING,
+    InstanceState.RUNNING: _P.RUNNING,
+    InstanceState.STOPPING: _P.STOPPING,
+    InstanceState.STOPPED: _P.STOPPED,
+    InstanceState.TERMINATING: _P.STOPPING,
+    InstanceState.GONE: _P.GONE,
+    InstanceState.ERROR: _P.CRASHED,
+    InstanceState.UNKNOWN: _P.UNKNOWN,
+}
+
 # The codes of the faults of a guest that its storage has paused.
 POOL_FULL, DISK_IO_ERROR = IO_FAULTS = ("pool_full", "disk_io_error")
 RUNNING_POWERS = frozenset({ObservedPower.RUNNING, ObservedPower.PAUSED})
@@ -203,7 +215,8 @@ def check_action(action: VmAction, vm: Vm) -> None:
 
 
 def check_managed(vm: Vm, refusal: str) -> None:
-    """Raise StateConflict for a VM that NovaCron only watches."""
+    """Raise StateConflict for a VM that NovaCron only watches, or UnsupportedAtCloud."""
+    check_local(vm)
     if is_being_released(vm):
         raise StateConflict(f"{refusal}: it is being released")
     if is_watched(vm):
@@ -213,12 +226,32 @@ def check_managed(vm: Vm, refusal: str) -> None:
         )
 
 
+def check_local(vm: Vm, what: str = "that") -> None:
+    """Raise UnsupportedAtCloud for a VM at a cloud."""
+    if vm.cloud is not None:
+        raise UnsupportedAtCloud(
+            f"{vm.name!r} is at cloud {vm.cloud.cloud_name}, where {what} is not supported: it can "
+            "be started, shut down, stopped, rebooted, labelled, released and deleted; for "
+            "anything else, use the provider's own tools"
+        )
+
+
+def shown_power(vm: Vm) -> Power:
+    """Return a VM's desired power; at a cloud, where power is not enforced, the actual one."""
+    if vm.cloud is None:
+        return vm.spec.power
+    is_on = vm.cloud.state in (InstanceState.PENDING, InstanceState.RUNNING)
+    return Power.RUNNING if is_on else Power.STOPPED
+
+
 def vm_phase(vm: Vm) -> VmPhase:
     """Return a VM's phase, from its desired power state, its attempt and its last report."""
     if vm.status.unproven is not None:
         return VmPhase.UNKNOWN
     if vm.deleting:
         return VmPhase.DELETING
+    if vm.cloud is not None:
+        return _PHASES_AT_CLOUD[vm.cloud.state]
     if is_watched(vm):
         return _PHASES_SEEN.get(vm.status.power_seen, VmPhase.STOPPED)
     attempt = vm.status.attempt

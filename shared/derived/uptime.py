@@ -14,6 +14,8 @@ def started_at(vm: Vm) -> datetime | None:
     Each start renews the condition ``PLACED``; a live migration only begins a new attempt. A guest
     that was found running (adoption, restore of the control plane) counts from that moment.
     """
+    if vm.cloud is not None:
+        return vm.cloud.running_since
     attempt, placed = vm.status.attempt, condition(vm, PLACED)
     if attempt is None or attempt.state is not AttemptState.RUNNING:
         return None

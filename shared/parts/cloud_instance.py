@@ -84,6 +84,10 @@ class CloudInstance(Struct, frozen=True, kw_only=True, gc=False):
     running_since: datetime | None = None
 
     @property
+    def exists(self) -> bool:
+        return bool(self.id) and self.state is not InstanceState.GONE
+
+    @property
     def address_count(self) -> int:
         """The public addresses that are billed while it runs; a stop may release them."""
         planned = 0 if self.launch is None else sum(nic.public for nic in self.launch.nics)

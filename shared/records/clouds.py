@@ -7,7 +7,6 @@ from datetime import datetime
 from msgspec import Struct, field
 
 from shared.model import Record
-from shared.parts.cloud_instance import CloudNic
 
 # Each one is polled by a process of its own, of about 60 MiB.
 CLOUDS_MAX = 16
@@ -84,7 +83,7 @@ class Cloud(Record, frozen=True, kw_only=True):
     read_only: bool = False
     images: dict[str, str] = field(default_factory=dict)
     flavors: dict[str, InstanceType] = field(default_factory=dict)
-    networks: dict[str, CloudNic] = field(default_factory=dict)
+    networks: dict[str, str] = field(default_factory=dict)
     limits: dict[str, str] = field(default_factory=dict)
     spent: dict[str, Spent] = field(default_factory=dict)
     status: CloudStatus = CloudStatus()

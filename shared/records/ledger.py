@@ -21,6 +21,9 @@ class Holding(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     ``disk_gib`` and ``snapshot_gib`` are by pool; a VM's lack its volumes, which have holdings of
     their own. ``addresses`` are those that a tenant's quota counts. ``attached``: a VM has this
     volume, which then has the VM's ``labels``.
+
+    A VM at a cloud has no vCPUs or memory. Its flavor is its instance type, and its pools are disk
+    types, each as ``CLOUD/TYPE``.
     """
 
     id: str
@@ -40,6 +43,11 @@ class Holding(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     @property
     def is_volume(self) -> bool:
         return self.id.startswith("volume-")
+
+    @property
+    def cloud(self) -> str:
+        """The name of the VM's cloud; empty for the cluster's own."""
+        return self.flavor.rpartition("/")[0]
 
 
 class PoolRoom(Struct, frozen=True, kw_only=True, array_like=True, gc=False):

@@ -76,6 +76,9 @@ class PriceList(Record, frozen=True, kw_only=True):
 
     Prices by the hour count while a VM may run, those by the month always. A flavor's price
     replaces those of vCPUs and memory. Totals are rounded to ``decimals`` digits after the point.
+
+    A list for a ``cloud``, by name, prices the provider's instance types as flavors and its disk
+    types as pools. ``bills_stopped``: a stopped instance there costs as much as a running one.
     """
 
     name: str
@@ -93,6 +96,18 @@ class PriceList(Record, frozen=True, kw_only=True):
     address_month: str | None = None
     label_hour: dict[str, str] = field(default_factory=dict)
     label_month: dict[str, str] = field(default_factory=dict)
+    cloud: str = ""
+    bills_stopped: bool = False
+
+
+def price_key(name: str) -> str:
+    """Return the name under which price lists have a provider's type, such as SCS-2V:4."""
+    return re.sub(r"[^a-z0-9.]+", "-", name.lower()).strip("-.") or "default"
+
+
+def cloud_item(cloud: str, name: str) -> str:
+    """Return the name of a provider's type in the ledger; no flavor or pool has a slash."""
+    return f"{cloud}/{price_key(name)}"
 
 
 def decimals_of(currency: str) -> int:

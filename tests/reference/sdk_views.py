@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Struct, inspect
 
 from controlplane.api.stream import Place
+from controlplane.features.clouds.schemas import CloudPlan
 from controlplane.features.federation.services.global_vms import CellPlanView
 from controlplane.features.federation.services.joining import JoinPlan
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
@@ -43,7 +44,7 @@ MODULES: dict[str, tuple[str, ...]] = {
         "TpmView",
         "UpcomingList",
     ),
-    "plan": ("PlanView",),
+    "plan": ("PlanView", "CloudPriceView"),
     "node": ("NodeView", "NodeRow", "AdmissionView", "JoinTokenView", "NewJoinTokenView"),
     "node_hardware": ("NodeHardwareView",),
     "cluster": ("ClusterView", "FindingList", "SettingsView"),
@@ -82,6 +83,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "vm_group": ("VmGroupView", "VmGroupPlan", "GroupLoadView", "MemberAddress"),
     "schedule": ("ScheduleView", "SchedulePlan"),
     "pool": ("PoolView", "PoolPlan", "PoolContents"),
+    "cloud": ("CloudView", "CloudPlan", "CloudResourceList"),
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
     "cell": (
         *("CellView", "JoinPlan", "CellTokenView", "MembershipView"),
@@ -157,6 +159,7 @@ def _answers() -> list[type[Struct]]:
         VmGroupPlan,
         SchedulePlan,
         PoolPlan,
+        CloudPlan,
         CellPlanView,
         JoinPlan,
         Place,

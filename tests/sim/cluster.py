@@ -22,6 +22,7 @@ from controlplane.app import ControlPlane
 from controlplane.election import ElectionSettings
 from controlplane.features.alerts.port import NoReceivers, Receivers
 from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.features.clouds.simulated import SimulatedCloud
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.features.ovn.simulated import OvnTimes, SimulatedOvn
 from controlplane.features.sign_on.port import NoTransport, ProviderTransport
@@ -145,6 +146,7 @@ class SimCluster:
         # Of events, and of identity providers, likewise.
         self.webhooks: WebhookTransport = NoWebhooks()
         self.providers: ProviderTransport = NoTransport()
+        self.cloud = SimulatedCloud(transition_s=8.0)
         # Changes what each new process of a replica is made of.
         self.equip: Equip = lambda process, settings, ports: (settings, ports)
         # Its own source: devices that are asked oftener do not change what else happens.

@@ -23,7 +23,7 @@ from controlplane.commands.operations import (
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.standby_series import delete_standby_of, retire
 from controlplane.commands.transaction import Author, Transaction
-from shared.derived.states import vm_phase
+from shared.derived.states import check_local, vm_phase
 from shared.derived.vm_properties import (
     AS_RECORDED,
     backup_tie,
@@ -54,6 +54,7 @@ class ReleaseVm(Struct, frozen=True, kw_only=True, tag="release_vm"):
 
     def decide(self, transaction: Transaction) -> str:
         vm = transaction.vm(self.vm_id)
+        check_local(vm)
         if (known := open_operation_id(transaction, RELEASE, vm)) is not None:
             return known
         if blockers := tuple(_blockers(transaction, vm)):

@@ -29,7 +29,7 @@ from controlplane.commands.upgrade import (
 from controlplane.commands.vm.next_size import NextSizePatch, with_next_size, with_size
 from controlplane.commands.vm.placement_errors import placement_faults
 from controlplane.commands.vm.vms import check_name_free
-from shared.derived.states import vm_phase
+from shared.derived.states import check_local, vm_phase
 from shared.derived.vm_properties import may_run_elsewhere, unknown_node
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.firmware.variable_store import secure_boot_is_on
@@ -112,6 +112,7 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         vm = transaction.vm(self.vm_id)
         if vm.deleting:
             raise StateConflict(f"{vm.name!r} is being deleted")
+        check_local_patch(vm, self.patch)
         if self.patch.next_size:
             require_level(transaction, STORAGE_LEVEL, "resizing at the next start")
             _check_not_adopted(vm, "size")
@@ -159,6 +160,12 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
             changed = switch_tpm(transaction, vm, changed, self.by)
         put_vm(transaction, changed)
         return vm.id
+
+
+def check_local_patch(vm: Vm, patch: VmPatch) -> None:
+    """Raise UnsupportedAtCloud if a patch changes more of a VM at a cloud than its description."""
+    if patch.spec not in (UNSET, SpecPatch()) or patch.next_size or patch.expiry:
+        check_local(vm, "a change of its size, settings or expiry")
 
 
 def patched(records: Records, vm: Vm, patch: VmPatch) -> tuple[Vm, tuple[FieldError, ...]]:

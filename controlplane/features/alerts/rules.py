@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from msgspec import Struct
 
 from shared.records.alerts import Severity
+from shared.records.clouds import LIMIT_WARNING_PERCENT
 from shared.records.price_lists import BUDGET_WARNING_PERCENT
 from shared.text.units import GIB
 
@@ -469,6 +470,33 @@ RULES: tuple[AlertRule, ...] = (
         for_s=2 * MINUTE_S,
         severity=Severity.WARNING,
         summary="VM group {vm_group} of tenant {tenant} cannot maintain its members",
+    ),
+    AlertRule(
+        name="cloud_unreachable",
+        figure="novacron_cloud_unreachable",
+        by=("cloud",),
+        above=0,
+        for_s=15 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="Calls to cloud {cloud} fail: its VMs cannot be changed",
+    ),
+    AlertRule(
+        name="cloud_limit_used",
+        figure="novacron_cloud_limit_used_percent",
+        by=("cloud", "tenant"),
+        above=LIMIT_WARNING_PERCENT - 1,
+        for_s=0,
+        severity=Severity.WARNING,
+        summary="The VMs of tenant {tenant} at cloud {cloud} need {value} % of its monthly limit",
+    ),
+    AlertRule(
+        name="cloud_deletion_stuck",
+        figure="novacron_cloud_deletions_stuck",
+        by=("cloud",),
+        above=0,
+        for_s=0,
+        severity=Severity.WARNING,
+        summary="Cloud {cloud} has not confirmed the deletion of {value} VMs, which may still cost",
     ),
     AlertRule(
         name="old_guest_runs",

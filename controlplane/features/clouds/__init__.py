@@ -1,0 +1,1 @@
+"""Runs VMs at AWS and OpenStack, in the same list and under a spending limit."""

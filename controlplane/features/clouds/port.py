@@ -79,6 +79,10 @@ class Instance(Struct, frozen=True, kw_only=True, gc=False):
     managed_by: str = ""
     stop_loses: str = ""
 
+    @property
+    def is_ending(self) -> bool:
+        return self.state in (InstanceState.TERMINATING, InstanceState.GONE)
+
 
 class ResourceType(enum.StrEnum):
     INSTANCE = "instance"

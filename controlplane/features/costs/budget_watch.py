@@ -13,7 +13,7 @@ from controlplane.features.costs.budgets import (
     first_day_needed,
     spending_by_tenant,
 )
-from controlplane.features.costs.prices import Tariff, list_in
+from controlplane.features.costs.prices import Tariff, tariff_of
 from controlplane.ports.ledger import LedgerReader
 from controlplane.state import ClusterState
 from controlplane.telemetry.health import Rows
@@ -32,8 +32,8 @@ class _Result(Struct, frozen=True):
     tariff: Tariff
     by_tenant: dict[str, Spending]
 
-    def holds(self, today: date, price_list: PriceList | None, now_s: float) -> bool:
-        is_same = self.today == today and self.tariff.price_list == price_list
+    def holds(self, today: date, tariff: Tariff, now_s: float) -> bool:
+        is_same = self.today == today and self.tariff.lists == tariff.lists
         return is_same and now_s - self.at_s < CACHE_TTL_S
 
 
@@ -59,11 +59,11 @@ class BudgetWatch:
             self._result = None
             return
         today, now_s, last = self._clock.now().date(), self._clock.boottime_s(), self._result
-        price_list = list_in((each.record for each in self._state.all_of(PriceList)), today)
-        if now_s < self._retry_at_s or (last is not None and last.holds(today, price_list, now_s)):
+        tariff = tariff_of((stored.record for stored in self._state.all_of(PriceList)), today)
+        if now_s < self._retry_at_s or (last is not None and last.holds(today, tariff, now_s)):
             return
-        tariff, by_tenant = Tariff(price_list, today), dict[str, Spending]()
-        if price_list is not None:
+        by_tenant = dict[str, Spending]()
+        if tariff.price_list is not None:
             self._retry_at_s = now_s + RETRY_S
             by_tenant = await self._ledger.read(
                 first_day_needed(today), today, lambda days: spending_by_tenant(days, tariff, today)

@@ -9,13 +9,14 @@ from msgspec import Struct
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
+from controlplane.features.costs.prices import tariff_of
 from shared.derived.problems import NAMED_MAX
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.model import Node
 from shared.records.flavors import Flavor
 from shared.records.ledger import ONE_DAY
 from shared.records.ledger_head import LEDGER, LedgerHead
-from shared.records.price_lists import PriceList, month_of
+from shared.records.price_lists import PriceList, first_day_of, month_of
 
 
 class CreatePriceList(Struct, frozen=True, kw_only=True, tag="create_price_list"):
@@ -34,9 +35,12 @@ class CreatePriceList(Struct, frozen=True, kw_only=True, tag="create_price_list"
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, STORAGE_LEVEL, "price lists")
         new = self.price_list
+        if new.cloud:
+            require_level(transaction, TOPOLOGY_LEVEL, "a price list for a cloud")
         if self.backdate and new.first_month < _open_month(transaction):
             return self._backdate(transaction)
         faults = (*self.faults, *_month_faults(transaction, new))
+        faults += tuple(_currency_faults(transaction, new))
         faults += tuple(unknown_names(new, transaction.nodes(), transaction.all_of(Flavor)))
         if not faults:
             return make_named(transaction, new, self.by)
@@ -50,7 +54,7 @@ class CreatePriceList(Struct, frozen=True, kw_only=True, tag="create_price_list"
         if self.faults:
             raise ValidationFailed(self.faults)
         for other in list(transaction.all_of(PriceList)):
-            if other.first_month == self.price_list.first_month:
+            if _is_same_slot(other, self.price_list):
                 delete_named(transaction, other, self.by)
         list_id = make_named(transaction, self.price_list, self.by)
         transaction.audit("price_list.backdate", list_id, self.by)
@@ -86,6 +90,21 @@ def _open_month(transaction: Transaction) -> str:
     return month_of(today if head is None or head.day is None else max(today, head.day + ONE_DAY))
 
 
+def _is_same_slot(one: PriceList, other: PriceList) -> bool:
+    return (one.cloud, one.first_month) == (other.cloud, other.first_month)
+
+
+def _currency_faults(transaction: Transaction, new: PriceList) -> Iterator[FieldError]:
+    """Yield a fault if a cloud's prices could not be added to the others of their first month."""
+    others = (one for one in transaction.all_of(PriceList) if one.cloud != new.cloud)
+    leading = tariff_of(others, first_day_of(new.first_month)).price_list if new.cloud else None
+    if leading is not None and leading.currency != new.currency:
+        message = (
+            f"must be {leading.currency}, as in price list {leading.name!r}: convert the prices"
+        )
+        yield FieldError("/currency", "not_allowed", message)
+
+
 def _month_faults(transaction: Transaction, new: PriceList) -> Iterator[FieldError]:
     month = _open_month(transaction)
     if new.first_month < month:
@@ -96,7 +115,7 @@ def _month_faults(transaction: Transaction, new: PriceList) -> Iterator[FieldErr
         yield FieldError("/first_month", "not_allowed", message)
         return
     for other in transaction.all_of(PriceList):
-        if other.first_month == new.first_month:
+        if _is_same_slot(other, new):
             message = (
                 f"price list {other.name!r} already begins with {new.first_month}: delete it, or "
                 "choose another month"
@@ -108,6 +127,8 @@ def unknown_names(
     new: PriceList, nodes: Iterable[Node], flavors: Iterable[Flavor]
 ) -> Iterator[FieldError]:
     """Yield a fault for each flavor, device and pool that the cluster lacks."""
+    if new.cloud:
+        return
     inventories = [node.inventory for node in nodes if node.inventory is not None]
     pools = {pool.name for inventory in inventories for pool in inventory.pools}
     devices = {device.name for inventory in inventories for device in inventory.devices}

@@ -14,7 +14,7 @@ from fractions import Fraction
 from typing import NamedTuple
 
 from shared.records.ledger import DAY_S, Holding
-from shared.records.price_lists import PRICE_DECIMALS, PriceList, month_of
+from shared.records.price_lists import PRICE_DECIMALS, PriceList, cloud_item, month_of
 
 HOUR_S = 3600
 _MIB_IN_GIB = 1024
@@ -52,13 +52,26 @@ _NAMES = {
     ItemKind.LABEL_HOUR: "label {}",
     ItemKind.LABEL_MONTH: "label {}",
 }
+_NAMES_AT_CLOUD = {
+    ItemKind.FLAVOR: "instance type {}",
+    ItemKind.DISK: "{} disks",
+    ItemKind.SNAPSHOT: "snapshots",
+    ItemKind.ADDRESS: "public addresses",
+}
 
 
 class Item(NamedTuple):
-    """``name`` is that of a flavor, device or pool, or a label with its value; otherwise empty."""
+    """``name`` is that of a flavor, device or pool, or a label with its value; otherwise empty.
+
+    At a cloud it is ``CLOUD/TYPE``, and ``CLOUD`` for addresses.
+    """
 
     kind: ItemKind
     name: str = ""
+
+    @property
+    def is_at_cloud(self) -> bool:
+        return "/" in self.name or (self.kind is ItemKind.ADDRESS and bool(self.name))
 
 
 class Charge(NamedTuple):
@@ -69,14 +82,21 @@ class Charge(NamedTuple):
     ticks: int | None
 
 
-_VCPU, _MEMORY, _ADDRESS = Item(ItemKind.VCPU), Item(ItemKind.MEMORY), Item(ItemKind.ADDRESS)
+_VCPU, _MEMORY = Item(ItemKind.VCPU), Item(ItemKind.MEMORY)
 
 
-def list_in(price_lists: Iterable[PriceList], day: date) -> PriceList | None:
+def list_in(price_lists: Iterable[PriceList], day: date, cloud: str = "") -> PriceList | None:
     """Return the list that counts in the month of a day: the last one that has begun by then."""
     month = month_of(day)
-    in_effect = (each for each in price_lists if each.first_month <= month)
-    return max(in_effect, key=lambda each: each.first_month, default=None)
+    in_effect = (one for one in price_lists if one.first_month <= month and one.cloud == cloud)
+    return max(in_effect, key=lambda one: one.first_month, default=None)
+
+
+def tariff_of(price_lists: Iterable[PriceList], day: date) -> Tariff:
+    """Return the prices in the month of a day: the cluster's own, and those of its clouds."""
+    lists = list(price_lists)
+    at_clouds = (list_in(lists, day, cloud) for cloud in sorted({x.cloud for x in lists} - {""}))
+    return Tariff(list_in(lists, day), day, tuple(filter(None, at_clouds)))
 
 
 def seconds_in_month(day: date) -> int:
@@ -85,17 +105,22 @@ def seconds_in_month(day: date) -> int:
 
 def prices_in(price_list: PriceList) -> Iterator[tuple[Item, str]]:
     """Yield each item of a list with its price."""
+    cloud = price_list.cloud
     for kind in ItemKind:
         prices: dict[str, str] | str | None = getattr(price_list, kind)
         if isinstance(prices, dict):
-            yield from ((Item(kind, name), price) for name, price in sorted(prices.items()))
+            for name, price in sorted(prices.items()):
+                yield Item(kind, cloud_item(cloud, name) if cloud else name), price
         elif prices is not None:
-            yield Item(kind), prices
+            yield Item(kind, cloud), prices
 
 
 def item_name(item: Item) -> str:
     """Return an item in words, such as ``disks in fast``."""
-    return _NAMES[item.kind].format(item.name)
+    if not item.is_at_cloud:
+        return _NAMES[item.kind].format(item.name)
+    cloud, _, name = item.name.partition("/")
+    return f"{_NAMES_AT_CLOUD[item.kind].format(name)} at {cloud}"
 
 
 def decimal_text(number: int, decimals: int) -> str:
@@ -110,14 +135,21 @@ def rounded(exact: Fraction, decimals: int) -> int:
 
 
 class Tariff:
-    """The prices in the month of ``day``. Without a list, nothing has a price."""
+    """The prices in the month of ``day``. Without a list, nothing has a price.
 
-    def __init__(self, price_list: PriceList | None, day: date) -> None:
-        self.price_list = price_list
+    ``price_list`` has the currency: it is the cluster's own list, or else the first of a cloud.
+    Lists in another currency do not count.
+    """
+
+    def __init__(self, own: PriceList | None, day: date, clouds: Iterable[PriceList] = ()) -> None:
+        lists = [one for one in (own, *clouds) if one is not None]
+        self.lists = [one for one in lists if one.currency == lists[0].currency]
+        self.price_list = price_list = next(iter(lists), None)
+        self._bills_stopped = {one.cloud for one in self.lists if one.bills_stopped}
         self.decimals = 2 if price_list is None else price_list.decimals
         self.month_s = seconds_in_month(day)
         self.ticks_in_one: int = 10**PRICE_DECIMALS * _MIB_IN_GIB * _PARTS_OF_DEVICE * self.month_s
-        self.prices = {} if price_list is None else dict(prices_in(price_list))
+        self.prices = {item: price for one in self.lists for item, price in prices_in(one)}
         self._rates = {
             item: int(Fraction(price) * self.ticks_in_one * self.quantity(item, 1))
             for item, price in self.prices.items()
@@ -157,7 +189,9 @@ class Tariff:
 
     def _while_running(self, holding: Holding) -> Iterator[tuple[Item, int]]:
         flavor = Item(ItemKind.FLAVOR, holding.flavor)
-        if flavor in self._rates:
+        if holding.cloud:
+            yield flavor, int(holding.cloud not in self._bills_stopped)
+        elif flavor in self._rates:
             yield flavor, 1
         else:
             yield _VCPU, holding.vcpus
@@ -171,12 +205,15 @@ class Tariff:
             yield Item(ItemKind.DISK, pool), gib
         for pool, gib in holding.snapshot_gib.items():
             yield Item(ItemKind.SNAPSHOT, pool), gib
-        yield _ADDRESS, holding.addresses
+        yield Item(ItemKind.ADDRESS, holding.cloud), holding.addresses
+        if holding.cloud in self._bills_stopped:
+            yield Item(ItemKind.FLAVOR, holding.flavor), 1
         yield from self._surcharges(holding, ItemKind.LABEL_MONTH)
 
     def _surcharges(self, holding: Holding, kind: ItemKind) -> Iterator[tuple[Item, int]]:
-        """Yield the labels that have a price; other labels are no items. Only VMs pay for them."""
-        if self.price_list is not None and getattr(self.price_list, kind) and not holding.is_volume:
+        """Yield the labels that have a price; other labels are no items. Only local VMs pay."""
+        is_local_vm = not (holding.is_volume or holding.cloud)
+        if self.price_list is not None and getattr(self.price_list, kind) and is_local_vm:
             for key, value in holding.labels.items():
                 if (item := Item(kind, f"{key}={value}")) in self._rates:
                     yield item, 1

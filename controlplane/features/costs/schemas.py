@@ -70,8 +70,9 @@ class CostLineView(Struct, frozen=True, kw_only=True):
     ``key`` is its id, or else the same as ``name``; both are empty for objects without a flavor or
     the label. Lines of tenants, VMs and volumes have a ``tenant``, whose ``tenant_name`` is the id
     once it is deleted. ``is_deleted``: the tenant has been deleted by now, the VM or volume by the
-    report's end. ``cost`` is null without a price list. ``share`` is its part of the bill of
-    ``split``. ``without_price`` names the unpriced items that its ``cost`` omits.
+    report's end. ``cost`` is null without a price list, and if nothing but unpriced VMs at clouds
+    would make it 0. ``share`` is its part of the bill of ``split``.
+    ``without_price`` names the unpriced items that its ``cost`` omits.
     """
 
     key: str

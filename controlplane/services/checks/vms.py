@@ -72,7 +72,7 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
     """
     if vm.spec.hardware.windows and vm.spec.socket_count > WINDOWS_SOCKETS_MAX and not vm.deleting:
         yield _too_many_sockets(vm)
-    if _is_well(vm, node) or is_deleted(vm):
+    if _is_well(vm, node) or is_deleted(vm) or vm.cloud is not None:
         return
     status = vm.status
     changed = condition(vm, AS_RECORDED)
@@ -119,7 +119,7 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
 def is_as_wanted(vm: Vm, node: Node | None) -> bool:
     """Return whether a VM was seen in its wanted state; one that is starting has no finding."""
     phase = vm_phase(vm)
-    if phase is VmPhase.STOPPED:
+    if phase is VmPhase.STOPPED or (vm.cloud is not None and phase is VmPhase.RUNNING):
         return True
     is_reported = node is None or node.unreachable_since is None
     wanted = VmPhase.PAUSED if vm.spec.power is Power.PAUSED else VmPhase.RUNNING

@@ -30,6 +30,7 @@ from controlplane.store.port import MemberStatus, Room
 from shared.derived.vm_properties import is_deleted
 from shared.errors import FieldError, NoLeader, NovacronError, Unavailable
 from shared.model import SCHEMA_LEVEL, Cluster, NodeState
+from shared.records.clouds import Cloud
 from shared.records.coordination import Replica
 
 # The members' status is left out when it takes longer than this: the page must not hang.
@@ -154,7 +155,8 @@ async def show_cluster(context: Context, principal: Principal) -> ClusterView:
 
 def _vm_count(state: ClusterState, scope: Scope) -> int:
     if not scope.every:
-        return state.vm_count(scope.tenant)
+        at_clouds = (vm for cloud in state.all_of(Cloud) for vm in state.vms_at(cloud.record.id))
+        return state.vm_count(scope.tenant) + sum(vm.tenant == scope.tenant for vm in at_clouds)
     return sum(not is_deleted(stored.record) for stored in state.vms.values())
 
 

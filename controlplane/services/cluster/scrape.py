@@ -87,7 +87,7 @@ async def _cluster(context: Context, windows: Windows) -> tuple[bytes, ...]:
 def _vms(state: ClusterState, nodes: list[NodeFigures]) -> Iterator[VmFigures]:
     names = {node.id: node.name for node in nodes}
     for stored in list(state.vms.values()):
-        if not is_deleted(stored.record):
+        if not is_deleted(stored.record) and stored.record.cloud is None:
             yield _vm_figures(stored.record, names)
 
 

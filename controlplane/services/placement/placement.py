@@ -14,6 +14,7 @@ from controlplane.scheduler.place import Candidate, Plan, plan, reasons_against
 from controlplane.scheduler.reasons import Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest, request_of
 from controlplane.scheduler.snapshot import Snapshot
+from controlplane.services.clouds import CloudVms
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.placement.capacity_moves import room_moves
 from controlplane.services.revisions import cluster_revision
@@ -24,6 +25,7 @@ from controlplane.services.spec.validation import check_new_vm
 from shared.derived.unpinned_vms import is_proven_stopped, is_stopped, tie_to_node
 from shared.derived.vm_properties import may_run_elsewhere
 from shared.model import Vm
+from shared.records.flavors import Flavor
 
 # Rules that count when a VM gets a place, and may change afterwards.
 _RULES = frozenset(
@@ -54,7 +56,10 @@ async def explain_vm(context: Context, principal: Principal, reference: str) -> 
     view = await planned(context, principal, vm)
     if view.node is not None:
         return view
-    return replace(view, fits_after=await room_moves(context, principal, vm))
+    flavor = context.state.named(Flavor, vm.flavor or "")
+    same = NewVm(name=vm.name, spec=vm.spec, flavor=flavor)
+    offers = context.ports[CloudVms].offers(context, vm.tenant, same)
+    return replace(view, fits_after=await room_moves(context, principal, vm), clouds=offers)
 
 
 def hypothetical_vm(context: Context, principal: Principal, new: NewVm) -> Vm:

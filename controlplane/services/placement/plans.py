@@ -9,9 +9,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch, at_next_start, is_resized, patched
-from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
+from controlplane.commands.vm.vms import CreateVm
 from controlplane.encryption import available
 from controlplane.scheduler.moves import copied_disks, loss_blocker
+from controlplane.services.clouds import CloudVms, action_command
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity
@@ -26,8 +27,8 @@ from controlplane.services.schemas.plan_views import (
     ReasonView,
 )
 from controlplane.services.schemas.requests import NewVm
-from controlplane.services.scope import find_vm, needs
-from controlplane.services.spec.validation import check_new_vm
+from controlplane.services.scope import find_any_vm, needs
+from controlplane.services.spec.validation import check_new_vm, new_vm_faults
 from controlplane.services.spec.vm_changes import check_change
 from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.standby_rules import same_node_notes, usable_copies
@@ -44,6 +45,8 @@ NODES_LISTED_MAX = 8
 @needs(Permission.VMS_WRITE)
 async def plan_create(context: Context, principal: Principal, new: NewVm) -> PlanView:
     """Return the plan for creating a VM. Raises what ``create_vm`` raises."""
+    if new.cloud is not None:
+        return await _plan_at_cloud(context, principal, new)
     check_new_vm(context.state, principal.scope.tenant, new)
     if new.spec.hardware.tpm:
         available(context.encryptor, "TPM states")
@@ -69,9 +72,29 @@ async def plan_create(context: Context, principal: Principal, new: NewVm) -> Pla
         labels=vm.labels, flavor=vm.flavor, spec=vm.spec, on_node_loss=_after_loss(vm, node)
     )
     price = context.ports[Pricing].month_price(context.state, vm, context.clock.now().date())
+    offers = context.ports[CloudVms].offers(context, vm.tenant, new)
     planned_one = replace(
-        planned_vm(context, vm, "create", placement), made_as=made_as, price=price
+        planned_vm(context, vm, "create", placement), made_as=made_as, price=price, clouds=offers
     )
+    return plan_view("vm.create", (planned_one,), revision)
+
+
+async def _plan_at_cloud(context: Context, principal: Principal, new: NewVm) -> PlanView:
+    """Plan a creation at a cloud; placement and price are those of the same VM on the nodes."""
+    state, tenant, clouds = context.state, principal.scope.tenant, context.ports[CloudVms]
+    revision = cluster_revision(state)
+    await dry_run(context, clouds.creation(context, principal, new))
+    vm = hypothetical_vm(context, principal, new)
+    planned_one = replace(
+        planned_vm(context, vm, "create", None),
+        made_as=PlannedSpec(labels=vm.labels, flavor=vm.flavor, spec=vm.spec),
+        clouds=clouds.offers(context, tenant, new),
+        notes=("the provider can read its cloud-init data", "NovaCron does not back it up"),
+    )
+    if not new_vm_faults(state, tenant, new):
+        price = context.ports[Pricing].month_price(state, vm, context.clock.now().date())
+        here = await planned(context, principal, vm)
+        planned_one = replace(planned_one, placement=here, price=price)
     return plan_view("vm.create", (planned_one,), revision)
 
 
@@ -93,11 +116,10 @@ async def plan_action(
     deadline_s: float = 60.0,
 ) -> PlanView:
     """Return the plan for a power action. Raises what ``act_on_vm`` raises."""
-    vm = find_vm(context, principal, reference).record
+    vm = find_any_vm(context, principal, reference).record
     revision = cluster_revision(context.state)
-    command = ActOnVm(vm_id=vm.id, action=action, by=principal.author, deadline_s=deadline_s)
-    await dry_run(context, command)
-    if action is VmAction.START:
+    await dry_run(context, action_command(context, principal, vm, action, deadline_s))
+    if action is VmAction.START and vm.cloud is None:
         return plan_view("vm.start", (await _planned_start(context, principal, vm),), revision)
     return plan_view(f"vm.{action}", (planned_vm(context, vm, action, None),), revision)
 
@@ -107,7 +129,7 @@ async def plan_change(
     context: Context, principal: Principal, reference: str, patch: VmPatch
 ) -> PlanView:
     """Return the plan for changing a VM. Raises what ``change_vm`` raises."""
-    vm = find_vm(context, principal, reference).record
+    vm = find_any_vm(context, principal, reference).record
     revision = cluster_revision(context.state)
     check_change(context, principal, vm, patch)
     await dry_run(context, ChangeVm(vm_id=vm.id, patch=patch, by=principal.author))
@@ -144,9 +166,9 @@ def _size_of(vm: Vm) -> str:
 @needs(Permission.VMS_WRITE)
 async def plan_delete(context: Context, principal: Principal, reference: str) -> PlanView:
     """Return the plan for deleting a VM. Raises what ``delete_vm`` raises."""
-    vm = find_vm(context, principal, reference).record
+    vm = find_any_vm(context, principal, reference).record
     revision = cluster_revision(context.state)
-    await dry_run(context, DeleteVm(vm_id=vm.id, by=principal.author))
+    await dry_run(context, action_command(context, principal, vm, VmAction.DELETE))
     planned_one = planned_vm(context, vm, VmAction.DELETE, None)
     if usable_copies(context.state.standby_series_of(vm.id)):
         planned_one = replace(planned_one, notes=("its standby copies are deleted with it",))
@@ -169,6 +191,7 @@ def planned_vm(context: Context, vm: Vm, action: str, placement: PlacementView |
         target_name=None if placement is None else placement.node_name,
         reasons=refusals(vm, placement) if placement is not None and blocked else (),
         placement=placement,
+        notes=() if vm.cloud is None else context.ports[CloudVms].notes(context, vm, action),
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from controlplane.services.schemas.price_views import MonthPriceView
+from controlplane.services.schemas.price_views import CloudOffer, MonthPriceView
 from controlplane.telemetry.progress import Progress as Progress
 from shared.model import (
     VmSpec,
@@ -47,7 +47,8 @@ class PlacementView(Struct, frozen=True, kw_only=True):
 
     ``refusals`` counts the nodes that cannot run the VM, by reason. ``policy`` chose among the
     others. ``at_odds``: the rules that the VM violates on its current node. ``fits_after`` is only
-    in the explanation of a pending VM, for callers who may see nodes.
+    in the explanation of a pending VM, for callers who may see nodes; ``clouds`` says there where
+    else such a VM could be created.
     """
 
     node: str | None
@@ -58,6 +59,7 @@ class PlacementView(Struct, frozen=True, kw_only=True):
     policy: PlacementPolicy
     revision: str
     fits_after: RoomMovesView | None = None
+    clouds: tuple[CloudOffer, ...] = ()
 
 
 class PlannedSpec(Struct, frozen=True, kw_only=True):
@@ -94,7 +96,8 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
     ``node`` is the VM's current node, ``target`` the planned one. ``vm`` is null for a VM that does
     not exist yet, and ``made_as`` for all others. ``notes`` say what else the write changes.
     ``missing_s`` is how much of the guest's work a start from a copy would lose. ``price`` is that
-    of a new VM, and null while no price list applies.
+    of a new VM on the cluster's nodes, and null while no price list applies. ``clouds`` compares
+    the same VM at each cloud.
     """
 
     vm: str | None
@@ -111,6 +114,7 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
     disk_move: PlannedDiskMove | None = None
     price: MonthPriceView | None = None
+    clouds: tuple[CloudOffer, ...] = ()
 
 
 class LossView(Struct, frozen=True, kw_only=True):

@@ -17,3 +17,30 @@ class MonthPriceView(Struct, frozen=True, kw_only=True):
     running: str
     stopped: str
     unpriced: tuple[str, ...]
+
+
+class CloudPriceView(Struct, frozen=True, kw_only=True):
+    """What a VM at a cloud costs in the whole of this ``month``, without traffic and taxes, if it
+    is always ``running`` or ``stopped``. Null is unknown: ``unpriced`` names what has no price.
+    """
+
+    month: str
+    currency: str | None
+    running: str | None
+    stopped: str | None
+    unpriced: tuple[str, ...]
+
+
+class CloudOffer(Struct, frozen=True, kw_only=True):
+    """A new VM at one cloud, as an instance of ``type``; ``reasons`` say why it cannot be created
+    there. ``chosen``: the request names this cloud. ``available`` is the part of the tenant's
+    monthly ``limit`` that its other VMs there leave.
+    """
+
+    cloud: str
+    chosen: bool
+    type: str | None
+    price: CloudPriceView | None
+    limit: str
+    available: str
+    reasons: tuple[str, ...]

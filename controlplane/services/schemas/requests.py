@@ -90,7 +90,8 @@ class VmOrder(Struct, frozen=True, kw_only=True):
     ``spec`` is a merge patch over the spec of the ``template``: null removes a value. ``flavor``
     sets the size, unless the spec has one. The size of a disk with an image is optional, and so is
     that of the first disk if the flavor has one. ``os`` fills in the firmware, devices and first
-    disk that this system needs; it overrides the template, and ``spec`` overrides it.
+    disk that this system needs; it overrides the template, and ``spec`` overrides it. With
+    ``cloud``, the VM is created there, by that cloud's maps of flavors, images and networks.
     """
 
     name: Name
@@ -102,6 +103,7 @@ class VmOrder(Struct, frozen=True, kw_only=True):
     cloud_init: CloudInit | None = None
     os: OsPreset | None = None
     expiry: ExpiryOrder | None = None
+    cloud: Reference | None = None
 
 
 class NewVm(Struct, frozen=True, kw_only=True):
@@ -115,6 +117,7 @@ class NewVm(Struct, frozen=True, kw_only=True):
     flavor: Flavor | None = None
     template: Template | None = None
     expiry: ExpiryOrder | None = None
+    cloud: str | None = None
 
 
 class LimitOrder(Struct, frozen=True, kw_only=True):

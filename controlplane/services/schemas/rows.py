@@ -12,7 +12,7 @@ from controlplane.services.schemas.node_loss import node_loss
 from controlplane.services.schemas.node_views import Allocated
 from controlplane.services.schemas.plan_views import ReasonView
 from controlplane.state import Versioned
-from shared.derived.states import vm_phase
+from shared.derived.states import shown_power, vm_phase
 from shared.derived.uptime import started_at
 from shared.derived.vm_properties import (
     LOCATED,
@@ -41,7 +41,8 @@ class VmRow(Struct, frozen=True, kw_only=True, gc=False):
     ``waits`` is the first reason why the VM is not in its desired state: an error, no suitable
     node, or a node failure. ``migration`` is the id of the operation that migrates it. ``adoption``
     is ``managed`` or ``watched`` for an adopted VM. ``started_at`` is when a running VM was started
-    or adopted; a live migration does not change it.
+    or adopted; a live migration does not change it. ``cloud`` is the name of the VM's cloud, and
+    ``cloud_as_of`` is set while that does not answer.
     """
 
     id: str
@@ -71,6 +72,8 @@ class VmRow(Struct, frozen=True, kw_only=True, gc=False):
     on_node_loss: NodeLoss
     started_at: datetime | None = None
     vm_group: str | None = None
+    cloud: str | None = None
+    cloud_as_of: datetime | None = None
 
 
 class VmRowList(Struct, frozen=True, kw_only=True):
@@ -149,7 +152,7 @@ class NodeRowList(Struct, frozen=True, kw_only=True):
 def vm_row(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmRow:
     """Return a VM's row; ``node`` is the record of its node."""
     vm = versioned.record
-    spec, status = vm.spec, vm.status
+    spec, status, cloud = vm.spec, vm.status, vm.cloud
     return VmRow(
         id=vm.id,
         name=vm.name,
@@ -160,14 +163,14 @@ def vm_row(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmRow:
         description=vm.description,
         labels=vm.labels,
         protected=vm.protected,
-        power=spec.power,
+        power=shown_power(vm),
         phase=vm_phase(vm),
         node=status.node,
         node_name=None if node is None else node.name,
         generation=attempt_generation(vm),
         vcpus=spec.vcpus,
         memory_mib=spec.memory_mib,
-        disk_gib=sum(disk.size_gib for disk in spec.disks),
+        disk_gib=sum(disk.size_gib for disk in (spec if cloud is None else cloud).disks),
         addresses=addresses_of(vm),
         flavor=vm.flavor,
         migration=migration_of(vm),
@@ -178,6 +181,8 @@ def vm_row(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmRow:
         on_node_loss=spec.ha.on_node_loss,
         started_at=started_at(vm),
         vm_group=None if vm.member is None else vm.member.group_name,
+        cloud=None if cloud is None else cloud.cloud_name,
+        cloud_as_of=None if cloud is None else cloud.as_of,
     )
 
 

@@ -11,6 +11,7 @@ from datetime import datetime
 from typing import Any
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.object_names import object_kind
 from controlplane.services.revisions import event_id, object_revision
@@ -19,7 +20,7 @@ from controlplane.services.schemas.secure_boot import secure_boot_state
 from controlplane.state import Versioned
 from controlplane.telemetry.progress import Progress as Progress
 from controlplane.telemetry.progress import ProgressFrame
-from shared.derived.states import OPERATION_ENDS, vm_phase
+from shared.derived.states import OPERATION_ENDS, shown_power, vm_phase
 from shared.derived.vm_properties import addresses_of, attempt_generation, cleanups_of, migration_of
 from shared.journals.kinds import Journal
 from shared.journals.standby_starts import SalvagedOn, StandbyStart
@@ -37,6 +38,7 @@ from shared.model import (
 )
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import Port, bare_address
+from shared.parts.cloud_instance import CloudDisk, CloudInstance, InstanceState
 from shared.parts.expiry import Expiry
 from shared.parts.failed_starts import FailedStarts
 from shared.parts.next_size import NextSize
@@ -101,11 +103,30 @@ class ExpiryView(Struct, frozen=True, kw_only=True):
     expired_at: datetime | None
 
 
+class VmCloudView(Struct, frozen=True, kw_only=True):
+    """A VM's instance at the cloud ``name``; ``instance`` is null until its creation is confirmed.
+
+    ``as_of`` is set while the provider does not answer: the VM is shown as it was then.
+    ``stop_loses`` says what a stop would destroy; such a VM cannot be stopped.
+    """
+
+    name: str
+    instance: str | None
+    type: str
+    state: InstanceState
+    adopted: bool
+    disks: tuple[CloudDisk, ...]
+    public_addresses: tuple[str, ...]
+    stop_loses: str
+    as_of: datetime | None
+
+
 class VmView(Struct, frozen=True, kw_only=True):
     """A VM. ``flavor`` is the name of its flavor, ``domain_name`` that of its libvirt domain.
 
     ``next_size`` is the size that it gets at its next start, if a resize is pending. ``vm_group``
-    is the name of the VM group that it is a member of.
+    is the name of the VM group that it is a member of. Of the spec of a VM at a ``cloud``, only the
+    size and the power apply, both as the provider reports them.
     """
 
     id: str
@@ -123,6 +144,7 @@ class VmView(Struct, frozen=True, kw_only=True):
     next_size: NextSize | None
     expiry: ExpiryView | None
     vm_group: str | None
+    cloud: VmCloudView | None
     spec: VmSpec
     status: VmStatusView
 
@@ -140,8 +162,8 @@ class OperationView(Struct, frozen=True, kw_only=True):
     ``details`` are those of a migration, drain or fencing; ``parent`` is the drain that requested a
     migration. ``notes`` describe what was left on purpose, such as a file that others need.
     ``trace`` is the trace id that all log lines about the operation have. ``waits``: the
-    unreachable node that blocks a running operation, or one whose libvirt does not respond; empty
-    if none does.
+    unreachable node that blocks a running operation, one whose libvirt does not respond, or a
+    cloud; empty if none does.
     """
 
     id: str
@@ -213,6 +235,20 @@ def _expiry(expiry: Expiry) -> ExpiryView:
     )
 
 
+def _cloud(instance: CloudInstance) -> VmCloudView:
+    return VmCloudView(
+        name=instance.cloud_name,
+        instance=instance.id or None,
+        type=instance.type,
+        state=instance.state,
+        adopted=instance.launch is None,
+        disks=instance.disks,
+        public_addresses=instance.public_addresses,
+        stop_loses=instance.stop_loses,
+        as_of=instance.as_of,
+    )
+
+
 def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
     vm = versioned.record
     status = vm.status
@@ -232,7 +268,8 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
         next_size=vm.next_size,
         expiry=None if vm.expiry is None else _expiry(vm.expiry),
         vm_group=None if vm.member is None else vm.member.group_name,
-        spec=vm.spec,
+        cloud=None if vm.cloud is None else _cloud(vm.cloud),
+        spec=vm.spec if vm.cloud is None else replace(vm.spec, power=shown_power(vm)),
         status=VmStatusView(
             phase=vm_phase(vm),
             node=status.node,

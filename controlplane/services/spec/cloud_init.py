@@ -5,6 +5,7 @@ from __future__ import annotations
 from controlplane.encryption import available
 from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.requests import CloudInit, NewVm
+from controlplane.state import ClusterState
 from shared.records.cloud_init import SealedSeed, Seed, SshKey, owner_of
 from shared.runtime.codec import pack
 
@@ -14,21 +15,25 @@ def encrypted_seed(context: Context, principal: Principal, new: NewVm) -> Sealed
 
     A guest that boots from an image gets at least its name and addresses. Raises Unavailable.
     """
-    spec, given = new.spec, new.cloud_init or CloudInit()
+    spec = new.spec
     has_image = any(disk.source is not None for disk in spec.disks)
     has_content = new.cloud_init is not None or spec.guest.hostname or spec.guest.ssh_keys
     if not (has_image or has_content):
         return None
     tenant = principal.scope.tenant
-    keys = (context.state.named(SshKey, name, tenant) for name in spec.guest.ssh_keys)
-    seed = Seed(
+    return seal(context, tenant, seed_of(context.state, tenant, new))
+
+
+def seed_of(state: ClusterState, tenant: str, new: NewVm) -> Seed:
+    spec, given = new.spec, new.cloud_init or CloudInit()
+    keys = (state.named(SshKey, name, tenant) for name in spec.guest.ssh_keys)
+    return Seed(
         hostname=spec.guest.hostname or new.name.partition(".")[0],
         ssh_keys=tuple(key.public_key for key in keys if key is not None),
         user_data=given.user_data,
         vendor_data=given.vendor_data,
         network_config=given.network_config,
     )
-    return seal(context, tenant, seed)
 
 
 def seal(context: Context, tenant: str, seed: Seed) -> SealedSeed:

@@ -50,6 +50,9 @@ def check_new_vm(state: ClusterState, tenant: str, new: NewVm) -> None:
 
     A leader of an older release would drop fields that it does not know.
     """
+    if new.cloud is not None:
+        message = "a VM at a cloud has no node: plan it with a dry run of its creation"
+        raise ValidationFailed((FieldError("/cloud", "not_allowed", message),))
     check_spec(state, new.spec)
     if new.cloud_init is not None:
         require_level(state, IMAGES_LEVEL, "cloud_init")

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from controlplane.commands.expiry import check_expiry_level, expiry_faults
 from controlplane.commands.upgrade import check_spec
-from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, patched
+from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, check_local_patch, patched
 from controlplane.encryption import available
 from controlplane.scheduler.request import is_uefi, memory_needed_mib
 from controlplane.scheduler.snapshot import build_snapshot
@@ -26,6 +26,7 @@ def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch)
 
     A leader of an older release would drop fields that it does not know.
     """
+    check_local_patch(vm, patch)
     changed, found = patched(context.state, vm, patch)
     check_spec(context.state, changed.spec)
     if changed.spec.hardware.tpm and not vm.spec.hardware.tpm:

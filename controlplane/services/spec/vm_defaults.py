@@ -16,6 +16,7 @@ from msgspec.structs import asdict, replace
 from controlplane.commands.expiry import expiry_faults
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, check_spec, has_level
+from controlplane.services.clouds import CloudVms
 from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.requests import NewVm, VmOrder
 from controlplane.services.spec.image_cpu import windows_cpu_faults
@@ -69,6 +70,8 @@ def resolved_vm(
         if faults:
             # The unknown template might have contained the missing parts.
             is_lost = order.template is not None and whole.new.template is None
+            if order.cloud is not None and not (is_lost or find_faults):
+                find_faults = context.ports[CloudVms].faults
             find_others = find_faults or (part_faults if is_lost else new_vm_faults)
             raise ValidationFailed((*faults, *find_others(state, tenant, whole.new)))
         yield whole.new
@@ -100,6 +103,7 @@ def whole_vm(state: ClusterState, tenant: str, order: VmOrder) -> ResolvedVm:
         flavor=flavor,
         template=template,
         expiry=order.expiry,
+        cloud=order.cloud,
     )
     unknown: list[FieldError] = []
     if order.template is not None and template is None:

@@ -5,8 +5,10 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.transaction import Command
 from controlplane.commands.vm.adoption import AdoptDomain, ManageVm, plugged
 from controlplane.commands.vm.releases import ReleaseVm, release_notes
+from controlplane.services.clouds import CloudVms
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
@@ -16,7 +18,7 @@ from controlplane.services.schemas.plan_views import PlanView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import AdoptOrder
 from controlplane.services.schemas.views import OperationView
-from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
+from controlplane.services.scope import authorize, find_any_vm, find_node, find_vm, needs, shown
 from shared.derived.adoption_ties import data_ties
 from shared.derived.standby_rules import usable_copies
 from shared.errors import NotFound
@@ -118,18 +120,20 @@ async def manage_vm(context: Context, principal: Principal, reference: str) -> O
 @needs(Permission.VMS_WRITE)
 async def release_vm(context: Context, principal: Principal, reference: str) -> OperationView:
     """Start releasing a VM to its node. Raises Forbidden, NotFound, StateConflict."""
-    vm_id = _releasable(context, principal, reference).id
-    return await start_operation(context, ReleaseVm(vm_id=vm_id, by=principal.author))
+    vm = find_any_vm(context, principal, reference).record
+    return await start_operation(context, _release(context, principal, vm))
 
 
 @needs(Permission.VMS_WRITE)
 async def plan_release(context: Context, principal: Principal, reference: str) -> PlanView:
     """Return what a release changes, without it. Raises what ``release_vm`` raises."""
-    vm = _releasable(context, principal, reference)
+    vm = find_any_vm(context, principal, reference).record
     revision = cluster_revision(context.state)
-    await dry_run(context, ReleaseVm(vm_id=vm.id, by=principal.author))
-    notes = (*release_notes(context.state, vm), *_standby_notes(context, vm))
-    planned = replace(planned_vm(context, vm, "release", None), notes=notes)
+    await dry_run(context, _release(context, principal, vm))
+    planned = planned_vm(context, vm, "release", None)
+    if vm.cloud is None:
+        notes = (*release_notes(context.state, vm), *_standby_notes(context, vm))
+        planned = replace(planned, notes=notes)
     return plan_view("vm.release", (planned,), revision)
 
 
@@ -142,16 +146,17 @@ def _standby_notes(context: Context, vm: Vm) -> list[str]:
     return notes
 
 
-def _releasable(context: Context, principal: Principal, reference: str) -> Vm:
-    """Return a VM that the caller may release.
+def _release(context: Context, principal: Principal, vm: Vm) -> Command[str]:
+    """Return the command that releases a VM, if the caller may do that.
 
     One that NovaCron has created takes its node's resources past all quotas from then on, so that
     needs the right to change nodes, as an adoption does.
     """
-    vm = find_vm(context, principal, reference).record
+    if vm.cloud is not None:
+        return context.ports[CloudVms].release(principal, vm)
     if vm.adoption is None:
         authorize(principal, Permission.NODES_WRITE)
-    return vm
+    return ReleaseVm(vm_id=vm.id, by=principal.author)
 
 
 async def _unrecorded(

@@ -7,9 +7,10 @@ reached, except for the current node.
 
 from __future__ import annotations
 
+from controlplane.services.clouds import CloudVms
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.requests import ConsoleQuery
-from controlplane.services.scope import find_vm, needs
+from controlplane.services.scope import find_any_vm, needs
 from shared.errors import NovacronError, StateConflict
 from shared.messages.queries import Query, QueryKind
 from shared.model import Vm
@@ -23,7 +24,10 @@ async def console_log(
 
     Raises Forbidden, NotFound, StateConflict (never placed), NodeUnreachable.
     """
-    vm = find_vm(context, principal, reference).record
+    vm = find_any_vm(context, principal, reference).record
+    if vm.cloud is not None:
+        log = await context.ports[CloudVms].serial_log(context, vm)
+        return log[query.offset :][: query.limit]
     if vm.status.node is None:
         raise StateConflict(f"{vm.name!r} has no console log, because it has no node yet")
     reader = _Reader(context, principal, vm)

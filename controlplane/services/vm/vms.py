@@ -10,8 +10,9 @@ from msgspec import Struct
 
 from controlplane.commands.vm.file_merges import MergeFiles
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
-from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
+from controlplane.commands.vm.vms import CreateVm
 from controlplane.encryption import available
+from controlplane.services.clouds import CloudVms, action_command
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.pages import check_whole_limit, records, walk
@@ -23,7 +24,14 @@ from controlplane.services.schemas.views import (
     VmList,
     VmView,
 )
-from controlplane.services.scope import authorize, find_node, find_vm, needs, scope_fingerprint
+from controlplane.services.scope import (
+    authorize,
+    find_any_vm,
+    find_node,
+    find_vm,
+    needs,
+    scope_fingerprint,
+)
 from controlplane.services.selection import carries
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import check_new_vm
@@ -52,7 +60,7 @@ class _Page(Struct, frozen=True):
 @needs(Permission.VMS_READ)
 async def get_vm(context: Context, principal: Principal, reference: str) -> VmView:
     """Return one VM. Raises Forbidden, NotFound."""
-    return view(context, find_vm(context, principal, reference), epoch_of(context.state))
+    return view(context, find_any_vm(context, principal, reference), epoch_of(context.state))
 
 
 @needs(Permission.VMS_READ)
@@ -110,6 +118,9 @@ async def create_vm(context: Context, principal: Principal, new: NewVm) -> Opera
 
     Raises Forbidden, ValidationFailed, NameTaken, StoreFull, Unavailable, what committing raises.
     """
+    if new.cloud is not None:
+        creation = context.ports[CloudVms].creation(context, principal, new)
+        return await start_operation(context, creation)
     check_new_vm(context.state, principal.scope.tenant, new)
     if new.spec.hardware.tpm:
         available(context.encryptor, "TPM states")
@@ -138,7 +149,7 @@ async def change_vm(
     Raises Forbidden, NotFound, NameTaken, StateConflict, ValidationFailed, what committing raises;
     DeletedSince if the VM was changed but has been deleted since.
     """
-    vm = find_vm(context, principal, reference).record
+    vm = find_any_vm(context, principal, reference).record
     check_change(context, principal, vm, patch)
     # A repeated request returns the VM of the first one, which may be an earlier VM of that name.
     changed_id = await context.execute(ChangeVm(vm_id=vm.id, patch=patch, by=principal.author))
@@ -154,8 +165,8 @@ async def act_on_vm(
     deadline_s: float = 60.0,
 ) -> OperationView:
     """Start a power action. Raises Forbidden, NotFound, StateConflict, what committing raises."""
-    vm_id = find_vm(context, principal, reference).record.id
-    command = ActOnVm(vm_id=vm_id, action=action, by=principal.author, deadline_s=deadline_s)
+    vm = find_any_vm(context, principal, reference).record
+    command = action_command(context, principal, vm, action, deadline_s)
     return await start_operation(context, command)
 
 
@@ -172,8 +183,8 @@ async def merge_files(context: Context, principal: Principal, reference: str) ->
 @needs(Permission.VMS_WRITE)
 async def delete_vm(context: Context, principal: Principal, reference: str) -> OperationView:
     """Start deleting a VM. Raises Forbidden, NotFound, StateConflict, what committing raises."""
-    vm_id = find_vm(context, principal, reference).record.id
-    return await start_operation(context, DeleteVm(vm_id=vm_id, by=principal.author))
+    vm = find_any_vm(context, principal, reference).record
+    return await start_operation(context, action_command(context, principal, vm, VmAction.DELETE))
 
 
 def changed(context: Context, vm_id: str) -> VmView:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from controlplane.app import ControlPlane
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.features.alerts.port import Receivers
+from controlplane.features.clouds.port import Providers
 from controlplane.features.ledger.files import LedgerStorage
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.features.ovn.port import Databases
@@ -166,6 +167,7 @@ class SimReplica:
         ports[WebhookTransport] = cluster.webhooks
         ports[Databases] = self.ovn
         ports[ProviderTransport] = cluster.providers
+        ports[Providers] = cluster.cloud
         ports[LedgerStorage] = LedgerStorage(self.ledger_files, process.offload)
         ports[LedgerTimes] = cluster.settings.ledger
         return ports

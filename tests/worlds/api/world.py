@@ -25,6 +25,8 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.backups.simulated import SimulatedVaults
+from controlplane.features.clouds import port as clouds
+from controlplane.features.clouds.simulated import SimulatedCloud
 from controlplane.features.sign_on.providers import Providers
 from controlplane.images.contents import ImageContents
 from controlplane.images.settings import ImageSettings
@@ -224,6 +226,7 @@ class World:
             ports=default_ports(),
             vaults=self.vaults,
         )
+        self.context.ports[clouds.Providers] = self.cloud = SimulatedCloud()
         self.context.ports[Providers] = Providers(
             self.provider, self.clock, KeyRing([bytes(KEY_BYTES)])
         )

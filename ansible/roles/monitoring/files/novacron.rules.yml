@@ -70,6 +70,12 @@ groups:
         expr: max by (resource, pool) (last_over_time(novacron_order_due[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vm_group_degraded
         expr: max by (tenant, vm_group) (last_over_time(novacron_vm_group_degraded[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:cloud_unreachable
+        expr: max by (cloud) (last_over_time(novacron_cloud_unreachable[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:cloud_limit_used_percent
+        expr: max by (cloud, tenant) (last_over_time(novacron_cloud_limit_used_percent[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:cloud_deletions_stuck
+        expr: max by (cloud) (last_over_time(novacron_cloud_deletions_stuck[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:import_old_guest_runs
         expr: max by (import) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
@@ -354,6 +360,28 @@ groups:
         annotations:
           summary: "VM group {{ $labels.vm_group }} of tenant {{ $labels.tenant }} cannot maintain its members"
           runbook_url: docs/runbooks/vm-group-degraded.md
+      - alert: NovaCronCloudUnreachable
+        expr: novacron:cloud_unreachable > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Calls to cloud {{ $labels.cloud }} fail: its VMs cannot be changed"
+          runbook_url: docs/runbooks/cloud-unreachable.md
+      - alert: NovaCronCloudLimitUsed
+        expr: novacron:cloud_limit_used_percent > 79
+        labels:
+          severity: warning
+        annotations:
+          summary: "The VMs of tenant {{ $labels.tenant }} at cloud {{ $labels.cloud }} need {{ $value | printf `%.0f` }} % of its monthly limit"
+          runbook_url: docs/runbooks/cloud-limit-used.md
+      - alert: NovaCronCloudDeletionStuck
+        expr: novacron:cloud_deletions_stuck > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cloud {{ $labels.cloud }} has not confirmed the deletion of {{ $value | printf `%.0f` }} VMs, which may still cost"
+          runbook_url: docs/runbooks/cloud-deletion-stuck.md
       - alert: NovaCronOldGuestRuns
         expr: novacron:import_old_guest_runs > 0
         labels:

@@ -264,6 +264,11 @@ export interface Answers {
   "GET /cells/{}": CellView;
   "DELETE /cells/{}": CellView;
   "PATCH /cells/{}": CellView;
+  "GET /clouds": CloudList;
+  "POST /clouds": CloudView | CloudPlan;
+  "GET /clouds/{}": CloudView;
+  "DELETE /clouds/{}": CloudView;
+  "PATCH /clouds/{}": CloudView | CloudPlan;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
@@ -343,6 +348,9 @@ export interface Answers {
   "GET /federation/operations": GlobalOperationList;
   "GET /federation/events": GlobalEventList;
   "GET /federation/summary": GlobalSummaryView;
+  "GET /clouds/{}/resources": CloudResourceList;
+  "POST /clouds/{}/actions/adopt": OperationView;
+  "GET /vms/{}/cloud-price": CloudPriceView;
 }
 
 /** The bodies of requests, in the same way. */
@@ -442,6 +450,8 @@ export interface Bodies {
   "PATCH /schedules/{}": VmSchedulePatchInput;
   "POST /cells": NewCellInput;
   "PATCH /cells/{}": CellPatchInput;
+  "POST /clouds": NewCloudInput;
+  "PATCH /clouds/{}": CloudPatchInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
@@ -473,6 +483,7 @@ export interface Bodies {
   "POST /federation/actions/join": JoinRequestInput;
   "POST /federation/directory": DirectoryBatchInput;
   "POST /federation/vms": VmOrderInput;
+  "POST /clouds/{}/actions/adopt": AdoptInstanceOrderInput;
 }
 
 /**
@@ -543,6 +554,11 @@ export interface AdmissionView {
   revoked_at: string | null;
   reason: string;
   join_token: string;
+}
+
+/** `instance` is the provider's id. The VM belongs to the request's tenant. */
+export interface AdoptInstanceOrderInput {
+  instance: string;
 }
 
 /** `domain`: the libvirt domain's name or UUID. Without `manage` it is only watched. */
@@ -1392,6 +1408,17 @@ export interface CloneOrderInput {
 }
 
 /**
+ * A separately billed disk. `type` is the provider's, such as gp3. `deleted_with_vm`: the
+ * deletion of the VM is not complete until this disk is gone.
+ */
+export interface CloudDisk {
+  id: string;
+  type: string;
+  size_gib: number;
+  deleted_with_vm: boolean;
+}
+
+/**
  * Data for cloud-init in the guest, in the formats of its documentation; the API never returns
  * it. `network_config` must have version 2; by default it is made from the VM's NICs.
  */
@@ -1399,6 +1426,140 @@ export interface CloudInitInput {
   user_data?: string;
   vendor_data?: string;
   network_config?: string;
+}
+
+/**
+ * A tenant at a cloud. `this_month` and `next_month` are its costs if all its VMs there run from
+ * now on; `percent` is the higher one's share of the `limit`. `unpriced` names the VMs whose
+ * cost is unknown, and so missing from these figures.
+ */
+export interface CloudLimitView {
+  tenant: string;
+  tenant_name: string;
+  vms: number;
+  limit: string;
+  spent: string;
+  this_month: string;
+  next_month: string;
+  percent: number;
+  unpriced: string[];
+}
+
+export interface CloudList {
+  items: CloudView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * A new VM at one cloud, as an instance of `type`; `reasons` say why it cannot be created there.
+ * `chosen`: the request names this cloud. `available` is the part of the tenant's monthly
+ * `limit` that its other VMs there leave.
+ */
+export interface CloudOffer {
+  cloud: string;
+  chosen: boolean;
+  type: string | null;
+  price: CloudPriceView | null;
+  limit: string;
+  available: string;
+  reasons: string[];
+}
+
+/**
+ * Changes to a cloud; null removes an entry. A new `key` must be of the same account. `images`
+ * and `flavors` map the cluster's names to the provider's images and instance types, and
+ * `networks` to `NETWORK[/SECURITY-GROUP…][/public]`. `limits` are monthly, by tenant.
+ */
+export interface CloudPatchInput {
+  key?: string | null;
+  read_only?: boolean | null;
+  images?: Record<string, string | null>;
+  flavors?: Record<string, string | null>;
+  networks?: Record<string, string | null>;
+  limits?: Record<string, string | null>;
+}
+
+/**
+ * The result of a login. `missing` are the permissions that the credentials lack, and `untested`
+ * those that cannot be tested without a change.
+ */
+export interface CloudPlan {
+  account: string;
+  region: string;
+  missing: string[];
+  untested: string[];
+}
+
+/**
+ * What a VM at a cloud costs in the whole of this `month`, without traffic and taxes, if it is
+ * always `running` or `stopped`. Null is unknown: `unpriced` names what has no price.
+ */
+export interface CloudPriceView {
+  month: string;
+  currency: string | null;
+  running: string | null;
+  stopped: string | null;
+  unpriced: string[];
+}
+
+/** Everything in a cloud's account and region. `unlisted` says why a kind is missing. */
+export interface CloudResourceList {
+  as_of: string;
+  currency: string | null;
+  items: CloudResourceView[];
+  unlisted: Record<string, string>;
+}
+
+/**
+ * An instance, disk, snapshot or reserved address; `instance` is the one it is attached to.
+ * `price` is for a month, for an instance while it runs and without its disks; null is unknown.
+ * `vm` is the VM that it belongs to. An `orphan` has this cluster's tag, but no VM. `refusal`
+ * says why an instance cannot be adopted.
+ */
+export interface CloudResourceView {
+  kind: ResourceType;
+  id: string;
+  name: string;
+  type: string;
+  price: string | null;
+  state: InstanceState | null;
+  size_gib: number;
+  instance: string;
+  vm: string | null;
+  vm_name: string | null;
+  orphan: boolean;
+  refusal: string;
+}
+
+/**
+ * An account at a provider. Tenants see its maps and their own limit, and no `account`.
+ * `problem` says why calls have failed since `problem_since`. `listed_at` is when its instances
+ * were last listed, to within ten minutes. Each of this cluster's instances has the tag
+ * `novacron`, whose value begins with `tag_prefix`. `warnings` are returned only when
+ * credentials are set.
+ */
+export interface CloudView {
+  id: string;
+  name: string;
+  created_at: string;
+  updated_at: string;
+  provider: string;
+  url: string;
+  region: string;
+  endpoint: string;
+  account: string;
+  tag_prefix: string;
+  read_only: boolean;
+  images: Record<string, string>;
+  flavors: Record<string, string>;
+  networks: Record<string, string>;
+  currency: string | null;
+  limits: CloudLimitView[];
+  listed_at: string | null;
+  problem: string;
+  problem_since: string | null;
+  warnings: string[];
 }
 
 /**
@@ -1494,8 +1655,9 @@ export interface CostItemView {
  * the same as `name`; both are empty for objects without a flavor or the label. Lines of
  * tenants, VMs and volumes have a `tenant`, whose `tenant_name` is the id once it is deleted.
  * `is_deleted`: the tenant has been deleted by now, the VM or volume by the report's end. `cost`
- * is null without a price list. `share` is its part of the bill of `split`. `without_price`
- * names the unpriced items that its `cost` omits.
+ * is null without a price list, and if nothing but unpriced VMs at clouds would make it 0.
+ * `share` is its part of the bill of `split`. `without_price` names the unpriced items that its
+ * `cost` omits.
  */
 export interface CostLineView {
   key: string;
@@ -2087,6 +2249,7 @@ export interface FitOrderInput {
   cloud_init?: CloudInitInput | null;
   os?: "windows" | null;
   expiry?: ExpiryOrderInput | null;
+  cloud?: string | null;
   lose?: number | null;
   lose_label?: string | null;
   only_now?: boolean;
@@ -2423,6 +2586,8 @@ export interface GlobalVmRow {
   on_node_loss: NodeLoss;
   started_at: string | null;
   vm_group: string | null;
+  cloud: string | null;
+  cloud_as_of: string | null;
   cell: string;
   stale: boolean;
   tenant_name: string;
@@ -2938,6 +3103,9 @@ export interface IndexView {
 export interface InsertCdOrderInput {
   image: string;
 }
+
+/** The provider's state of an instance. GONE: it was terminated, or does not exist. */
+export type InstanceState = "error" | "gone" | "pending" | "running" | "stopped" | "stopping" | "terminating" | "unknown";
 
 /**
  * The resources of a node. `virtualization` is `kvm` only if a guest has booted under it; `kvm`
@@ -3739,6 +3907,20 @@ export interface NewCephSourceInput {
   user?: string;
 }
 
+/**
+ * `url` is `aws://REGION` or `openstack://HOST/v3`. `key` is the text of the provider's
+ * credentials file; the API never returns it. `endpoint` is a URL that replaces the provider's
+ * own. While it is `read_only`, nothing is changed there.
+ */
+export interface NewCloudInput {
+  name: string;
+  url: string;
+  key: string;
+  region?: string;
+  endpoint?: string;
+  read_only?: boolean;
+}
+
 /** `kind`: the first serial port, or the screen over the VNC protocol. */
 export interface NewConsoleInput {
   kind?: ConsoleChoiceInput;
@@ -3986,7 +4168,10 @@ export interface NewPowerDeviceInput {
  * months then change, and a list that begins in the same month is replaced. Hourly prices apply
  * while a VM runs; monthly prices always apply. A flavor's price replaces those of vCPUs and
  * memory. The tables are keyed by the name of a flavor, device or pool; those of surcharges by a
- * label with its value, as `os=windows`.
+ * label with its value, as `os=windows`. A list for a `cloud` has the provider's instance types
+ * as flavors, its disk types as pools, the snapshot price as `default`, and public addresses.
+ * `bills_stopped`: stopped instances cost as much as running ones; by default they do at
+ * OpenStack, and not at AWS.
  */
 export interface NewPriceListInput {
   name: string;
@@ -4003,6 +4188,8 @@ export interface NewPriceListInput {
   label_hour?: Record<string, string>;
   label_month?: Record<string, string>;
   backdate?: boolean;
+  cloud?: string | null;
+  bills_stopped?: boolean | null;
 }
 
 /**
@@ -4551,7 +4738,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "cell" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
+export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "cell" | "cloud" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -4614,7 +4801,8 @@ export interface OperationStep {
  * `details` are those of a migration, drain or fencing; `parent` is the drain that requested a
  * migration. `notes` describe what was left on purpose, such as a file that others need. `trace`
  * is the trace id that all log lines about the operation have. `waits`: the unreachable node
- * that blocks a running operation, or one whose libvirt does not respond; empty if none does.
+ * that blocks a running operation, one whose libvirt does not respond, or a cloud; empty if none
+ * does.
  */
 export interface OperationView {
   id: string;
@@ -4802,7 +4990,8 @@ export interface PlacementSpec {
  * The node that would be chosen now, and the result for every node, best first. `refusals`
  * counts the nodes that cannot run the VM, by reason. `policy` chose among the others.
  * `at_odds`: the rules that the VM violates on its current node. `fits_after` is only in the
- * explanation of a pending VM, for callers who may see nodes.
+ * explanation of a pending VM, for callers who may see nodes; `clouds` says there where else
+ * such a VM could be created.
  */
 export interface PlacementView {
   node: string | null;
@@ -4813,6 +5002,7 @@ export interface PlacementView {
   policy: PlacementPolicy;
   revision: string;
   fits_after: RoomMovesView | null;
+  clouds: CloudOffer[];
 }
 
 /**
@@ -4878,8 +5068,8 @@ export interface PlannedSpec {
  * The effect of a planned write on one VM; `reasons` lists what prevents it. `node` is the VM's
  * current node, `target` the planned one. `vm` is null for a VM that does not exist yet, and
  * `made_as` for all others. `notes` say what else the write changes. `missing_s` is how much of
- * the guest's work a start from a copy would lose. `price` is that of a new VM, and null while
- * no price list applies.
+ * the guest's work a start from a copy would lose. `price` is that of a new VM on the cluster's
+ * nodes, and null while no price list applies. `clouds` compares the same VM at each cloud.
  */
 export interface PlannedVm {
   vm: string | null;
@@ -4896,6 +5086,7 @@ export interface PlannedVm {
   notes: string[];
   disk_move: PlannedDiskMove | null;
   price: MonthPriceView | null;
+  clouds: CloudOffer[];
 }
 
 /**
@@ -5118,6 +5309,8 @@ export interface PriceListView {
   address_month: string | null;
   label_hour: Record<string, string>;
   label_month: Record<string, string>;
+  cloud: string | null;
+  bills_stopped: boolean;
   warnings: string[];
 }
 
@@ -5479,6 +5672,8 @@ export interface RequestLimitsPatchInput {
   per_second?: number | null;
   at_once?: number | null;
 }
+
+export type ResourceType = "address" | "disk" | "instance" | "snapshot";
 
 /** A VM that would get another CPU model, or KVM, if it were stopped and started. */
 export interface RestartView {
@@ -6869,6 +7064,23 @@ export interface VersionView {
 }
 
 /**
+ * A VM's instance at the cloud `name`; `instance` is null until its creation is confirmed.
+ * `as_of` is set while the provider does not answer: the VM is shown as it was then.
+ * `stop_loses` says what a stop would destroy; such a VM cannot be stopped.
+ */
+export interface VmCloudView {
+  name: string;
+  instance: string | null;
+  type: string;
+  state: InstanceState;
+  adopted: boolean;
+  disks: CloudDisk[];
+  public_addresses: string[];
+  stop_loses: string;
+  as_of: string | null;
+}
+
+/**
  * `standby` is null for a VM that is not replicated. `copies` are listed oldest first.
  * `salvaged` has the disks that the VM left behind when it started from a copy.
  */
@@ -6975,7 +7187,8 @@ export interface VmNodeLossView {
  * removes a value. `flavor` sets the size, unless the spec has one. The size of a disk with an
  * image is optional, and so is that of the first disk if the flavor has one. `os` fills in the
  * firmware, devices and first disk that this system needs; it overrides the template, and `spec`
- * overrides it.
+ * overrides it. With `cloud`, the VM is created there, by that cloud's maps of flavors, images
+ * and networks.
  */
 export interface VmOrderInput {
   name: string;
@@ -6987,6 +7200,7 @@ export interface VmOrderInput {
   cloud_init?: CloudInitInput | null;
   os?: "windows" | null;
   expiry?: ExpiryOrderInput | null;
+  cloud?: string | null;
 }
 
 /**
@@ -7005,17 +7219,18 @@ export interface VmPatchInput {
 }
 
 /** The phase shown to users; it is derived from the record. */
-export type VmPhase = "Crashed" | "Deleting" | "Paused" | "Pending" | "Running" | "Starting" | "Stopped" | "Stopping" | "Unknown";
+export type VmPhase = "Crashed" | "Deleting" | "Gone" | "Paused" | "Pending" | "Running" | "Starting" | "Stopped" | "Stopping" | "Unknown";
 
 /** The phase shown to users; it is derived from the record. */
-export type VmPhaseInput = "Crashed" | "Deleting" | "Paused" | "Pending" | "Running" | "Starting" | "Stopped" | "Stopping" | "Unknown";
+export type VmPhaseInput = "Crashed" | "Deleting" | "Gone" | "Paused" | "Pending" | "Running" | "Starting" | "Stopped" | "Stopping" | "Unknown";
 
 /**
  * A VM summary. `power` is the desired state, `disk_gib` the size of all its disks. `waits` is
  * the first reason why the VM is not in its desired state: an error, no suitable node, or a node
  * failure. `migration` is the id of the operation that migrates it. `adoption` is `managed` or
  * `watched` for an adopted VM. `started_at` is when a running VM was started or adopted; a live
- * migration does not change it.
+ * migration does not change it. `cloud` is the name of the VM's cloud, and `cloud_as_of` is set
+ * while that does not answer.
  */
 export interface VmRow {
   id: string;
@@ -7045,6 +7260,8 @@ export interface VmRow {
   on_node_loss: NodeLoss;
   started_at: string | null;
   vm_group: string | null;
+  cloud: string | null;
+  cloud_as_of: string | null;
 }
 
 export interface VmRowList {
@@ -7138,7 +7355,8 @@ export interface VmStatusView {
 /**
  * A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain.
  * `next_size` is the size that it gets at its next start, if a resize is pending. `vm_group` is
- * the name of the VM group that it is a member of.
+ * the name of the VM group that it is a member of. Of the spec of a VM at a `cloud`, only the
+ * size and the power apply, both as the provider reports them.
  */
 export interface VmView {
   id: string;
@@ -7156,6 +7374,7 @@ export interface VmView {
   next_size: NextSize | null;
   expiry: ExpiryView | null;
   vm_group: string | null;
+  cloud: VmCloudView | null;
   spec: VmSpec;
   status: VmStatusView;
 }

@@ -87,7 +87,7 @@ async def get_backup_summary(context: Context, principal: Principal) -> BackupSu
     recent = _recent.setdefault(context.state, TtlCache(CACHE_TTL_S))
 
     async def make() -> BackupSummary:
-        stored = [each.record for each in context.state.vms.values()]
+        stored = [vm.record for vm in context.state.vms.values() if vm.record.cloud is None]
         vms = [vm for vm in stored if scope.shows(vm.tenant) and not is_deleted(vm)]
         summary = _Summary(context.state, context.clock.now())
         return await context.offload(lambda: summary.of(vms))

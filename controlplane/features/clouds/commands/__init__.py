@@ -1,0 +1,1 @@
+"""Changes the records of clouds and of their VMs."""

@@ -1,0 +1,1 @@
+"""The loops that poll providers and send them the requests of operations."""

@@ -1,0 +1,1 @@
+"""Serves clouds, and the use cases of VMs at clouds."""

@@ -10,9 +10,9 @@ from msgspec.structs import asdict, replace
 
 from controlplane.commands.holdings import holding_of
 from controlplane.commands.shared_objects import may_use_pool, usable
-from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.features.costs.commands import CreatePriceList, DeletePriceList, unknown_names
-from controlplane.features.costs.prices import Tariff, item_name, list_in, prices_in
+from controlplane.features.costs.prices import Tariff, item_name, prices_in, tariff_of
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.resources.named_resources import ResourceKind, item_after
 from controlplane.services.schemas.price_views import MonthPriceView
@@ -22,6 +22,7 @@ from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState
 from shared.errors import FieldError
 from shared.model import Node, Vm
+from shared.records.clouds import Cloud
 from shared.records.flavors import Flavor
 from shared.records.price_lists import (
     Currency,
@@ -45,6 +46,10 @@ class NewPriceList(Struct, frozen=True, kw_only=True):
     Hourly prices apply while a VM runs; monthly prices always apply. A flavor's price replaces
     those of vCPUs and memory. The tables are keyed by the name of a flavor, device or pool; those
     of surcharges by a label with its value, as ``os=windows``.
+
+    A list for a ``cloud`` has the provider's instance types as flavors, its disk types as pools,
+    the snapshot price as ``default``, and public addresses. ``bills_stopped``: stopped instances
+    cost as much as running ones; by default they do at OpenStack, and not at AWS.
     """
 
     name: Name
@@ -61,6 +66,8 @@ class NewPriceList(Struct, frozen=True, kw_only=True):
     label_hour: PricesByLabel = {}
     label_month: PricesByLabel = {}
     backdate: bool = False
+    cloud: Name | None = None
+    bills_stopped: bool | None = None
 
 
 class PriceListView(Struct, frozen=True, kw_only=True):
@@ -85,6 +92,8 @@ class PriceListView(Struct, frozen=True, kw_only=True):
     address_month: str | None
     label_hour: dict[str, str]
     label_month: dict[str, str]
+    cloud: str | None
+    bills_stopped: bool
     warnings: tuple[str, ...] = ()
 
 
@@ -105,10 +114,16 @@ async def create_price_list(
     require_level(context.state, STORAGE_LEVEL, "price lists")
     fields = asdict(new)
     del fields["backdate"]
+    cloud = context.state.named(Cloud, new.cloud or "")
+    if new.cloud or new.bills_stopped:
+        require_level(context.state, TOPOLOGY_LEVEL, "a price list for a cloud")
+    fields["cloud"] = cloud.name if cloud else new.cloud or ""
+    if new.bills_stopped is None:
+        fields["bills_stopped"] = cloud is not None and cloud.provider == "openstack"
     price_list = PriceList(
         id="", created_at=context.clock.now(), decimals=decimals_of(new.currency), **fields
     )
-    faults = list(name_faults(new.name))
+    faults = [*name_faults(new.name), *_cloud_faults(new, cloud)]
     if not any(prices_in(price_list)):
         faults.append(FieldError("/vcpu_hour", "missing", "a price list needs at least one price"))
     command = CreatePriceList(
@@ -116,6 +131,19 @@ async def create_price_list(
     )
     view = item_after(context, PRICE_LISTS, await context.execute(command))
     return replace(view, warnings=tuple(filter(None, _warnings(context.state, price_list))))
+
+
+def _cloud_faults(new: NewPriceList, cloud: Cloud | None) -> Iterator[FieldError]:
+    if new.cloud is None:
+        if new.bills_stopped:
+            yield FieldError("/bills_stopped", "not_allowed", "is only for the list of a cloud")
+        return
+    if cloud is None:
+        yield FieldError("/cloud", "not_found", f"there is no cloud {new.cloud!r}")
+    for name in ("vcpu_hour", "memory_gib_hour", "device_hour", "label_hour", "label_month"):
+        if getattr(new, name):
+            message = "does not apply at a cloud: price its instance types, disks and addresses"
+            yield FieldError(f"/{name}", "not_allowed", message)
 
 
 def _warnings(state: ClusterState, price_list: PriceList) -> Iterator[str]:
@@ -133,13 +161,13 @@ def _warnings(state: ClusterState, price_list: PriceList) -> Iterator[str]:
 
 def tariff_in(state: ClusterState, day: date) -> Tariff:
     """Return the prices that count in the month of a day."""
-    return Tariff(list_in((each.record for each in state.all_of(PriceList)), day), day)
+    return tariff_of((stored.record for stored in state.all_of(PriceList)), day)
 
 
 def month_price(state: ClusterState, vm: Vm, today: date) -> MonthPriceView | None:
     """Return what a VM costs in the whole of this month; None if no price list counts."""
     tariff = tariff_in(state, today)
-    if tariff.price_list is None:
+    if tariff.price_list is None or tariff.price_list.cloud:
         return None
     holding, month_s = holding_of(vm), tariff.month_s
     held, run = tariff.rates(holding)
@@ -162,6 +190,8 @@ def _narrowed(context: Context, principal: Principal, view: PriceListView) -> Pr
     def of_open_pools(prices: dict[str, str]) -> dict[str, str]:
         return {pool: price for pool, price in prices.items() if may_use_pool(state, pool, tenant)}
 
+    if view.cloud:
+        return view
     return replace(
         view,
         flavor_hour={
@@ -178,7 +208,9 @@ PRICE_LISTS = ResourceKind(
     record=PriceList,
     item=PriceListView,
     listing=PriceListList,
-    view=lambda _, stored: view_from(PriceListView, stored.record),
+    view=lambda _, stored: view_from(
+        PriceListView, stored.record, cloud=stored.record.cloud or None
+    ),
     delete=lambda list_id, by: DeletePriceList(price_list_id=list_id, by=by),
     deletes="Delete a price list whose first month is not over",
     create=create_price_list,

@@ -150,10 +150,15 @@ def _line_view(report: Report, line: CostLine) -> CostLineView:
         tenant_name=tenant_name,
         is_deleted=line.tenant not in report.tenants if is_tenant else line.is_deleted,
         held=_held_view(report, line.held),
-        cost=report.money(line.cents),
+        cost=None if _is_unknown(line) else report.money(line.cents),
         share=None if report.bill is None else report.money(line.share),
         without_price=tuple(sorted(map(item_name, unpriced))),
     )
+
+
+def _is_unknown(line: CostLine) -> bool:
+    """Return whether a line would show as free what a cloud provider bills."""
+    return not line.cents and any(item.is_at_cloud for item in line.unpriced)
 
 
 def _held_view(report: Report, held: Held) -> HeldView:

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from controlplane.features.costs.coverage import last_day_of
 from controlplane.features.costs.month import month_costs
-from controlplane.features.costs.prices import Tariff, list_in
+from controlplane.features.costs.prices import Tariff, tariff_of
 from controlplane.features.costs.schemas import CostExportQuery, CostQuery, CostsView
 from controlplane.features.costs.services.report_views import Report, costs_csv, costs_view
 from controlplane.ports.ledger import LedgerReader
@@ -48,7 +48,7 @@ async def _rendered(
     now, state, scope = context.clock.now(), context.state, principal.scope
     month = query.month or month_of(now.date())
     first = first_day_of(month)
-    tariff = Tariff(list_in((each.record for each in state.all_of(PriceList)), first), first)
+    tariff = tariff_of((stored.record for stored in state.all_of(PriceList)), first)
     if faults := tuple(_faults(first, now.date(), query.split, tariff)):
         raise ValidationFailed(faults)
     bill = None if query.split is None else int(Fraction(query.split) * 10**tariff.decimals)

@@ -80,7 +80,7 @@ async def survey(context: Context) -> Survey:
 async def _make(context: Context) -> Survey:
     state, now = context.state, context.clock.now()
     # Before the ledger is read: a change in between outdates a recommendation.
-    vms = [each.record for each in state.vms.values()]
+    vms = [stored.record for stored in state.vms.values() if stored.record.cloud is None]
     volumes = [each.record for each in state.all_of(Volume)]
     flavors: dict[str, list[Flavor]] = {}
     for tenant in sorted({vm.tenant for vm in vms}):

@@ -13,6 +13,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.features.routers.commands.addresses import outside_address, outside_network
 from shared.derived.problems import named
+from shared.derived.states import check_local
 from shared.derived.vm_properties import is_deleted, ports_of
 from shared.errors import FieldError, InUse, ValidationFailed
 from shared.model import Vm
@@ -114,6 +115,7 @@ def _find_vm(
     if vm is None or vm.deleting or is_deleted(vm):
         faults.append(FieldError("/vm", "not_found", f"there is no VM {reference!r}"))
         return None
+    check_local(vm, "a floating IP")
     return vm
 
 

@@ -24,6 +24,7 @@ from controlplane.services.spec.validation import name_faults, pool_faults
 from controlplane.state import ClusterState, Versioned
 from shared.derived.sharing import may_use
 from shared.derived.standby_rules import covers
+from shared.derived.states import check_local
 from shared.derived.vm_properties import is_deleted
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Node, Vm
@@ -191,6 +192,7 @@ def _vm_id(state: ClusterState, tenant: str, reference: str, faults: list[FieldE
     if vm is None or is_deleted(vm):
         faults.append(FieldError("/vm", "not_found", f"there is no VM {shown(reference)}"))
         return ""
+    check_local(vm, "replication")
     return vm.id
 
 

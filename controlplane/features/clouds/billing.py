@@ -1,0 +1,189 @@
+"""Computes what VMs at clouds cost in this month and the next. Pure and exact.
+
+Limits are checked from the records alone, because the ledger cannot be read in a transaction. A VM
+is priced for the whole month as it is now, so a resize at the provider also changes its past.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from datetime import UTC, datetime, time, timedelta
+from fractions import Fraction
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.holdings import holding_of
+from controlplane.features.clouds.port import ResourceType
+from controlplane.features.costs.prices import (
+    Item,
+    ItemKind,
+    Tariff,
+    decimal_text,
+    item_name,
+    rounded,
+    tariff_of,
+)
+from controlplane.services.schemas.price_views import CloudPriceView
+from shared.model import Vm
+from shared.parts.cloud_instance import CloudInstance, InstanceState
+from shared.records.clouds import Cloud, Spent
+from shared.records.ledger import Holding
+from shared.records.price_lists import PRICE_DECIMALS, PriceList, cloud_item, month_of
+
+NOT_INCLUDED = "traffic and taxes are not included"
+_KINDS = {
+    ResourceType.INSTANCE: ItemKind.FLAVOR,
+    ResourceType.DISK: ItemKind.DISK,
+    ResourceType.SNAPSHOT: ItemKind.SNAPSHOT,
+}
+
+
+class Outlook(Struct, frozen=True, kw_only=True):
+    """What a tenant has ``spent`` at a cloud, and what both months cost if all its VMs run on.
+
+    ``unpriced`` names the VMs whose cost is not fully known, and so not fully counted.
+    """
+
+    limit: Fraction
+    spent: Fraction
+    this_month: Fraction
+    next_month: Fraction
+    unpriced: tuple[str, ...]
+
+    @property
+    def needed(self) -> Fraction:
+        return max(self.this_month, self.next_month)
+
+    @property
+    def percent(self) -> int:
+        return math.floor(100 * self.needed / self.limit) if self.limit else 0
+
+
+def instance_of(vm: Vm) -> CloudInstance:
+    assert vm.cloud is not None, "only VMs at clouds come here"
+    return vm.cloud
+
+
+def run_s_of(instance: CloudInstance, now: datetime) -> int:
+    """Return for how long an instance has run in this month."""
+    earlier_s = instance.run_s if instance.month == month_of(now.date()) else 0
+    since = instance.running_since
+    return earlier_s + (0 if since is None else _in_month_s(since, now))
+
+
+def _month_start(now: datetime) -> datetime:
+    return datetime.combine(now.date().replace(day=1), time(), UTC)
+
+
+def _in_month_s(since: datetime, now: datetime) -> int:
+    return max(0, int((now - max(since, _month_start(now))).total_seconds()))
+
+
+def _while_running(vm: Vm) -> Holding:
+    return replace(holding_of(vm), addresses=instance_of(vm).address_count)
+
+
+def _cost(tariff: Tariff, holding: Holding, held_s: int, run_s: int) -> Fraction:
+    held_rate, run_rate = tariff.rates(holding)
+    return Fraction(held_rate * held_s + run_rate * run_s, tariff.ticks_in_one)
+
+
+def _unpriced(tariff: Tariff, holding: Holding, run_s: int = 1) -> tuple[str, ...]:
+    charges = tariff.charges(holding, 1, run_s)
+    return tuple(item_name(charge.item) for charge in charges if charge.ticks is None)
+
+
+class Billing:
+    """The prices at one moment."""
+
+    def __init__(self, price_lists: Iterable[PriceList], now: datetime) -> None:
+        lists, self._now = list(price_lists), now
+        self._this = tariff_of(lists, now.date())
+        end = _month_start(now) + timedelta(seconds=self._this.month_s)
+        self._next = tariff_of(lists, end.date())
+        self._left_s = int((end - now).total_seconds())
+        self.month, self.decimals = month_of(now.date()), self._this.decimals
+        leading = self._this.price_list
+        self.currency = None if leading is None else leading.currency
+
+    def text(self, amount: Fraction) -> str:
+        return self._this.text(rounded(amount, self.decimals))
+
+    def monthly(self, amount: str | None) -> str:
+        """Return a monthly amount for a message."""
+        if amount is None:
+            return "an unknown amount (it has no price)"
+        return f"{amount} {self.currency} a month"
+
+    def unpriced(self, vm: Vm) -> tuple[str, ...]:
+        """Return what a VM has that lacks a price in this month or the next."""
+        holding = _while_running(vm)
+        both = (*_unpriced(self._this, holding), *_unpriced(self._next, holding))
+        return tuple(dict.fromkeys(both))
+
+    def price(self, vm: Vm) -> CloudPriceView:
+        tariff, instance, running = self._this, instance_of(vm), _while_running(vm)
+        # The address that an instance is created with is released by a stop.
+        stopped = running if instance.launch is None else replace(running, addresses=0)
+        unpriced, month_s = _unpriced(tariff, running), tariff.month_s
+        # Without a list it is not known whether a stopped instance is billed.
+        has_list = any(one.cloud == instance.cloud_name for one in tariff.lists)
+        is_stopped_known = has_list and not _unpriced(tariff, stopped, run_s=0)
+        return CloudPriceView(
+            month=self.month,
+            currency=self.currency,
+            running=None if unpriced else self.text(_cost(tariff, running, month_s, month_s)),
+            stopped=self.text(_cost(tariff, stopped, month_s, 0)) if is_stopped_known else None,
+            unpriced=unpriced,
+        )
+
+    def resource_price(
+        self, cloud: str, kind: ResourceType, type_name: str = "", size_gib: int = 0
+    ) -> str | None:
+        """Return the price of one resource for a month; an instance's is that while it runs."""
+        item, count = Item(ItemKind.ADDRESS, cloud), 1
+        if kind is not ResourceType.ADDRESS:
+            name = "" if kind is ResourceType.SNAPSHOT else type_name
+            item = Item(_KINDS[kind], cloud_item(cloud, name))
+            count = 1 if kind is ResourceType.INSTANCE else size_gib
+        ticks = self._this.ticks(item, count * self._this.month_s)
+        return None if ticks is None else self._this.text(self._this.cents(ticks))
+
+    def outlook(self, cloud: Cloud, tenant: str, vms: Iterable[Vm]) -> Outlook:
+        """Return a tenant's two months; ``vms`` may include those of other tenants."""
+        spent, rest, next_month = self._of_removed(cloud, tenant), Fraction(), Fraction()
+        unpriced = []
+        for vm in vms:
+            if vm.tenant != tenant or instance_of(vm).state is InstanceState.GONE:
+                continue
+            holding = _while_running(vm)
+            spent += self._spent(vm)
+            rest += _cost(self._this, holding, self._left_s, self._left_s)
+            next_month += _cost(self._next, holding, self._next.month_s, self._next.month_s)
+            if _unpriced(self._this, holding):
+                unpriced.append(vm.name)
+        return Outlook(
+            limit=Fraction(cloud.limits.get(tenant, "0")),
+            spent=spent,
+            this_month=spent + rest,
+            next_month=next_month,
+            unpriced=tuple(sorted(unpriced)),
+        )
+
+    def with_removed(self, cloud: Cloud, vm: Vm) -> Cloud:
+        """Return a cloud that remembers what a VM, which is leaving it, has cost in this month."""
+        amount = self._of_removed(cloud, vm.tenant) + self._spent(vm)
+        spent = {tenant: past for tenant, past in cloud.spent.items() if past.month == self.month}
+        text = decimal_text(rounded(amount, PRICE_DECIMALS), PRICE_DECIMALS)
+        return replace(cloud, spent={**spent, vm.tenant: Spent(self.month, text)})
+
+    def _of_removed(self, cloud: Cloud, tenant: str) -> Fraction:
+        past = cloud.spent.get(tenant)
+        return Fraction(past.amount if past is not None and past.month == self.month else 0)
+
+    def _spent(self, vm: Vm) -> Fraction:
+        instance = instance_of(vm)
+        held_s = _in_month_s(vm.created_at, self._now) if instance.exists else 0
+        return _cost(self._this, holding_of(vm), held_s, run_s_of(instance, self._now))

@@ -1,0 +1,131 @@
+"""Translates a VM's flavor, image and networks by a cloud's maps. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+
+from controlplane.commands.shared_objects import Records, is_open_to, usable
+from shared.errors import FieldError
+from shared.model import Power, VmSpec
+from shared.parts.cloud_instance import CloudDisk, CloudNic, Launch
+from shared.records.clouds import Cloud, InstanceType
+from shared.records.identity import Share
+from shared.records.images import Image
+from shared.records.networks import Network
+
+PUBLIC = "public"
+
+
+class Mapped(Struct, frozen=True):
+    """What a VM would be at a cloud."""
+
+    type: InstanceType
+    launch: Launch
+
+    @property
+    def disks(self) -> tuple[CloudDisk, ...]:
+        sizes = self.launch.disks_gib if self.type.root_gib is None else ()
+        return tuple(
+            CloudDisk(type=self.type.disk_type, size_gib=size, deleted_with_vm=True)
+            for size in sizes
+        )
+
+
+def nic_of(target: str) -> CloudNic:
+    """Return the target of a network's mapping, ``NETWORK[/GROUP…][/public]``."""
+    network, *rest = target.split("/")
+    groups = tuple(part for part in rest if part != PUBLIC)
+    return CloudNic(network=network, groups=groups, public=PUBLIC in rest)
+
+
+def mapped(
+    records: Records, cloud: Cloud, tenant: str, spec: VmSpec, flavor: str | None
+) -> tuple[Mapped | None, tuple[FieldError, ...]]:
+    """Return a VM at a cloud, or else all the reasons why it cannot be there."""
+    faults = list(_unsupported(spec))
+
+    def lacks(pointer: str, kind: str, name: str) -> None:
+        remedy = f"novacron cloud set {cloud.name} --map {kind}:{name}=…"
+        message = f"cloud {cloud.name} has no mapping for {kind} {name!r}: add one ({remedy})"
+        faults.append(FieldError(pointer, "not_mapped", message))
+
+    instance_type = cloud.flavors.get(flavor or "")
+    if flavor is None:
+        faults.append(FieldError("/flavor", "missing", "a VM at a cloud needs a flavor"))
+    elif instance_type is None:
+        lacks("/flavor", "flavor", flavor)
+    else:
+        faults += _too_large(spec, instance_type)
+    image = _image_name(records, tenant, spec)
+    if image is None:
+        faults.append(FieldError("/spec/disks", "missing", "a VM at a cloud needs an image"))
+    elif image not in cloud.images:
+        lacks("/spec/disks/0/source/image", "image", image)
+    for index, nic in enumerate(spec.nics):
+        if nic.network not in cloud.networks or not may_use_network(records, nic.network, tenant):
+            lacks(f"/spec/nics/{index}/network", "network", nic.network)
+    if not spec.nics:
+        # The provider would choose a network, and perhaps a public address.
+        faults.append(FieldError("/spec/nics", "missing", "a VM at a cloud needs a network"))
+    if faults or instance_type is None or image is None:
+        return None, tuple(faults)
+    launch = Launch(
+        image=cloud.images[image],
+        disks_gib=tuple(disk.size_gib for disk in spec.disks),
+        nics=tuple(nic_of(cloud.networks[nic.network]) for nic in spec.nics),
+    )
+    return Mapped(instance_type, launch), ()
+
+
+def may_use_network(records: Records, name: str, tenant: str) -> bool:
+    """Return whether a mapping is open to a tenant: it is, unless the cluster's network is not."""
+    network = records.named(Network, name)
+    return network is None or is_open_to(network, tenant, records.find(Share, network.id))
+
+
+def _image_name(records: Records, tenant: str, spec: VmSpec) -> str | None:
+    source = spec.disks[0].source if spec.disks else None
+    if source is None:
+        return None
+    image = usable(records, Image, source.image, tenant)
+    return source.image if image is None else image.name
+
+
+def _too_large(spec: VmSpec, instance_type: InstanceType) -> Iterator[FieldError]:
+    name, root_gib = instance_type.name, instance_type.root_gib
+    if spec.vcpus > instance_type.vcpus or spec.memory_mib > instance_type.memory_mib:
+        has = f"{instance_type.vcpus} vCPUs and {instance_type.memory_mib} MiB of memory"
+        yield FieldError("/flavor", "too_small", f"{name} has only {has}: choose a larger flavor")
+    if root_gib is None or not spec.disks:
+        return
+    if spec.disks[0].size_gib > root_gib:
+        message = f"{name} has a disk of {root_gib} GiB: choose a larger flavor or a smaller disk"
+        yield FieldError("/spec/disks/0/size_gib", "too_large", message)
+    if len(spec.disks) > 1:
+        message = f"{name} has one disk: attach others with the provider's own tools"
+        yield FieldError("/spec/disks/1", "unsupported_at_cloud", message)
+
+
+def _unsupported(spec: VmSpec) -> Iterator[FieldError]:
+    """Yield what a guest would miss at a cloud. Settings that only concern nodes are ignored."""
+    used = {
+        "/spec/power": spec.power is not Power.RUNNING,
+        "/spec/boot/kernel": spec.boot.kernel is not None,
+        "/spec/boot/secure_boot": spec.boot.secure_boot,
+        "/spec/hardware/tpm": spec.hardware.tpm,
+        "/spec/cdroms": any(cdrom.image for cdrom in spec.cdroms),
+        "/spec/devices": bool(spec.devices),
+    }
+    for index, disk in enumerate(spec.disks):
+        used[f"/spec/disks/{index}/volume"] = disk.volume is not None
+        used[f"/spec/disks/{index}/source"] = index > 0 and disk.source is not None
+    for index, nic in enumerate(spec.nics):
+        for part in ("mac", "address", "groups"):
+            used[f"/spec/nics/{index}/{part}"] = bool(getattr(nic, part))
+    return (unsupported(pointer) for pointer, is_used in used.items() if is_used)
+
+
+def unsupported(pointer: str) -> FieldError:
+    return FieldError(pointer, "unsupported_at_cloud", "is not supported at a cloud: leave it out")

@@ -1,0 +1,42 @@
+"""Defines the port through which the use cases of VMs reach VMs at clouds."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+
+from msgspec import Struct
+
+from controlplane.commands.transaction import Command
+from controlplane.commands.vm.vms import ActOnVm, DeleteVm
+from controlplane.services.context import Context, Principal
+from controlplane.services.schemas.price_views import CloudOffer
+from controlplane.services.schemas.requests import NewVm
+from controlplane.state import ClusterState
+from shared.derived.states import VmAction
+from shared.errors import FieldError
+from shared.model import Vm
+
+
+class CloudVms(Struct, frozen=True, kw_only=True):
+    """``faults`` and ``offers`` get the id of a tenant. ``notes`` say what an action, such as
+    ``shutdown`` or ``release``, means for the bill.
+    """
+
+    faults: Callable[[ClusterState, str, NewVm], tuple[FieldError, ...]]
+    offers: Callable[[Context, str, NewVm], tuple[CloudOffer, ...]]
+    creation: Callable[[Context, Principal, NewVm], Command[str]]
+    action: Callable[[Principal, Vm, VmAction], Command[str]]
+    release: Callable[[Principal, Vm], Command[str]]
+    notes: Callable[[Context, Vm, str], tuple[str, ...]]
+    serial_log: Callable[[Context, Vm], Awaitable[bytes]]
+
+
+def action_command(
+    context: Context, principal: Principal, vm: Vm, action: VmAction, deadline_s: float = 60.0
+) -> Command[str]:
+    """Return the command for a power action or a deletion, wherever the VM is."""
+    if vm.cloud is not None:
+        return context.ports[CloudVms].action(principal, vm, action)
+    if action is VmAction.DELETE:
+        return DeleteVm(vm_id=vm.id, by=principal.author)
+    return ActOnVm(vm_id=vm.id, action=action, by=principal.author, deadline_s=deadline_s)
