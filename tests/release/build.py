@@ -4,6 +4,7 @@ with everything, which `novacron up` is installed from.
     dist/novacron-agent-0.5.0-py311-x86_64.tar
         requirements.txt        every wheel's exact version and SHA-256
         wheels/                 the part's own, and all that it needs
+        extras/aws/             the same two for an optional extra; only the control plane has one
         systemd/                its units, users and directories
 
 The wheels fit the Python and the machine that they are built with: build on the release of Debian
@@ -66,6 +67,7 @@ def build(
         for part in parts_of(source):
             root = Path(scratch) / part.distribution
             _gather(part, version, own, root, source / "systemd")
+            _gather_optional(part, root, source)
             archives.append(_archive(root, dist / archive_name(part, version)))
             say(f"{archives[-1]}: {archives[-1].stat().st_size / 2**20:.1f} MiB")
     return tuple(archives)
@@ -116,6 +118,17 @@ def _gather(part: Part, version: str, own: Path, root: Path, unit_dir: Path) -> 
     for unit in (part.distribution, *HELPER_UNITS.get(part.distribution, ())):
         for file in unit_dir.glob(f"{unit}.*"):
             shutil.copy(file, units / file.name)
+
+
+def _gather_optional(part: Part, root: Path, source: Path) -> None:
+    """Add the wheels of the extras that are installed on request; older releases have none."""
+    project = tomllib.loads((source / "pyproject.toml").read_text())["project"]
+    for name, needs in project["optional-dependencies"].items():
+        if name in part.optional:
+            wheels = root / "extras" / name / "wheels"
+            pip("wheel", "--wheel-dir", str(wheels), *needs)
+            requirements = "".join(map(pinned, sorted(wheels.iterdir())))
+            wheels.with_name("requirements.txt").write_text(requirements)
 
 
 def pinned(wheel: Path) -> str:

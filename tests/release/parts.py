@@ -24,11 +24,13 @@ class Part(Struct, frozen=True, kw_only=True):
     """Something that is installed into a virtual environment of its own.
 
     ``extras`` are those of pyproject.toml that it needs, ``scripts`` the commands that it brings.
+    ``optional`` extras are in its archive, and installed only on request.
     """
 
     name: str
     extras: tuple[str, ...]
     scripts: tuple[str, ...]
+    optional: tuple[str, ...] = ()
 
     @property
     def distribution(self) -> str:
@@ -40,6 +42,7 @@ CONTROLPLANE = Part(
     name="controlplane",
     extras=("controlplane", "cli"),
     scripts=("novacron-controlplane", "novacron"),
+    optional=("aws",),
 )
 VAULT = Part(name="vault", extras=("vault",), scripts=("novacron-vault",))
 PARTS = (AGENT, CONTROLPLANE, VAULT)

@@ -72,6 +72,19 @@ def _write_data(data: Path, version: str, build: str) -> None:
         wheel.write_bytes(wheel.read_bytes() + b"\0")
     with tarfile.open(data / f"archives/novacron-agent-{version}.tar", "w") as archive:
         archive.add(wheel, f"wheels/{wheel.name}")
+    extra = data / "extra"
+    (extra / "wheels").mkdir(parents=True)
+    with zipfile.ZipFile(wheel := extra / "wheels/boto3-1-py3-none-any.whl", "w") as files:
+        files.writestr("boto3.py", "")
+        files.writestr(
+            "boto3-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: boto3\nVersion: 1"
+        )
+        files.writestr("boto3-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
+        files.writestr("boto3-1.dist-info/RECORD", "")
+    (extra / "requirements.txt").write_text(pinned(wheel))
+    with tarfile.open(data / f"archives/novacron-controlplane-{version}.tar", "w") as archive:
+        archive.add(data / "wheels", "wheels")
+        archive.add(extra, "extras/aws")
 
 
 @pytest.fixture(scope="module", params=["12", pytest.param("13", marks=pytest.mark.long)])
@@ -163,6 +176,18 @@ def test_upgrade_keeps_all_versions_and_moves_no_link(system: Chroot, packages: 
     for version in ("1.0", "1.1"):
         system.run(f"/opt/novacron/{version}/up/bin/novacron")
         system.run(f"tar -tf /opt/novacron/archives/novacron-agent-{version}.tar")
+
+
+@pytest.mark.long
+def test_aws_extra_is_installed_on_request_and_after_upgrades(
+    system: Chroot, packages: Packages
+) -> None:
+    system.run(f"{INSTALL} {packages.get('1.0')}")
+    system.run("/opt/novacron/1.0/up/bin/python -c 'import boto3'", fails=True)
+    system.run("mkdir -p /etc/novacron && touch /etc/novacron/extra-aws")
+    system.run(f"dpkg-reconfigure novacron && {INSTALL} {packages.get('1.1')}")
+    for version in ("1.0", "1.1"):
+        system.run(f"/opt/novacron/{version}/up/bin/python -c 'import boto3'")
 
 
 def test_other_build_replaces_only_an_unused_environment(

@@ -113,6 +113,21 @@ def test_ceph_worker_runs_in_debians_python(installed: tuple[Part, Path]) -> Non
     subprocess.run(["/usr/bin/python3", "-I", worker], check=True, input=b"", cwd="/")
 
 
+@pytest.mark.parametrize("installed", [CONTROLPLANE], indirect=True, ids=["controlplane"])
+def test_aws_extra_is_installed_offline_and_only_on_request(
+    installed: tuple[Part, Path], tmp_path: Path
+) -> None:
+    _, environment = installed
+    python, extra = environment / "bin" / "python", environment.parent / "archive/extras/aws"
+    assert not (_site_packages(environment) / "boto3").exists()
+    _run(
+        *(python, "-m", "pip", "install", "--no-index", "--require-hashes", "--target", tmp_path),
+        *("--find-links", extra / "wheels", "--requirement", extra / "requirements.txt"),
+    )
+    module = "controlplane.features.clouds.providers.aws"
+    _run(python, "-c", f"import sys; sys.path.append(sys.argv[1]); import {module}", tmp_path)
+
+
 def test_installed_part_holds_no_package_of_another_part(installed: tuple[Part, Path]) -> None:
     part, environment = installed
     for other in PARTS:

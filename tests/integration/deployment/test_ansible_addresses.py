@@ -75,6 +75,8 @@ def test_machines_of_both_families_get_files_that_are_valid(play: Play, tmp_path
         "controlplane_traces_ca": "-----BEGIN CERTIFICATE-----\n",
         "controlplane_traces_headers": {"Authorization": "Bearer secret"},
         "controlplane_traces_sample_reads": "0.25",
+        "controlplane_cloud_hosts": ["[fd00::8]:5000"],
+        "controlplane_cloud_ca": "-----BEGIN CERTIFICATE-----\n",
     }
     book = [shown | {"tasks": [{"ansible.builtin.debug": {"msg": rendered}, "vars": settings}]}]
     machines = {
@@ -103,6 +105,8 @@ def test_machines_of_both_families_get_files_that_are_valid(play: Play, tmp_path
         headers_file=Path("/etc/novacron/traces-headers"),
         sample_reads=0.25,
     )
+    assert (replica.clouds.hosts, replica.clouds.allow_http) == (("[fd00::8]:5000",), False)
+    assert replica.clouds.ca == Path("/etc/novacron/clouds-ca.crt")
     assert replica.etcd.endpoints == ("[fd00::11]:2379", "10.0.0.12:2379")
     etcd = (tmp_path / "etcd").read_text().splitlines()
     assert "ETCD_LISTEN_PEER_URLS=https://[fd00::11]:2380" in etcd

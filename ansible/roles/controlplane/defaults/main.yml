@@ -11,6 +11,14 @@ controlplane_etcd_quota_bytes: 2147483648
 controlplane_settings: {}
 # The SMTP password for [alerts.mail]; the role writes it to /etc/novacron/mail-password, for password_file.
 controlplane_mail_password: ""
+# The hosts of cloud providers that replicas may call, such as [ec2.eu-central-1.amazonaws.com].
+controlplane_cloud_hosts: []
+# The certificate of their CA in PEM format, unless the system trusts it.
+controlplane_cloud_ca: ""
+# Whether these hosts may be called without TLS.
+controlplane_cloud_allow_http: false
+# Whether to install boto3, which clouds at AWS need. The release archive includes it.
+controlplane_aws: false
 # The OTLP/HTTP collector for traces, such as https://tempo.example.net:4318; empty for none.
 controlplane_traces_url: ""
 # The certificate of its CA in PEM format, unless the system trusts it.

@@ -34,6 +34,23 @@ argument_specs:
           - It is written to C(/etc/novacron/mail-password), which C(password_file) in C([alerts.mail]) must point to.
         type: str
         default: ""
+      controlplane_cloud_hosts:
+        description: The hosts of cloud providers that replicas may call, each with its port unless that is 443.
+        type: list
+        elements: str
+        default: []
+      controlplane_cloud_ca:
+        description: The certificate of these hosts' CA in PEM format, unless the system trusts it.
+        type: str
+        default: ""
+      controlplane_cloud_allow_http:
+        description: Whether these hosts may be called without TLS.
+        type: bool
+        default: false
+      controlplane_aws:
+        description: Whether to install boto3, which clouds at AWS need. The release archive includes it.
+        type: bool
+        default: false
       controlplane_traces_url:
         description: The OTLP/HTTP collector for traces, such as C(https://tempo.example.net:4318); empty for none.
         type: str

@@ -78,6 +78,37 @@
         mode: "0644"
       when: controlplane_traces_ca | length > 0
 
+    - name: Write the CA of cloud providers
+      ansible.builtin.copy:
+        content: "{{ controlplane_cloud_ca }}"
+        dest: /etc/novacron/clouds-ca.crt
+        owner: root
+        group: root
+        mode: "0644"
+      when: controlplane_cloud_ca | length > 0
+
+    # `..` is resolved after the link, so it is the directory of the current version.
+    - name: Install the extra for AWS offline, with hash checks
+      ansible.builtin.command:
+        argv:
+          - /opt/novacron/current/controlplane/bin/python
+          - -m
+          - pip
+          - install
+          - --disable-pip-version-check
+          - --no-index
+          - --require-hashes
+          - --find-links
+          - wheels
+          - --requirement
+          - requirements.txt
+        chdir: /opt/novacron/current/controlplane/../extras/aws
+      register: controlplane_extra
+      changed_when: "'Successfully installed' in controlplane_extra.stdout"
+      when:
+        - controlplane_aws | bool
+        - not ansible_check_mode
+
     - name: Write the replica's configuration
       ansible.builtin.template:
         src: controlplane.toml.j2
