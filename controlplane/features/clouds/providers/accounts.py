@@ -101,7 +101,7 @@ def credentials_of(provider: str, key: str) -> Credentials:
         raise UnusableKey("is too large for a credentials file; give the provider's own file")
     if "\0" in key:
         raise UnusableKey("is not UTF-8 text; save the file as UTF-8")
-    text = "\n".join(key.lstrip("\ufeff").splitlines())
+    text = "\n".join(key.lstrip("\ufeff").replace("\xa0", " ").splitlines())
     return _aws_credentials(text) if provider == "aws" else _openstack_credentials(text)
 
 

@@ -22,7 +22,6 @@ from controlplane.features.clouds.port import (
 )
 from controlplane.features.clouds.providers.accounts import credentials_of
 from controlplane.features.clouds.providers.transport import (
-    HostNotAllowed,
     Reply,
     Transport,
     check_account,
@@ -81,13 +80,6 @@ class _Refused(CloudRefused):
         self.not_found = message if (status, fault) == (404, "itemNotFound") else ""
 
 
-class _NotInCatalog(CloudNotAsked):
-    pass
-
-
-_UNLISTED = (_NotInCatalog, HostNotAllowed, CloudRefused)
-
-
 class OpenStack:
     def __init__(self, account: Account, transport: Transport) -> None:
         self._account, self._transport = account, transport
@@ -133,7 +125,7 @@ class OpenStack:
         ):
             try:
                 items += [_resource(kind, item) for item in self._list(path, key, service)]
-            except _UNLISTED as error:
+            except CloudRefused as error:
                 unlisted[kind] = str(error)
         return Resources(tuple(items), unlisted)
 
@@ -219,7 +211,7 @@ class OpenStack:
         if any(_attached(server) for server in servers):
             try:
                 volumes = self._list("/volumes/detail", "volumes", _VOLUMES)
-            except _UNLISTED:
+            except CloudRefused:
                 volumes = []  # the disks are still named, without a type or size
         by_id = {volume["id"]: volume for volume in volumes}
         return tuple(_instance(server, by_id) for server in servers)
@@ -316,8 +308,14 @@ class OpenStack:
         }
 
     def _url(self, service: str) -> str:
+        """Return a service's URL. Only a problem with Nova's concerns all calls."""
         if (url := self._endpoints(service).get(self._region)) is None:
-            raise _NotInCatalog(f"the provider has no {service} service in {self._region}")
+            raise CloudRefused(f"the provider has no {service} service in {self._region}")
+        if service != _COMPUTE:
+            try:
+                self._transport.check(url)
+            except CloudNotAsked as error:
+                raise CloudRefused(str(error)) from None
         return url.removesuffix("/v2.0") if service == _NETWORK else url
 
 

@@ -41,10 +41,6 @@ class Reply(Struct, frozen=True):
     body: bytes
 
 
-class HostNotAllowed(CloudNotAsked):
-    """The replica's configuration forbids a URL."""
-
-
 class Transport:
     """``changing``: a request that may change something has been sent since ``begin``."""
 
@@ -61,17 +57,17 @@ class Transport:
         self._send_by_s, self.changing = send_by_s, False
 
     def check(self, *urls: str) -> None:
-        """Raise HostNotAllowed, which names all missing hosts, unless the URLs may be called."""
+        """Raise CloudNotAsked, which names all missing hosts, unless the URLs may be called."""
         missing = {_entry(url): url for url in urls if _origin(url) not in self._origins}
         if missing:
-            raise HostNotAllowed(
+            raise CloudNotAsked(
                 f"this replica may not call {' and '.join(missing)}; "
                 "add to `hosts` in [clouds] of every replica's configuration: "
                 + ", ".join(f'"{entry}"' for entry in missing)
             )
         for url in urls:
             if urlsplit(url).scheme != "https" and not self._allow_http:
-                raise HostNotAllowed(
+                raise CloudNotAsked(
                     f"{_entry(url)} would be called without TLS; use https, or set `allow_http` "
                     "in [clouds] of every replica's configuration"
                 )

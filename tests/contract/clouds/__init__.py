@@ -1,0 +1,1 @@
+"""The contract of cloud providers: the simulated one against moto and Nova."""

@@ -1,0 +1,195 @@
+"""Tests the OpenStack client with scripted answers: what the Nova of the tests cannot produce."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.features.clouds.port import CloudApi, PowerAction, ResourceType
+from controlplane.features.clouds.settings import CloudSettings
+from shared.errors import CloudNotAsked, CloudRefused
+from shared.parts.cloud_instance import CloudDisk, CloudNic, InstanceState
+from tests.lab.own_network import own_network
+from tests.worlds.contract.clouds.nova_site import LOGIN, OpenStackSite, openstack_site
+from tests.worlds.contract.clouds.proxy import Response, as_json, fault_proxy
+from tests.worlds.contract.clouds.site import processes
+from tests.worlds.features.alert_receivers import certificates
+
+pytestmark = pytest.mark.lab
+ID = "11111111-1111-4111-8111-111111111111"
+ACTION = "POST /v2.1/servers/ID/action"
+
+
+@pytest.fixture
+def site() -> Iterator[OpenStackSite]:
+    with own_network(), openstack_site(lambda _: Response(202)) as site:
+        site.proxy.answers[site.listing] = as_json(200, {"servers": []})
+        yield site
+
+
+def server(status: str = "ACTIVE", task: str | None = None, **more: object) -> dict[str, object]:
+    flavor = {"original_name": "b2-7", "vcpus": 2, "ram": 7000}
+    fields = {"id": ID, "name": "db", "flavor": flavor, "metadata": {}, "addresses": {}}
+    return fields | {"status": status, "OS-EXT-STS:task_state": task} | more
+
+
+def serve(site: OpenStackSite, *state: str | None, **more: object) -> None:
+    site.proxy.answers[site.fetching] = as_json(200, {"server": server(*state, **more)})
+
+
+async def test_state_follows_status_and_task(site: OpenStackSite, api: CloudApi) -> None:
+    for status, task, state in (
+        ("ACTIVE", "powering-off", InstanceState.STOPPING),
+        ("SHUTOFF", "powering-on", InstanceState.PENDING),
+        ("ERROR", "deleting", InstanceState.TERMINATING),
+        ("SOFT_DELETED", None, InstanceState.TERMINATING),
+        ("SHELVED_OFFLOADED", None, InstanceState.STOPPED),
+        ("VERIFY_RESIZE", None, InstanceState.UNKNOWN),
+    ):
+        serve(site, status, task)
+        assert (await api.instance(ID)).state is state
+    serve(site, "ERROR", fault={"message": "No valid host was found."})
+    assert (await api.instance(ID)).detail == "ERROR: No valid host was found."
+
+
+async def test_start_resumes_a_server_that_is_not_off(site: OpenStackSite, api: CloudApi) -> None:
+    for status, action in (("PAUSED", "unpause"), ("SUSPENDED", "resume"), ("SHELVED", "unshelve")):
+        serve(site, status)
+        await api.power(ID, PowerAction.START)
+        assert site.proxy.sent(ACTION)[-1].body == b'{"%s": null}' % action.encode()
+    site.proxy.answers[ACTION] = as_json(409, {"conflictingRequest": {"message": "It is locked"}})
+    with pytest.raises(CloudRefused, match="conflictingRequest: It is locked"):
+        await api.power(ID, PowerAction.START)
+
+
+async def test_soft_deleted_server_is_not_deleted_again(site: OpenStackSite, api: CloudApi) -> None:
+    for status, deletions in (("SOFT_DELETED", 0), ("ACTIVE", 1)):
+        serve(site, status)
+        await api.delete(ID)
+        assert len(site.proxy.sent("DELETE /v2.1/servers/ID")) == deletions
+
+
+async def test_unknown_path_does_not_mean_gone(site: OpenStackSite, api: CloudApi) -> None:
+    fault = {"itemNotFound": {"code": 404, "message": "The resource could not be found."}}
+    site.proxy.answers[site.fetching] = as_json(404, fault)
+    with pytest.raises(CloudRefused):
+        await api.instance(ID)
+
+
+async def test_short_pages_are_followed_without_links(site: OpenStackSite, api: CloudApi) -> None:
+    with fault_proxy(site.keystone) as internal:
+        link = [{"rel": "next", "href": f"http://{internal.host}/v2.1/servers/detail?marker=a"}]
+        pages = {
+            "": {"servers": [server(id="a")], "servers_links": link},
+            "a": {"servers": [server(id="b")]},
+            "b": {"servers": [server(id="c")]},
+            "c": {"servers": []},
+        }
+        site.proxy.answers[site.listing] = lambda r: as_json(200, pages[r.path.partition("=")[2]])
+        assert [instance.id for instance in await api.instances()] == ["a", "b", "c"]
+        assert internal.requests == []
+
+
+async def test_volumes_and_addresses_are_described(site: OpenStackSite, api: CloudApi) -> None:
+    for service in ("volumev3", "network"):
+        site.keystone.catalog[service, "one"] = f"http://{site.proxy.host}/{service}/"
+    volume = {"id": "v", "size": 50, "volume_type": "ssd", "attachments": [{"server_id": ID}]}
+    floating = {"id": "f", "floating_ip_address": "203.0.113.9", "port_details": {"device_id": ID}}
+    # These ignore the marker, as Neutron does without pagination.
+    site.proxy.answers |= {
+        "GET /volumev3/volumes/detail": as_json(200, {"volumes": [volume]}),
+        "GET /volumev3/snapshots/detail": as_json(403, {"forbidden": {"message": "Policy."}}),
+        "GET /network/v2.0/floatingips": as_json(200, {"floatingips": [floating]}),
+    }
+    serve(
+        site,
+        addresses={"a": [{"addr": "203.0.113.9", "OS-EXT-IPS:type": "floating"}, {"addr": "::5"}]},
+        metadata={"metering.stack": "shop"},
+        **{"os-extended-volumes:volumes_attached": [{"id": "v", "delete_on_termination": True}]},
+    )
+
+    instance, resources = await api.instance(ID), await api.resources()
+    assert instance.disks == (CloudDisk(id="v", type="ssd", size_gib=50, deleted_with_vm=True),)
+    assert (instance.addresses, instance.public_addresses) == (
+        ("::5", "203.0.113.9"),
+        ("203.0.113.9",),
+    )
+    assert instance.managed_by == "the Heat stack shop"
+    assert [(item.id, item.instance) for item in resources.items] == [("v", ID), ("f", ID)]
+    assert resources.unlisted == {ResourceType.SNAPSHOT: "forbidden: Policy."}
+
+
+async def test_unlisted_host_of_the_catalog_is_not_called(
+    site: OpenStackSite, api: CloudApi
+) -> None:
+    with fault_proxy(site.keystone) as other:
+        site.keystone.catalog["block-storage", "one"] = f"http://{other.host}/v3"
+        serve(site, **{"os-extended-volumes:volumes_attached": [{"id": "v"}]})
+        assert (await api.instance(ID)).disks == (CloudDisk(id="v", type="", size_gib=0),)
+        assert other.host in (await api.resources()).unlisted[ResourceType.DISK]
+        with pytest.raises(CloudRefused, match=other.host):
+            await api.disk("v")
+        site.keystone.catalog["compute", "one"] = f"http://{other.host}/v2.1"
+        site.proxy.faults[site.listing] = Response(401)  # so that the catalog is read again
+        with pytest.raises(CloudNotAsked, match=other.host):
+            await api.instances()
+        assert other.requests == []
+
+
+async def test_token_is_used_until_it_is_revoked_or_expires(
+    site: OpenStackSite, api: CloudApi
+) -> None:
+    async def logins_after_two_calls() -> int:
+        for _ in range(2):
+            await api.instances()
+        return len(site.proxy.sent(LOGIN))
+
+    assert await logins_after_two_calls() == 1
+    revoked = as_json(401, {"error": {"message": "Revoked."}})
+    site.proxy.faults[site.listing] = revoked
+    assert await logins_after_two_calls() == 2
+    site.proxy.faults[site.listing], site.keystone.expires_at = revoked, "2026-01-01T00:01:00Z"
+    assert await logins_after_two_calls() == 4
+    site.proxy.answers[site.listing] = revoked
+    with pytest.raises(CloudNotAsked, match="does not accept the token"):
+        await api.instances()
+
+
+async def test_region_is_needed_if_there_are_several(site: OpenStackSite) -> None:
+    site.keystone.catalog["compute", "two"] = f"http://{site.proxy.host}/two"
+    async with processes(site.settings) as providers:
+        with pytest.raises(CloudNotAsked, match="one, two"):
+            await providers.api(site.account).identify()
+        site.proxy.answers["GET /two/servers/detail"] = as_json(200, {"servers": []})
+        site.proxy.answers["GET /two/flavors/detail"] = as_json(403, {"x": {"message": "No."}})
+        identity = await providers.api(replace(site.account, region="two")).identify()
+    assert (identity.region, identity.missing) == ("two", ("os_compute_api:flavors",))
+
+
+async def test_security_groups_are_not_spread_to_other_nics(
+    site: OpenStackSite, api: CloudApi
+) -> None:
+    nics = (CloudNic(network=ID, groups=("open",)), CloudNic(network=ID, groups=("closed",)))
+    with pytest.raises(CloudRefused, match="same security groups"):
+        await api.create(site.offer.new(nics=nics))
+    assert site.proxy.requests == []
+
+
+async def test_secret_is_sent_only_to_a_trusted_host(site: OpenStackSite, tmp_path: Path) -> None:
+    tls, ca_pem = certificates()
+    (tmp_path / "ca.crt").write_bytes(ca_pem)
+    with fault_proxy(site.keystone, tls) as secure:
+        site.keystone.catalog["compute", "one"] = f"https://{secure.host}/v2.1"
+        secure.answers[site.listing] = as_json(200, {"servers": [server()]})
+        account = replace(site.account, url=f"openstack://{secure.host}/v3", endpoint="")
+        async with processes(CloudSettings(hosts=(secure.host,))) as providers:
+            with pytest.raises(CloudNotAsked, match="CERTIFICATE_VERIFY_FAILED"):
+                await providers.api(account).instances()
+        assert secure.requests == []
+        async with processes(
+            CloudSettings(hosts=(secure.host,), ca=tmp_path / "ca.crt")
+        ) as providers:
+            assert len(await providers.api(account).instances()) == 1

@@ -1,0 +1,1 @@
+"""Tests of VMs at cloud providers."""

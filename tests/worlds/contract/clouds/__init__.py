@@ -1,0 +1,1 @@
+"""Cloud providers for tests, behind a proxy that injects faults."""
