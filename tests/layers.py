@@ -54,7 +54,6 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.commands.holdings",
         "controlplane.commands.shared_objects",
         "controlplane.encryption",
-        "controlplane.features.alerts.settings",
         "controlplane.features.costs.prices",
         "controlplane.http_client",
         "controlplane.services.schemas.price_views",

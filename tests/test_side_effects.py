@@ -60,6 +60,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
 }
 # The public functions of services that take a principal and check nothing.
 UNCHECKED: dict[str, str] = {
+    "action_command": "names the author of a use case's command",
     "begin_sign_on": "begins a login",
     "check_reads_events": "checks the caller's rights in all tenants",
     "exchange_token": "checks the program's token",

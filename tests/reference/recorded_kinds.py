@@ -34,6 +34,13 @@ VALUES: dict[tuple[str, str], set[str]] = {
     },
     ("nodes.py", "self.state.value"): {"ready", "silent"},
     ("operations.py", "operation.kind"): set(REQUESTS),
+    ("progress.py", "_EVENTS[instance.state]"): {
+        "vm.running",
+        "vm.stopped",
+        "vm.failed",
+        "vm.gone",
+    },
+    ("requests.py", "self.action"): {"start", "shutdown", "stop", "reboot", "delete"},
     ("shares.py", "self.kind"): {*SHAREABLE, POOL},
     ("vms.py", "self.action"): set(VmAction) - {VmAction.DELETE},
 }

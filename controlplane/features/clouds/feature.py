@@ -42,7 +42,7 @@ def _on_term(setup: TermSetup) -> None:
 
 FEATURE = Feature(
     name="clouds",
-    requires=("alerts", "costs"),
+    requires=("costs",),
     kinds=(CLOUDS,),
     routes=ROUTES,
     secrets=(Secrets(Cloud, lambda cloud: (cloud.key_id,), _reencrypt),),

@@ -167,6 +167,8 @@ def parts(value: object) -> Iterator[Struct]:
 
 def test_vms_are_counted_by_tenant() -> None:
     state, vm = ClusterState(), next(each for each in SAMPLES if isinstance(each, Vm))
+    state.put(replace(vm, id="vm-at-cloud"), 1)
+    vm = replace(vm, cloud=None)
     for n in range(3):
         state.put(replace(vm, id=f"vm-{n}", name=f"web-{n}"), 1)
     state.put(replace(vm, id="vm-9", tenant="other"), 1)

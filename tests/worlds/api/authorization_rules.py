@@ -10,6 +10,7 @@ from controlplane.api.route import BASE, Route
 from shared.records.identity import WHOLE_CLUSTER, Role
 from tests.sign_on.own_provider import ISSUER
 from tests.worlds.api.world import new_vm
+from tests.worlds.features.clouds import KEY
 from tests.worlds.samples.imports import URL
 
 EVERYONE, VIEWER, OPERATOR, ADMIN, NO_ROLE = range(5)
@@ -196,6 +197,14 @@ RULES: dict[str, Needs] = {
     "POST /price-lists": RULE_CELL,
     "GET /price-lists/{price_list}": READ,
     "DELETE /price-lists/{price_list}": RULE_CELL,
+    "GET /clouds": READ,
+    "POST /clouds": RULE_CELL,
+    "GET /clouds/{cloud}": READ,
+    "PATCH /clouds/{cloud}": RULE_CELL,
+    "DELETE /clouds/{cloud}": RULE_CELL,
+    "GET /clouds/{cloud}/resources": SEE_CELL,
+    "POST /clouds/{cloud}/actions/adopt": RULE_CELL,
+    "GET /vms/{vm}/cloud-price": READ,
     "GET /pools": READ,
     "POST /pools": RULE_CELL,
     "GET /pools/{pool}": READ,
@@ -419,6 +428,8 @@ BODIES: dict[str, dict[str, Any]] = {
     "POST /vm-groups": {"name": "new", "template": "red-template"},
     "POST /schedules": {"name": "new", "labels": {"env": "dev"}, "shutdown": "19:00"},
     "POST /schedules/{schedule}/actions/skip": {"vms": ["red-vm"], "undo": True},
+    "POST /clouds": {"name": "new", "url": "aws://eu-west-1", "key": KEY},
+    "POST /clouds/{cloud}/actions/adopt": {"instance": "i-00000000000000001"},
     "POST /pools": {"name": "new", "directory": "/srv/new"},
     "PATCH /pools/{pool}": {"overcommit": 2},
     "POST /flavors": {"name": "new", "vcpus": 1, "memory_mib": 64},

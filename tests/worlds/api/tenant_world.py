@@ -82,6 +82,7 @@ from tests.sign_on.own_provider import CLIENT_ID, ISSUER
 from tests.worlds.api.authorization_rules import LIMITED, USERS
 from tests.worlds.api.world import BORN, SECRET, SYSTEM, World
 from tests.worlds.core.archived import TARGET, VAULT, archive
+from tests.worlds.features.clouds import add_cloud
 from tests.worlds.features.import_world import add_import
 from tests.worlds.features.routing import OVN, add_routing
 from tests.worlds.features.schedules import add_schedule
@@ -352,6 +353,7 @@ class Cluster:
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
         rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
         return {
+            **add_cloud(world),
             "cell": "rome",
             "rebalance": world.apply(rebalance),
             "selftest": world.apply(_selftest()),

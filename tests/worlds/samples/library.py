@@ -58,6 +58,7 @@ from shared.records import (
 from shared.records.node_hardware import KnownPart, NodeHardware, PartKind, WarningSign
 from shared.records.recommendations import Dismissal, Dismissals
 from shared.records.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
+from tests.worlds.samples.clouds import CLOUD
 from tests.worlds.samples.imports import IMPORTS
 from tests.worlds.samples.routers import ROUTING
 from tests.worlds.samples.schedules import VM_SCHEDULE
@@ -98,6 +99,7 @@ ACCOUNT = {
 LIBRARY: tuple[Struct, ...] = (
     *ROUTING,
     VM_GROUP,
+    CLOUD,
     VM_SCHEDULE,
     admission.JoinToken(
         id="join-1",
@@ -407,6 +409,8 @@ LIBRARY: tuple[Struct, ...] = (
         address_month="300",
         label_hour={"os=windows": "4"},
         label_month={"support=gold": "2000"},
+        cloud="amazon",
+        bills_stopped=True,
     ),
     templates.Template(
         id="template-1",

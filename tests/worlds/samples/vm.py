@@ -22,6 +22,7 @@ from shared.parts.firewall import NicFirewall, parse_rule
 from shared.parts.membership import Probe, ProbeResult
 from shared.parts.next_size import EarlierSize, NextSize, Postponed
 from shared.records import cloud_init, images
+from tests.worlds.samples.clouds import INSTANCE
 from tests.worlds.samples.disk_moves import DISK_MOVE
 from tests.worlds.samples.history import FIGURES, VM_ID
 from tests.worlds.samples.imports import OLD_SELF
@@ -133,6 +134,7 @@ VM = model.Vm(
         retention=Retention(kept_s=60, at=AT, epoch=2),
     ),
     member=MEMBERSHIP,
+    cloud=INSTANCE,
     adoption=ADOPTION,
     request=REQUEST,
     request_number=3,

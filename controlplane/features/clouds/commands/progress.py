@@ -11,7 +11,6 @@ from controlplane.commands.operations import (
     ADOPT,
     CREATE,
     DELETE,
-    RELEASE,
     end_last_operations,
     end_operation,
     put_vm,
@@ -110,8 +109,7 @@ def cost_note(billing: Billing, vm: Vm) -> str:
 def remove_vm(transaction: Transaction, vm: Vm, event: str, notes: tuple[str, ...] = ()) -> None:
     """Delete a VM's record; its deletion or release succeeds."""
     _keep_cost(transaction, vm)
-    if event:
-        transaction.event(event, vm.id, _BY, tenant=vm.tenant, name=vm.name)
+    transaction.event(event, vm.id, _BY, tenant=vm.tenant, name=vm.name)
     end_last_operations(transaction, vm, notes)
     vm_removed(transaction, vm)
 
@@ -166,8 +164,10 @@ class ObserveInstance(Struct, frozen=True, kw_only=True):
             transaction.delete(SealedSeed, vm.seed)
             vm = replace(vm, seed=None)
         is_news = instance.state is not instance_of(before).state and not vm.deleting
-        if is_news and (event := _EVENTS.get(instance.state)):
-            transaction.event(event, vm.id, _BY, tenant=vm.tenant, detail=instance.detail)
+        if is_news and instance.state in _EVENTS:
+            transaction.event(
+                _EVENTS[instance.state], vm.id, _BY, tenant=vm.tenant, detail=instance.detail
+            )
         if vm != before:
             put_vm(transaction, vm)
         for operation in transaction.operations_on(vm.id):
@@ -259,7 +259,7 @@ class FailRequest(Struct, frozen=True, kw_only=True):
         failed = _with_request(transaction, operation, StepState.FAILED)
         end_operation(transaction, failed, OperationEvent.FAILED, self.fault)
         if operation.kind in (CREATE, ADOPT):
-            remove_vm(transaction, vm, "vm.deleted" if operation.kind == CREATE else "")
+            remove_vm(transaction, vm, "vm.deleted" if operation.kind == CREATE else "vm.released")
         elif vm.deleting:
             put_vm(transaction, replace(vm, deleting=False))
 
@@ -272,7 +272,7 @@ class RemoveCloudVm(Struct, frozen=True, kw_only=True):
 
     def decide(self, transaction: Transaction) -> None:
         operation = open_one(transaction, self.operation_id)
-        event = {DELETE: "vm.deleted", RELEASE: "vm.released"}[operation.kind]
+        event = "vm.deleted" if operation.kind == DELETE else "vm.released"
         remove_vm(transaction, transaction.vm(operation.target), event, self.notes)
 
 

@@ -67,13 +67,12 @@ async def run_clouds(term: TermParts) -> None:
         async with asyncio.TaskGroup() as tasks:
             while True:
                 added.clear()
-                cloud_ids = sorted(stored.record.id for stored in term.state.all_of(Cloud))
+                cloud_ids = {stored.record.id for stored in term.state.all_of(Cloud)}
                 for cloud_id in loops.keys() - cloud_ids:
                     del loops[cloud_id]
-                for cloud_id in cloud_ids:
-                    if cloud_id not in loops:
-                        loops[cloud_id] = CloudLoop(term, cloud_id)
-                        tasks.create_task(loops[cloud_id].run())
+                for cloud_id in sorted(cloud_ids - loops.keys()):
+                    loops[cloud_id] = CloudLoop(term, cloud_id)
+                    tasks.create_task(loops[cloud_id].run())
                 await added.wait()
     finally:
         term.state.unobserve(wake)

@@ -24,6 +24,7 @@ from tests.source_tree import ROOT
 from tests.worlds.api.tenant_world import ALERT
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
+from tests.worlds.features.clouds import add_cloud
 from tests.worlds.features.routing import OVN, add_routing
 from tests.worlds.features.schedules import add_schedule
 from tests.worlds.features.vm_groups import add_vm_group
@@ -152,6 +153,26 @@ def _recommendation(world: World) -> str:
     return web.id.replace("vm", "old-snapshots", 1)
 
 
+CREATED = (
+    ("networks", {"name": "lan", "subnet": "10.0.4.0/24"}),
+    ("ssh-keys", {"name": "ada", "public_key": PUBLIC_KEY}),
+    ("volumes", {"name": "data", "size_gib": 1}),
+    ("flavors", {"name": "large", "vcpus": 2, "memory_mib": 64}),
+    ("templates", {"name": "web", "flavor": "large", "spec": {"display": False}}),
+    ("placement-rules", {"name": "dmz", "expression": "true", "message": "no"}),
+    ("price-lists", PRICES),
+    ("silences", {"name": "n1", "match": {"node": "n1"}, "lifetime_s": 60}),
+    *RECEIVERS,
+    ("backup-targets", {"name": "nightly", "vault": "cellar", "url": "/backup"}),
+    ("backup-plans", {"name": "gold", "targets": ["nightly"]}),
+    ("standbys", {"name": "web", "vm": "web-1"}),
+    ("identity-providers", COMPANY),
+    ("users", {"name": "ada", "login": {"provider": "company", "subject": "a1"}}),
+    ("service-accounts", {"name": "ci"}),
+    ("api-keys", {"name": "nightly", "service_account": "ci"}),
+)
+
+
 async def test_every_get_answer_matches_its_openapi_schema() -> None:
     """Ask every GET of a cell that has one of each, and check the answers against the document."""
     world, _ = world_with_vault()
@@ -160,24 +181,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         created = (await client.post("/api/v1/vms", json=new_vm())).json()
         world.run(created["target"], node_id)
         moved = (await client.post("/api/v1/vms/web-1/actions/migrate", json={})).json()
-        for path, body in (
-            ("networks", {"name": "lan", "subnet": "10.0.4.0/24"}),
-            ("ssh-keys", {"name": "ada", "public_key": PUBLIC_KEY}),
-            ("volumes", {"name": "data", "size_gib": 1}),
-            ("flavors", {"name": "large", "vcpus": 2, "memory_mib": 64}),
-            ("templates", {"name": "web", "flavor": "large", "spec": {"display": False}}),
-            ("placement-rules", {"name": "dmz", "expression": "true", "message": "no"}),
-            ("price-lists", PRICES),
-            ("silences", {"name": "n1", "match": {"node": "n1"}, "lifetime_s": 60}),
-            *RECEIVERS,
-            ("backup-targets", {"name": "nightly", "vault": "cellar", "url": "/backup"}),
-            ("backup-plans", {"name": "gold", "targets": ["nightly"]}),
-            ("standbys", {"name": "web", "vm": "web-1"}),
-            ("identity-providers", COMPANY),
-            ("users", {"name": "ada", "login": {"provider": "company", "subject": "a1"}}),
-            ("service-accounts", {"name": "ci"}),
-            ("api-keys", {"name": "nightly", "service_account": "ci"}),
-        ):
+        for path, body in CREATED:
             assert (await client.post(f"/api/v1/{path}", json=body)).status_code == 201
         world.apply(FireAlerts(alerts=(ALERT,), by=SYSTEM))
         series = BackupSeries(id="s", vm="vm-1", vm_name="old", target="t", backups=(BACKUP,))
@@ -207,13 +211,16 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             **add_routing(world, "web", "default"),
             **add_vm_group(world, "web", "default"),
             **add_schedule(world, "web", "default"),
+            **add_cloud(world),
         }
+        await client.post("/api/v1/clouds/amazon/actions/adopt", json={"instance": f"i-{1:017}"})
         for route in ROUTES:
             if route.method != "GET" or route.view is None or FEDERATED.search(route.path):
                 continue
             unnamed = set(re.findall(r"\{(\w+)\}", route.path)) - names.keys()
             assert not unnamed, f"create {unnamed} in this test, and add the name to names"
-            answer = await client.get(route.path.format(**names))
+            at_cloud = {"vm": "legacy"} if route.path.endswith("cloud-price") else {}
+            answer = await client.get(route.path.format(**names | at_cloud))
             assert answer.status_code == route.status, route.path
             for item in answer.json() if route.several else [answer.json()]:
                 check(f"#/components/schemas/{route.view.__name__}", item)

@@ -36,7 +36,10 @@ from tests.worlds.core.move_world import MoveWorld
 from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER, USER
 from tests.worlds.samples.power import heard
 
-OF_FEATURES = ("novacron_order_due", "novacron_undelivered_seconds")
+OF_FEATURES = (
+    *("novacron_order_due", "novacron_undelivered_seconds", "novacron_cloud_unreachable"),
+    *("novacron_cloud_limit_used_percent", "novacron_cloud_deletions_stuck"),
+)
 
 DEVICE = PowerDevice(agent="fence_ipmilan", address="192.0.2.9")
 FAULT = PowerFault(replica="r1", why="wrong password", since=BORN)

@@ -35,6 +35,7 @@ from tests.worlds.features.alert_series import (
 RUNBOOKS = ROOT / "docs" / "runbooks"
 # The labels that name the objects of rules.
 NAMES = {
+    "cloud": "amazon",
     "kind": "disk",
     "part": "ZC1",
     "counter": "sectors",

@@ -159,7 +159,7 @@ def test_an_action_is_taken_in_its_phases_only(action: VmAction) -> None:
         VmPhase.CRASHED: a_vm(Power.RUNNING, AttemptState.ENDED, node="node-1", crashes=1),
         VmPhase.DELETING: replace(a_vm(Power.RUNNING, None), deleting=True),
     }
-    assert set(examples) | {VmPhase.UNKNOWN} == set(VmPhase)
+    assert set(examples) | {VmPhase.UNKNOWN, VmPhase.GONE} == set(VmPhase)
     for phase, vm in examples.items():
         assert vm_phase(vm) is phase
         if phase in ACTION_PHASES[action]:
@@ -185,5 +185,6 @@ def test_vm_actions_are_allowed_exactly_in_their_phases() -> None:
         VmPhase.STOPPED: {"start", "delete"},
         VmPhase.CRASHED: {"start", "stop", "delete"},
         VmPhase.DELETING: set(),
+        VmPhase.GONE: {"delete"},
         VmPhase.UNKNOWN: {"delete"},
     }

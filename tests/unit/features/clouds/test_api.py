@@ -1,0 +1,262 @@
+"""Tests clouds through the API: connecting, maps, limits, prices and what a cloud VM refuses."""
+
+from __future__ import annotations
+
+import email
+import gzip
+import json
+from datetime import UTC, date, datetime, timedelta
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.commands.holdings import held_by
+from controlplane.features.clouds.commands.progress import ObserveInstance, RemoveCloudVm
+from controlplane.features.clouds.port import TAG
+from controlplane.features.clouds.user_data import user_data_of
+from controlplane.features.costs.month import month_costs
+from controlplane.features.costs.services.price_lists import tariff_in
+from controlplane.features.costs.services.report_views import Report, costs_view
+from controlplane.registry import ROUTES
+from shared.model import Cluster, Vm
+from shared.parts.cloud_instance import InstanceState
+from shared.records.cloud_init import Seed
+from shared.records.clouds import Cloud
+from shared.records.ledger import DAY_S, Day, Line, start_of
+from shared.runtime.codec import pack
+from tests.worlds.api.authorization_rules import BODIES
+from tests.worlds.api.world import SPEC, World
+from tests.worlds.features.clouds import KEY, SECRET, connect_cloud
+
+ORDER = {
+    "flavor": "m.small",
+    "cloud": "amazon",
+    "spec": {
+        "disks": [{"name": "root", "source": {"image": "debian-13"}}],
+        "nics": [{"network": "lan"}],
+    },
+}
+NEW = {"name": "second", "url": "aws://eu-west-1", "key": KEY}
+
+
+class CloudWorld(World):
+    """It is noon on the first of a month of 30 days."""
+
+    async def call(self, request: str, body: Any = None, status: int = 0, **headers: str) -> Any:
+        method, path = request.split()
+        async with self.client() as client:
+            answer = await client.request(method, f"/api/v1/{path}", json=body, headers=headers)
+        assert answer.status_code == status or (answer.is_success and not status), answer.text
+        return answer.json()
+
+    async def errors(self, request: str, body: Any) -> dict[str, str]:
+        refused = await self.call(request, body, 422)
+        return {error["pointer"]: error["code"] for error in refused["errors"]}
+
+    async def create(self, name: str, status: int = 0, **fields: Any) -> Any:
+        return await self.call("POST vms", {**ORDER, "name": name, **fields}, status)
+
+    async def adopt(self, name: str, *more: Any, tenant: str = "default", **fields: Any) -> Vm:
+        found = self.cloud.add(name, *more, **fields)
+        request, headers = "POST clouds/amazon/actions/adopt", {"x-novacron-tenant": tenant}
+        vm_id = (await self.call(request, {"instance": found.id}, **headers))["target"]
+        tags = {**found.tags, TAG: self.state.find(Vm, vm_id).cloud.tag}
+        self.apply(ObserveInstance(vm_id=vm_id, seen=self.cloud.change(found.id, tags=tags)))
+        return self.state.find(Vm, vm_id)
+
+    async def limit(self, amount: str | None) -> dict[str, Any]:
+        cloud = await self.call("PATCH clouds/amazon", {"limits": {"default": amount}})
+        return next(iter(cloud["limits"]), {})
+
+
+@pytest.fixture
+async def world() -> CloudWorld:
+    world = CloudWorld()
+    world.limit_requests()
+    await connect_cloud(world.context)
+    return world
+
+
+async def test_key_is_stored_encrypted_and_never_returned_or_audited(world: CloudWorld) -> None:
+    world.cloud.missing = ("ec2:RunInstances",)
+    assert (await world.call("POST clouds?dry_run=true", NEW))["missing"] == ["ec2:RunInstances"]
+    assert world.state.count(Cloud) == 1
+    created = await world.call("POST clouds", NEW, **{"idempotency-key": "one"})
+    assert "ec2:RunInstances" in created["warnings"][0]
+    stored = (*(one.record for one in world.state.all_of(Cloud)), *world.state.history.values())
+    assert SECRET.encode() not in pack(stored) + json.dumps(created).encode()
+    again = await world.call("POST clouds", {**NEW, "name": "third"}, 409)
+    assert again["detail"] == "this account and region are already cloud second"
+
+
+async def test_change_lists_all_errors_and_refuses_another_accounts_key(world: CloudWorld) -> None:
+    patch = {
+        "flavors": {"m.small": "t3.huge", "none": "t3.small"},
+        "networks": {"lan": "sg-1"},
+        "limits": {"nobody": "1", "default": "1.500"},
+    }
+    assert await world.errors("PATCH clouds/amazon", patch) == {
+        "/flavors/m.small": "not_found",
+        "/flavors/none": "not_found",
+        "/networks/lan": "bad_format",
+        "/limits/nobody": "not_found",
+        "/limits/default": "bad_format",
+    }
+    await world.call("POST flavors", {"name": "big", "vcpus": 4, "memory_mib": 1024})
+    too_small = await world.errors("PATCH clouds/amazon", {"flavors": {"big": "t3.small"}})
+    assert too_small == {"/flavors/big": "too_small"}
+    world.cloud.accounts["OTHER"] = "999999999999"
+    other = {"key": KEY.replace("IOSFO", "OTHER")}
+    assert await world.errors("PATCH clouds/amazon", other) == {"/key": "other_account"}
+
+
+async def test_clouds_wait_for_the_upgrade(world: CloudWorld) -> None:
+    (stored,) = world.state.all_of(Cluster)
+    world.state.put(replace(stored.record, schema_level=5), stored.revision)
+    assert (await world.call("POST clouds", NEW, 409))["code"] == "upgrade_unfinished"
+    assert (await world.create("web", 409))["code"] == "upgrade_unfinished"
+
+
+async def test_creation_lists_everything_unmapped_or_unsupported(world: CloudWorld) -> None:
+    await world.call("POST flavors", {"name": "big", "vcpus": 4, "memory_mib": 1024})
+    spec = {
+        "disks": [{"name": "root", "source": {"image": "alma"}}],
+        "nics": [{"network": "dmz", "address": "10.0.0.4"}],
+        "guest": {"ssh_keys": ["none"]},
+    }
+    order = {**ORDER, "name": "web", "flavor": "big", "spec": spec, "expiry": {"for_s": 600}}
+    assert await world.errors("POST vms", order) == {
+        "/flavor": "not_mapped",
+        "/spec/disks/0/source/image": "not_mapped",
+        "/spec/nics/0/network": "not_mapped",
+        "/spec/nics/0/address": "unsupported_at_cloud",
+        "/spec/guest/ssh_keys/0": "not_found",
+        "/expiry": "unsupported_at_cloud",
+    }
+
+
+async def test_limit_is_zero_by_default_and_also_covers_the_next_month(world: CloudWorld) -> None:
+    await world.limit(None)
+    assert (await world.create("web-1", 409))["code"] == "cloud_limit_exceeded"
+    world.clock.at = datetime(2026, 11, 30, 23, tzinfo=UTC)
+    await world.limit("31")
+    await world.create("web-1")
+    assert "0.04 EUR this month and 31.76 next month" in (await world.create("b", 409))["detail"]
+    assert (await world.limit("19"))["percent"] == 83
+
+
+async def test_limit_counts_what_deleted_vms_have_cost_in_this_month(world: CloudWorld) -> None:
+    vm = await world.adopt("old", "t3.small", ())
+    world.clock.at += timedelta(hours=100)
+    stopped = world.cloud.change(vm.cloud.id, state=InstanceState.STOPPED)
+    world.apply(ObserveInstance(vm_id=vm.id, seen=stopped))
+    world.clock.at += timedelta(hours=100)
+    assert [(await world.limit("20"))[part] for part in ("spent", "this_month")] == [
+        "2.00",
+        "12.16",
+    ]
+    release = await world.call("POST vms/old/actions/release")
+    world.apply(RemoveCloudVm(operation_id=release["id"]))
+    assert (await world.limit("20"))["this_month"] == "2.00"
+    world.clock.at += timedelta(days=30)
+    assert (await world.limit("20"))["this_month"] == "0.00"
+
+
+async def test_what_has_no_price_is_not_created_and_is_never_free(world: CloudWorld) -> None:
+    vm = await world.adopt("odd", "t3.medium", ())
+    price = await world.call("GET vms/odd/cloud-price")
+    assert (price["running"], price["unpriced"]) == (None, ["instance type t3.medium at amazon"])
+    assert "does not fully count 1 VMs (odd)" in (await world.create("web"))["notes"][0]
+    later = {"name": "later", "cloud": "amazon", "first_month": "2026-12", "address_month": "1"}
+    assert await world.errors(
+        "POST price-lists", {**later, "currency": "EUR", "vcpu_hour": "1"}
+    ) == {"/vcpu_hour": "not_allowed"}
+    await world.call("POST price-lists", {**later, "currency": "EUR"})
+    assert await world.errors("POST vms", {**ORDER, "name": "next"}) == {"/cloud": "no_price"}
+
+    priced, first = await world.adopt("even"), date(2026, 11, 1)
+    held = (held_by(world.state, one)[0] for one in (vm, priced))
+    lines = tuple(Line(holding=holding, held_s=DAY_S, run_s=DAY_S) for holding in held)
+    day = Day(day=first, start_s=start_of(first), end_s=start_of(first) + DAY_S, lines=lines)
+    tariff = tariff_in(world.state, first)
+    costs = month_costs([day], tariff, first, day.end_s, by="vm")
+    report = Report(costs=costs, tariff=tariff, month="2026-11", by="vm", bill=None, tenants={})
+    assert {line.name: line.cost for line in costs_view(report, 9).lines} == {
+        "even": "0.51",
+        "odd": None,
+    }
+
+
+async def test_cloud_that_bills_stopped_instances_says_so_in_the_plan(world: CloudWorld) -> None:
+    await world.adopt("web", "t3.small", ())
+    await world.call("DELETE price-lists/amazon")
+    fields = {"name": "all", "cloud": "amazon", "first_month": "2026-11", "currency": "EUR"}
+    prices = {"flavor_hour": {"t3.small": "0.02"}, "bills_stopped": True}
+    await world.call("POST price-lists", fields | prices)
+    (planned,) = (await world.call("POST vms/web/actions/shutdown?dry_run=true", {}))["vms"]
+    assert "keeps costing 14.40 EUR a month (traffic and taxes" in planned["notes"][0]
+
+
+async def test_plans_and_explanations_compare_the_clouds(world: CloudWorld) -> None:
+    (planned,) = (await world.call("POST vms?dry_run=true", {**ORDER, "name": "web"}))["vms"]
+    (offer,) = planned["clouds"]
+    assert (offer["chosen"], offer["type"], offer["reasons"]) == (True, "t3.small", [])
+    assert (offer["price"]["running"], offer["available"]) == ("15.40", "1000.00")
+    await world.call("POST vms", {"name": "local", "spec": SPEC})
+    (offer,) = (await world.call("GET vms/local/placement"))["clouds"]
+    assert "spec.boot.kernel is not supported at a cloud: leave it out" in offer["reasons"]
+
+
+async def test_adoption_makes_a_protected_vm_without_quota_or_a_node(world: CloudWorld) -> None:
+    await world.call("POST tenants", {"name": "web", "quota": {"vms": 0}})
+    tags = {"Name": "x", "Env": "prod", "aws:stack": "a", "note": "two words"}
+    vm = await world.adopt("My Shop (old)", tenant="web", tags=tags)
+    assert (vm.name, vm.labels, vm.protected) == ("my-shop-old", {"env": "prod"}, True)
+    assert (await world.call("GET vms"))["items"] == []
+    (row,) = (await world.call("GET vms?view=row", **{"x-novacron-tenant": "web"}))["items"]
+    assert (row["cloud"], row["phase"], row["power"]) == ("amazon", "Running", "running")
+    assert world.state.vm_ids_to_place() == []
+    assert "still has 1 VMs" in (await world.call("DELETE clouds/amazon", None, 409))["detail"]
+    for found, why in (
+        (world.cloud.machines[vm.cloud.id], "already VM my-shop-old"),
+        (world.cloud.add("a", tags={TAG: "cluster-other/vm-1"}), "another cluster manages it"),
+        (world.cloud.add("b", managed_by="autoscaling group web"), "would replace it"),
+    ):
+        refused = await world.call("POST clouds/amazon/actions/adopt", {"instance": found.id}, 409)
+        assert why in refused["detail"]
+
+
+async def test_every_other_route_of_a_vm_is_unsupported_at_a_cloud(world: CloudWorld) -> None:
+    await world.adopt("web", "m5d.large")
+    supported = {"", "/console-log", "/upcoming", "/cloud-price"}
+    supported |= {f"/actions/{action}" for action in ("start", "reboot", "release")}
+    for route in ROUTES:
+        _, is_of_vm, rest = route.path.partition("/api/v1/vms/{vm}")
+        if is_of_vm and rest not in supported:
+            body = BODIES.get(f"{route.method} /vms/{{vm}}{rest}", {})
+            request = f"{route.method} vms/web{rest.replace('{', '').replace('}', '')}"
+            refused = await world.call(request, None if route.method == "GET" else body, 409)
+            assert refused["code"] == "unsupported_at_cloud", request
+    for request, body in (
+        ("PATCH vms/web", {"spec": {"vcpus": 4}}),
+        ("PATCH vms/web", {"expiry": {"for_s": 600}}),
+        ("POST standbys", {"name": "copy", "vm": "web"}),
+    ):
+        assert (await world.call(request, body, 409))["code"] == "unsupported_at_cloud"
+    assert (await world.call("PATCH vms/web", {"labels": {"a": "b"}}))["labels"] == {"a": "b"}
+
+
+def test_user_data_keeps_each_text_whole_and_is_compressed_when_needed() -> None:
+    nested = 'Content-Type: multipart/mixed; boundary="b"\nMIME-Version: 1.0\n\n--b\n\n#!/x\n--b--'
+    seed = Seed(
+        hostname="web", ssh_keys=("k",), vendor_data=nested, user_data="#!/bin/sh\necho é\n"
+    )
+    data = user_data_of(seed, 16384)
+    parts = (part for part in email.message_from_bytes(data).walk() if not part.is_multipart())
+    assert [part.get_payload(decode=True).decode() for part in parts] == [
+        "#!/x",
+        seed.user_data,
+        '#cloud-config\n{"hostname": "web", "ssh_authorized_keys": ["k"]}\n',
+    ]
+    assert gzip.decompress(user_data_of(seed, 100)) == data

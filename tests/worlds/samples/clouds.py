@@ -1,0 +1,67 @@
+"""The samples of a cloud, and of a VM's instance there."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from shared.parts.cloud_instance import CloudDisk, CloudInstance, CloudNic, InstanceState, Launch
+from shared.records.clouds import Cloud, CloudStatus, InstanceType, Orphan, Spent
+
+AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
+INSTANCE = CloudInstance(
+    cloud="cloud-1",
+    cloud_name="amazon",
+    id="i-1",
+    tag="cluster-1/vm-1",
+    tagged=True,
+    type="m5d.large",
+    state=InstanceState.ERROR,
+    detail="no valid host",
+    disks=(CloudDisk(id="vol-1", type="gp3", size_gib=8, deleted_with_vm=True),),
+    public_addresses=("203.0.113.9",),
+    stop_loses="the data on its instance store",
+    launch=Launch(
+        image="ami-1",
+        disks_gib=(8,),
+        nics=(CloudNic(network="subnet-1", groups=("sg-1",), public=True),),
+        attempts=2,
+    ),
+    as_of=AT,
+    month="2026-01",
+    run_s=60,
+    running_since=AT,
+)
+CLOUD = Cloud(
+    id="cloud-1",
+    name="amazon",
+    created_at=AT,
+    updated_at=AT,
+    url="aws://eu-central-1",
+    region="eu-central-1",
+    endpoint="https://ec2.example.net",
+    account="123456789012",
+    key_id="0123456789abcdef",
+    secret=b"sealed",
+    read_only=True,
+    images={"debian-13": "ami-1"},
+    flavors={
+        "large": InstanceType(
+            name="m5d.large",
+            vcpus=2,
+            memory_mib=8192,
+            root_gib=8,
+            disk_type="gp3",
+            stop_loses="all",
+        )
+    },
+    networks={"lan": "subnet-1/sg-1/public"},
+    limits={"tenant-1": "200"},
+    spent={"tenant-1": Spent("2026-01", "1.5")},
+    status=CloudStatus(
+        listed_at=AT,
+        problem="timed out",
+        summary="does not answer",
+        problem_since=AT,
+        orphans=(Orphan(kind="disk", id="vol-2", type="gp3", size_gib=8),),
+    ),
+)
