@@ -248,6 +248,8 @@ def file_of(module: str) -> str:
 def test_reserved_packages_are_spelled_right() -> None:
     """A slip in the table would make a rule that nothing can break."""
     known = set(sys.stdlib_module_names) | {
+        "boto3",
+        "botocore",
         "grpc",
         "nats",
         "opentelemetry",

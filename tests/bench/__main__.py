@@ -42,6 +42,7 @@ from tests.bench import (
     bench_traces,
 )
 from tests.bench.cells import bench_cells
+from tests.bench.clouds import bench_clouds
 from tests.bench.result import BenchResult
 
 BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
@@ -51,6 +52,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "login": bench_login.run,
     "limits": bench_limits.run,
     "cells": bench_cells.run,
+    "clouds": bench_clouds.run,
     "console": bench_console.run,
     "applier": bench_applier.run,
     "placement": bench_placement.run,

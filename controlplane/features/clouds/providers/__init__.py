@@ -1,0 +1,1 @@
+"""Calls the real cloud providers, each account from a child process."""

@@ -62,7 +62,7 @@ _NO_DISK = ("InvalidVolume.NotFound",)
 # Dry runs that need no existing resource.
 _PROBES: dict[str, Json] = {
     "DescribeInstances": {},
-    "DescribeInstanceTypes": {},
+    "DescribeInstanceTypes": {"Filters": [{"Name": "instance-type", "Values": ["t3.micro"]}]},
     "DescribeImages": {"Owners": ["self"]},
     "DescribeVolumes": {},
     "DescribeSnapshots": {"OwnerIds": ["self"]},

@@ -1,0 +1,1 @@
+"""The bench of VMs at cloud providers."""
