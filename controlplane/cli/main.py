@@ -82,6 +82,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
         "recommendation",
         "Find oversized, undersized and unused resources.",
     ),
+    "cloud": ("cloud.commands", "cloud", "Connect accounts at AWS and OpenStack."),
     "cost": ("costs.cost", "cost", "Show monthly usage and costs of tenants and VMs."),
     "price-list": ("costs.price_list", "price_list", "Set the prices of VMs and volumes."),
     "cluster": (

@@ -47,6 +47,15 @@ class CloudOffer(Struct, frozen=True):
     reasons: tuple[str, ...] = ()
 
 
+class MonthPriceView(Struct, frozen=True):
+    month: str = ""
+    price_list: str = ""
+    currency: str = ""
+    running: str = ""
+    stopped: str = ""
+    unpriced: tuple[str, ...] = ()
+
+
 class PlacementView(Struct, frozen=True):
     node: str | None = None
     node_name: str | None = None
@@ -57,6 +66,7 @@ class PlacementView(Struct, frozen=True):
     revision: str = ""
     fits_after: RoomMovesView | None = None
     clouds: tuple[CloudOffer, ...] = ()
+    price: MonthPriceView | None = None
 
 
 class PlannedSpec(Struct, frozen=True):
@@ -74,15 +84,6 @@ class PlannedDiskMove(Struct, frozen=True):
     duration_s: int | None = None
     outlives_node_before: bool = False
     outlives_node: bool = False
-
-
-class MonthPriceView(Struct, frozen=True):
-    month: str = ""
-    price_list: str = ""
-    currency: str = ""
-    running: str = ""
-    stopped: str = ""
-    unpriced: tuple[str, ...] = ()
 
 
 class PlannedVm(Struct, frozen=True):

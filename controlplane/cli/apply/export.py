@@ -72,6 +72,8 @@ def _pruned(value: Any, kind: Kind, path: FieldPath) -> Any:
 
 
 def _is_default(value: Any, kind: Kind, path: FieldPath) -> bool:
+    if path == ("bills_stopped",):
+        return value is None  # The default depends on the provider.
     shapes: list[Shape] = list(filter(None, (kind.shape.at(*path), kind.view.at(*path))))
     default = next((shape.default for shape in shapes if shape.default is not None), None)
     if default is not None and value not in (None, {}):

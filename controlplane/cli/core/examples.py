@@ -13,7 +13,28 @@ EXAMPLES = {
             "db-1 --cdrom netinst --vcpus 4 --memory 8GiB --disk root=40GiB --nic prod"
         ),
         "Create a test VM for eight hours": "test-1 --template web --for 8h",
+        "Compare the price at a cloud": "web-9 --template web --cloud amazon --dry-run",
         "Queue a batch job": "job-1 --template render --once --no-wait",
+    },
+    "cloud create": {
+        "Test the credentials of an AWS account": (
+            "amazon aws://eu-central-1 --key-file keys.csv --dry-run"
+        ),
+        "Connect an OpenStack project": (
+            "ovh openstack://auth.example.net/v3 --region GRA --key-file clouds.yaml"
+        ),
+    },
+    "cloud set": {
+        "Map the names that a template uses": (
+            "amazon --map image:debian-13=ami-0abc --map flavor:m.small=t3.small "
+            "--map network:lan=subnet-1/sg-2"
+        ),
+        "Let a tenant spend 200 a month": "amazon --limit web=200",
+        "Allow changes again after a restore": "amazon --read-only off",
+    },
+    "cloud adopt": {
+        "Adopt two instances, by ID and by name": "amazon i-0abc shop-eu --tenant web",
+        "Adopt all instances": "amazon --all --tenant web",
     },
     "apply": {
         "Show what would change": "-f infra --dry-run",

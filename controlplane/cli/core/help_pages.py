@@ -32,7 +32,7 @@ SECTIONS = {
         "Protect": "backup standby",
         "Monitor": "status top doctor alert events op",
         "Plan": "capacity placement-rule forecast recommendation cost price-list",
-        "Manage": "cluster cell import webhook sink apply api",
+        "Manage": "cluster cell cloud import webhook sink apply api",
         "Set up": "demo up init terraform completion version",
         "Your login": "login logout web whoami context me",
         "Accounts": "user tenant service-account api-key identity-provider audit",
@@ -54,7 +54,7 @@ SECTIONS = {
         "High availability (HA) and fencing": "power fence confirm-off declare-gone",
         "Existing libvirt domains": "adopt release",
     },
-    "novacron vm create": {**_VM_OPTIONS, "Federation": "--cell-label --prefer"},
+    "novacron vm create": {**_VM_OPTIONS, "Clouds and federation": "--cloud --cell-label --prefer"},
     "novacron template create": _VM_OPTIONS,
     "novacron capacity fit": _VM_OPTIONS,
     "novacron vm set": {

@@ -32,7 +32,7 @@ _COLOURS = {
         *("pending", "starting", "stopping", "deleting", "paused", "cancelling", "cordoned"),
         "waiting",
     ),
-    "red": ("crashed", "failed", "silent", "no", "unreachable"),
+    "red": ("crashed", "failed", "silent", "no", "unreachable", "gone"),
 }
 _COLOUR_OF = {word: colour for colour, words in _COLOURS.items() for word in words}
 _WARNING_STATES = frozenset(
@@ -119,7 +119,8 @@ def tint(text: str) -> str:
     """
     state, *notes = text.lower().split(", ")
     colour = _COLOUR_OF.get(state.split(",")[0].split(" ")[0])
-    if colour == "green" and not _WARNING_STATES.isdisjoint(notes):
+    is_stale = any(note.startswith("as of ") for note in notes)
+    if colour == "green" and (is_stale or not _WARNING_STATES.isdisjoint(notes)):
         colour = "yellow"
     return click.style(text, fg=colour) if colour else text
 

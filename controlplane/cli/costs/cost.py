@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 
 import click
 
+from controlplane.cli.cloud.views import NOT_INCLUDED
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Query, path_of
 from controlplane.cli.core.complete_file import check_free, complete_file
@@ -161,6 +162,7 @@ def _head(seen: CostsView) -> list[tuple[str, str]]:
 
 def _lines(seen: CostsView) -> Table:
     held = [name for name in _HELD if getattr(seen.held, name)]
+    lacking = out.NOTHING if seen.total is None else "unknown"
     has_tenants = seen.by == "vm" and len({each.tenant for each in seen.lines}) > 1
 
     def row(name: str, line: CostLineView) -> tuple[str, ...]:
@@ -168,7 +170,7 @@ def _lines(seen: CostsView) -> Table:
             name,
             *([line.tenant_name or out.NOTHING] if has_tenants else []),
             *(_number(getattr(line.held, each)) for each in held),
-            (line.cost or out.NOTHING) + "*" * bool(line.without_price),
+            (line.cost or lacking) + "*" * bool(line.without_price),
             *([line.share or out.NOTHING] if seen.split else []),
         )
 
@@ -202,6 +204,8 @@ def _items(title: str, items: Sequence[CostItemView], total: str | None) -> Tabl
 def _remarks(seen: CostsView) -> Iterator[str]:
     if seen.total is not None and any(charge.cost is None for charge in seen.charges):
         yield "* Excludes resources that have no price."
+    if any(" at " in charge.name for charge in seen.charges):
+        yield NOT_INCLUDED
     for gap in seen.gaps:
         reason = _GAPS.get(gap.reason, gap.reason)
         yield f"Not counted from {out.stamp(gap.start)} to {out.stamp(gap.end)}: {reason}."

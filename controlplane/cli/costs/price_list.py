@@ -9,7 +9,9 @@ from typing import Any
 
 import click
 
+from controlplane.cli.cloud.views import NOT_INCLUDED
 from controlplane.cli.core import output as out
+from controlplane.cli.core.changes import given
 from controlplane.cli.core.client import decode, path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import (
@@ -24,6 +26,7 @@ from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.identity.field_errors import naming_options
 from sdk.views.resource import PriceListView
+from shared.records.price_lists import price_key
 
 # The prices of a list, by their fields: what names one of several, the subject, and the unit.
 _PRICES = {
@@ -36,6 +39,13 @@ _PRICES = {
     "address_month": ("", "Address", "per month"),
     "label_hour": ("KEY=VALUE", "Label", "per hour"),
     "label_month": ("KEY=VALUE", "Label", "per month"),
+}
+# The prices that a cloud's list can have, with their subjects there.
+_AT_CLOUD = {
+    "flavor_hour": "Instance type",
+    "disk_gib_month": "Disk type",
+    "snapshot_gib_month": "Snapshots",
+    "address_month": "Public address",
 }
 _HELP = {
     "vcpu_hour": "Price per vCPU-hour, such as 0.01.",
@@ -51,6 +61,8 @@ _HELP = {
 _OPTION_OF_POINTER = {f"/{field}": f"--{field.replace('_', '-')}" for field in _PRICES} | {
     "/first_month": "--from",
     "/currency": "--currency",
+    "/cloud": "--cloud",
+    "/bills_stopped": "--bills-stopped",
     "/description": "--description",
 }
 
@@ -81,6 +93,12 @@ def _price_options(command: Callable[..., None]) -> Callable[..., None]:
     help="First month (UTC), such as 2027-01; a past month requires confirmation.",
 )
 @click.option("--currency", metavar="CODE", required=True, help="Currency, such as EUR.")
+@click.option("--cloud", metavar="CLOUD", help="Price this cloud's VMs instead of local ones.")
+@click.option(
+    "--bills-stopped",
+    type=click.Choice(["on", "off"]),
+    help="Stopped instances cost as much as running ones.  [default: on at OpenStack, off at AWS]",
+)
 @_price_options
 @click.option("--description", default="", help="Description, such as what has changed.")
 @yes_option
@@ -92,6 +110,8 @@ def create_price_list(
     name: str,
     first_month: str,
     currency: str,
+    cloud: str | None,
+    bills_stopped: str | None,
     description: str,
     yes: bool,
     form: str | None,
@@ -102,10 +122,16 @@ def create_price_list(
     Hourly prices apply while a VM runs; monthly prices always apply. A list cannot be changed, but
     can be deleted until its first month is over. A list for a past month replaces the one that
     begins in the same month.
+
+    With --cloud, FLAVOR is the provider's instance type and POOL its disk type, and
+    --snapshot-gib-month takes only a price.
     """
     output = invocation.output(form)
-    body = {"name": name, "first_month": first_month, "currency": currency.upper()}
+    if cloud is not None:
+        prices = _with_price_keys(prices)
+    body: dict[str, Any] = {"name": name, "first_month": first_month, "currency": currency.upper()}
     body |= {"description": description} | _given(prices)
+    body |= given(cloud=cloud, bills_stopped=bills_stopped and bills_stopped == "on")
     with naming_options(_OPTION_OF_POINTER):
         try:
             answer = invocation.client.post(path_of("price-lists"), body)
@@ -114,7 +140,7 @@ def create_price_list(
                 (each.pointer, each.code) for each in error.problem.errors
             ):
                 raise
-            confirm(invocation, _backdate_question(invocation, first_month), yes=yes)
+            confirm(invocation, _backdate_question(invocation, first_month, cloud), yes=yes)
             answer = invocation.client.post(path_of("price-lists"), body | {"backdate": True})
     show_created(
         output, answer, PriceListView, lambda seen: f"in {seen.currency}, from {seen.first_month}"
@@ -123,9 +149,21 @@ def create_price_list(
         invocation.terminal.tell(f"warning: {out.printable(warning)}")
 
 
-def _backdate_question(invocation: Invocation, month: str) -> str:
+def _with_price_keys(prices: dict[str, Any]) -> dict[str, Any]:
+    """Return the options with the provider's type names as a price list spells them."""
+
+    def keyed(field: str, pair: str) -> str:
+        name, equals, price = pair.rpartition("=")
+        return f"{price_key(name)}={price}" if equals or field == "snapshot_gib_month" else pair
+
+    fields = (field for field in _AT_CLOUD if _PRICES[field][0])
+    return prices | {field: [keyed(field, pair) for pair in prices[field]] for field in fields}
+
+
+def _backdate_question(invocation: Invocation, month: str, cloud: str | None) -> str:
     items = invocation.client.collect(path_of("price-lists"), ()).items
-    lists = {each.first_month: each.name for each in (decode(it, PriceListView) for it in items)}
+    views = (decode(item, PriceListView) for item in items)
+    lists = {view.first_month: view.name for view in views if view.cloud == cloud}
     following = min((each for each in lists if each > month), default="")
     until = f"until {following} begins" if following else "on"
     replaces = f", and replace the price list {lists[month]}" if month in lists else ""
@@ -137,22 +175,22 @@ def _given(prices: dict[str, Any]) -> dict[str, Any]:
     body: dict[str, Any] = {}
     faults: list[str] = []
     for field, (key, _, _) in _PRICES.items():
-        option, given = _OPTION_OF_POINTER[f"/{field}"], prices[field]
-        if key and given:
+        option, typed = _OPTION_OF_POINTER[f"/{field}"], prices[field]
+        if key and typed:
             signs = key.count("=") + 1
             faults += [
                 f"{option} {each}: expected {key}=PRICE"
-                for each in given
+                for each in typed
                 if each.count("=") != signs
             ]
-            pairs = [each.rsplit("=", 1) for each in given if each.count("=") == signs]
+            pairs = [each.rsplit("=", 1) for each in typed if each.count("=") == signs]
             counts = Counter(name for name, _ in pairs)
             faults += [
                 f"{option}: {name} has more than one price" for name, n in counts.items() if n > 1
             ]
             body[field] = dict(pairs)
-        elif not key and given is not None:
-            body[field] = given
+        elif not key and typed is not None:
+            body[field] = typed
     if faults:
         raise click.UsageError("; ".join(faults))
     return body
@@ -160,16 +198,21 @@ def _given(prices: dict[str, Any]) -> dict[str, Any]:
 
 def _table(lists: Sequence[PriceListView], now: datetime) -> Table:
     month = f"{now.astimezone(UTC):%Y-%m}"
-    current = max((each.first_month for each in lists if each.first_month <= month), default="")
+    begun = sorted((one for one in lists if one.first_month <= month), key=lambda x: x.first_month)
+    current = {one.cloud: one.first_month for one in begun}
+    has_clouds = any(one.cloud for one in lists)
 
-    def state(first: str) -> str:
-        return "current" if first == current else "future" if first > month else "past"
+    def state(one: PriceListView) -> str:
+        if one.first_month > month:
+            return "future"
+        return "current" if one.first_month == current[one.cloud] else "past"
 
     rows = tuple(
         (
             each.name,
             each.first_month,
-            state(each.first_month),
+            state(each),
+            *([each.cloud or out.NOTHING] if has_clouds else []),
             each.currency,
             each.vcpu_hour or out.NOTHING,
             each.memory_gib_hour or out.NOTHING,
@@ -177,16 +220,20 @@ def _table(lists: Sequence[PriceListView], now: datetime) -> Table:
         )
         for each in lists
     )
-    return Table(
-        ("NAME", "FROM", "STATE", "CURRENCY", "VCPU-HOUR", "GIB-HOUR", "DESCRIPTION"), rows
-    )
+    head = ("NAME", "FROM", "STATE", *(["CLOUD"] if has_clouds else []))
+    return Table((*head, "CURRENCY", "VCPU-HOUR", "GIB-HOUR", "DESCRIPTION"), rows)
 
 
 def _fields(seen: PriceListView) -> list[tuple[str, str]]:
     fields = [("Name", seen.name), ("Id", seen.id), ("From", seen.first_month)]
-    for field, (key, subject, unit) in _PRICES.items():
-        given = getattr(seen, field)
-        for name, price in sorted(given.items()) if key else [("", given)]:
+    if seen.cloud:
+        billed = "cost as much as running ones" if seen.bills_stopped else "cost only their disks"
+        fields += [("Cloud", f"{seen.cloud}\n{NOT_INCLUDED}"), ("Stopped VMs", billed)]
+    for field, (key, own_subject, unit) in _PRICES.items():
+        subject, prices = _AT_CLOUD.get(field) if seen.cloud else own_subject, getattr(seen, field)
+        if subject is None:
+            continue
+        for name, price in sorted(prices.items()) if key else [("", prices)]:
             text = "no price" if price is None else f"{price} {seen.currency} {unit}"
             fields.append((f"{subject} {name}".rstrip(), text))
     return [

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import click
 
+from controlplane.cli.cloud.vms import deletion_words, instances_of
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
 from controlplane.cli.core.errors import CliError
@@ -75,7 +76,7 @@ def _action_command(name: str, line: str, past_tense: str) -> click.Command:
     type=Duration(),
     default=DEFAULT_SHUTDOWN_DEADLINE_S,
     show_default="60s",
-    help="Power off a VM that has not shut down after this time.",
+    help="Power off a VM that has not shut down after this time; clouds use their own.",
 )
 @dry_run_option
 @output_option
@@ -176,7 +177,10 @@ def remove(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Delete VMs, their disks and their standby copies."""
+    """Delete VMs, their disks and their standby copies.
+
+    At a cloud, other disks and addresses of an adopted instance stay; --dry-run names the disks.
+    """
 
     def submit(vm: str) -> Response:
         return invocation.client.delete(path_of("vms", vm), DRY_RUN if dry_run else ())
@@ -185,9 +189,13 @@ def remove(
         show_dry_runs(invocation, form, distinct(vms), submit)
         return
     asks = not yes and invocation.terminal.stdin_is_tty
-    has_copies = asks and any(copies_of(invocation, vm).copies for vm in vms)
+    at_clouds = instances_of(invocation, vms) if asks else {}
+    local = [vm for vm in vms if vm not in at_clouds]
+    has_copies = asks and any(copies_of(invocation, vm).copies for vm in local)
     also = ", including standby copies" if has_copies else ""
-    confirm(invocation, f"Delete {', '.join(vms)} and all disks{also}?", yes=yes)
+    parts = [f"{', '.join(local)} and all disks{also}"] if local else []
+    parts += [deletion_words(vm, cloud) for vm, cloud in at_clouds.items()]
+    confirm(invocation, f"Delete {'; and '.join(parts)}?", yes=yes)
     order = {"action": "delete"}
     change(invocation, vms, form, submit, "deleted", no_wait, timeout, order=order)
 

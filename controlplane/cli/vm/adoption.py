@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 import click
 import msgspec
 
+from controlplane.cli.cloud.vms import instances_of
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Response, decode, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
@@ -125,7 +126,7 @@ def release_vms(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Stop managing VMs and leave them as plain libvirt domains.
+    """Stop managing VMs and leave them as plain libvirt domains or cloud instances.
 
     The guests keep running, and keep their disks and attached volumes. VMs that are set to run get
     libvirt's autostart. --dry-run lists all other changes.
@@ -206,13 +207,23 @@ def _release(
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    question = f"Release {', '.join(vms)}? NovaCron will no longer restart or migrate them."
+    asks = not yes and invocation.terminal.stdin_is_tty
+    at_clouds = instances_of(invocation, vms) if asks else {}
+    question = f"Release {', '.join(vms)}?"
+    if set(vms) - at_clouds.keys():
+        question += " NovaCron will no longer restart or migrate them."
+    if at_clouds:
+        question += " Instances at clouds stay, and keep costing money outside every limit."
     confirm(invocation, question, yes=yes)
 
     def submit(vm: str) -> Response:
         return invocation.client.post(path_of("vms", vm, "actions", "release"))
 
-    change(invocation, vms, form, submit, "released as a plain libvirt domain", no_wait, timeout)
+    def released(operation: OperationView) -> str:
+        is_at_cloud = any(step.name == "confirm" for step in operation.steps)
+        return "released to its cloud" if is_at_cloud else "released as a plain libvirt domain"
+
+    change(invocation, vms, form, submit, released, no_wait, timeout)
 
 
 def _table(domains: Sequence[ForeignDomainView]) -> Table:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime
 
 import click
 
+from controlplane.cli.cloud.vms import instance_fields
 from controlplane.cli.cluster.events import events_command
 from controlplane.cli.cluster.top import top_command
 from controlplane.cli.core import output as out
@@ -53,6 +55,9 @@ from sdk.views.vm import VmView
 LOG_BYTES = 16 * 1024
 # The API's limit for one response.
 LOG_BYTES_MAX = 1024 * 1024
+# --follow misses output if a guest prints more than this between two polls.
+FOLLOW_BYTES = 64 * 1024
+FOLLOW_INTERVAL_S = 2.0
 
 
 @click.group()
@@ -107,13 +112,26 @@ def list_vms(
     show_default=True,
     help="Number of bytes to print.",
 )
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new output until Ctrl-C.")
 @pass_invocation
-def show_log(invocation: Invocation, name: str, count: int) -> None:
-    """Print the recent output of a VM's serial console."""
-    answer = invocation.client.get(
-        path_of("vms", name, "console-log"), (("offset", -count), ("limit", count))
-    )
-    invocation.terminal.print_bytes(answer.body)
+def show_log(invocation: Invocation, name: str, count: int, follow: bool) -> None:
+    """Print the recent output of a VM's serial console. A cloud's can be minutes behind."""
+    terminal, size = invocation.terminal, max(count, FOLLOW_BYTES) if follow else count
+    path, query = path_of("vms", name, "console-log"), (("offset", -size), ("limit", size))
+    window = invocation.client.get(path, query).body
+    terminal.print_bytes(window[-count:])
+    with suppress(KeyboardInterrupt):
+        while follow:
+            terminal.sleep(FOLLOW_INTERVAL_S)
+            before, window = window, invocation.client.get(path, query).body or window
+            terminal.print_bytes(new_output(before, window))
+
+
+def new_output(before: bytes, window: bytes) -> bytes:
+    """Return what follows the overlap of two windows on a log; a provider's has no offsets."""
+    old = memoryview(before)
+    start = next(index for index in range(len(old) + 1) if window.startswith(old[index:]))
+    return window[len(old) - start :]
 
 
 vm.add_command(create)
@@ -147,7 +165,7 @@ def _vm_table(vms: Sequence[VmView], now: datetime) -> Table:
         (
             each.name,
             state_of(each),
-            node_of(each) or out.NOTHING,
+            f"cloud {each.cloud.name}" if each.cloud else node_of(each) or out.NOTHING,
             ", ".join(each.status.addresses) or out.NOTHING,
             str(each.spec.vcpus),
             out.mebibytes(each.spec.memory_mib),
@@ -161,10 +179,20 @@ def _vm_table(vms: Sequence[VmView], now: datetime) -> Table:
 def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
     status, now = seen.status, invocation.terminal.now()
     failed = [describe_failed(each) for each in status.failed_on]
-    return [
+    head = [
         ("Name", seen.name),
         ("Id", seen.id),
         *([("Description", seen.description)] if seen.description else []),
+    ]
+    tail = [
+        ("Error", _fault(seen)),
+        ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),
+        ("Changed", f"{out.stamp(seen.updated_at)} ({out.age(seen.updated_at, now)} ago)"),
+    ]
+    if seen.cloud is not None:
+        return [*head, ("State", state_of(seen)), *instance_fields(invocation, seen), *tail]
+    return [
+        *head,
         ("State", f"{state_of(seen)}, desired: {seen.spec.power}"),
         ("Node", node_of(seen) or out.NOTHING),
         *([("Node loss", status.node_loss)] if status.node_loss else []),
@@ -181,9 +209,7 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         *spec_fields(seen, after_node_loss(invocation, seen.id)),
         *tpm_fields(invocation, seen),
         ("Conditions", _conditions(seen)),
-        ("Error", _fault(seen)),
-        ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),
-        ("Changed", f"{out.stamp(seen.updated_at)} ({out.age(seen.updated_at, now)} ago)"),
+        *tail,
         *standby_fields(seen, copies_of(invocation, seen.id), now),
     ]
 

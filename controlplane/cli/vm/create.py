@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from controlplane.cli.cloud.views import show_comparison
 from controlplane.cli.core.client import BASE, Query, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.errors import ApiProblem, CliError, Unschedulable
@@ -18,7 +19,7 @@ from controlplane.cli.core.invocation import (
     pass_invocation,
     wait_options,
 )
-from controlplane.cli.core.output import Format, Output
+from controlplane.cli.core.output import Format, Output, printable
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.vm import any_cell
 from controlplane.cli.vm.expiry import expiry_options, expiry_words
@@ -28,7 +29,7 @@ from controlplane.cli.vm.key_files import key_name
 from controlplane.cli.vm.options import Document, TextFile, body_of, merge, option_hint, vm_options
 from controlplane.cli.vm.state import node_of
 from sdk.views.operation import OperationView
-from sdk.views.plan import MonthPriceView, PlannedVm, PlanView
+from sdk.views.plan import MonthPriceView, PlacementView, PlannedVm, PlanView
 from sdk.views.resource import ImageView
 from sdk.views.vm import VmView
 
@@ -47,6 +48,7 @@ from sdk.views.vm import VmView
 @click.option(
     "--once", is_flag=True, help="Run as a batch job, which expires when its guest powers off."
 )
+@click.option("--cloud", metavar="CLOUD", help="Create the VM at this cloud instead of on a node.")
 @click.option(
     "--cell-label",
     "cell_labels",
@@ -70,6 +72,7 @@ def create(
     file: Path | None,
     cell_labels: tuple[tuple[str, str], ...],
     prefer: str | None,
+    cloud: str | None,
     dry_run: bool,
     form: str | None,
     no_wait: bool,
@@ -89,6 +92,7 @@ def create(
     if is_global and None in keys:
         raise click.UsageError("with --all-cells, add the SSH key in each cell, and use its name")
     body = body_of(file, options | {"ssh_keys": known}, invocation)
+    body |= {} if cloud is None else {"cloud": cloud}
     name = body.get("name")
     if not isinstance(name, str) or not name:
         raise click.UsageError("the VM needs a name: add NAME, or set name in the file")
@@ -108,7 +112,8 @@ def create(
             waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
             _create(invocation, output, name, body, waiting, choice)
     except ApiProblem as error:
-        error.hint = error.hint or option_hint(error)
+        if any(fault.code != "not_mapped" for fault in error.problem.errors):
+            error.hint = error.hint or option_hint(error)
         raise
 
 
@@ -131,6 +136,9 @@ def _create(
             return
         seen = invocation.client.get_as(VmView, path_of("vms", operation.target))
         where = f" on {node_of(seen)}" if node_of(seen) else ""
+        if seen.cloud is not None:
+            addresses = ", ".join(seen.status.addresses) or "no address yet"
+            where = printable(f" at cloud {seen.cloud.name} ({seen.cloud.type}, {addresses})")
         output.line(f"{seen.name} created: {seen.status.phase}{where}")
         if seen.expiry is not None:
             output.line(f"{seen.name} {expiry_words(seen)}")
@@ -171,6 +179,9 @@ def _plan(invocation: Invocation, output: Output, name: str, body: Document) -> 
     answer = invocation.client.post(f"{BASE}/vms", body, DRY_RUN)
     (planned,) = answer.decode(PlanView).vms or (PlannedVm(),)
     plan = planned.placement
+    if any(offer.chosen for offer in planned.clouds):
+        _plan_at_cloud(output, answer, name, planned)
+        return
     if output.form is Format.TABLE and planned.made_as is not None:
         fields = spec_fields(planned.made_as, planned.made_as.on_node_loss)
         output.description([*fields, *_price_fields(planned.price)])
@@ -179,15 +190,37 @@ def _plan(invocation: Invocation, output: Output, name: str, body: Document) -> 
             output.json(answer.body)
         elif output.form is Format.TABLE:
             output.line(f"{name} would be created stopped, and placed when it is started")
+            show_comparison(output, "", planned.price, planned.clouds)
         return
     if output.form is Format.TABLE and plan.node is not None:
         output.line(f"{name} would be placed on {plan.node_name or plan.node}")
     show_plan(output, answer.body, plan, name)
+    if output.form is Format.TABLE:
+        show_comparison(output, _local_refusal(plan), planned.price, planned.clouds)
     if plan.node is None:
         raise Unschedulable(
             f"no node can run {name} now: {refusal_summary(plan)}",
             "free resources on a node, or request less; if created now, the VM waits for a node",
         )
+
+
+def _plan_at_cloud(output: Output, answer: Response, name: str, planned: PlannedVm) -> None:
+    offer = next(offer for offer in planned.clouds if offer.chosen)
+    if output.form is Format.JSON:
+        output.json(answer.body)
+    elif output.form is Format.NAME:
+        output.names([offer.cloud])
+    else:
+        output.line(printable(f"{name} would be created at cloud {offer.cloud} as {offer.type}"))
+        for note in planned.notes:
+            output.line(f"{name}: {note}")
+        show_comparison(output, _local_refusal(planned.placement), planned.price, planned.clouds)
+
+
+def _local_refusal(plan: PlacementView | None) -> str:
+    if plan is None:
+        return "the request is not valid here: try it without --cloud"
+    return "" if plan.node else refusal_summary(plan)
 
 
 def _price_fields(price: MonthPriceView | None) -> list[tuple[str, str]]:

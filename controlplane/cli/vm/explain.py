@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import click
 
+from controlplane.cli.cloud.views import show_comparison
+from controlplane.cli.cloud.vms import creation_command
 from controlplane.cli.core.capacity_moves import describe_capacity_moves
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
@@ -57,6 +59,10 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         show_plan(output, answer.body, plan, name)
     if plan.fits_after is not None:
         output.line(describe_capacity_moves(seen.name, plan.fits_after, name))
+    show_comparison(output, refusal_summary(plan), plan.price, plan.clouds)
+    for offer in (offer for offer in plan.clouds if not offer.reasons):
+        output.line(f"To create a VM like it at {offer.cloud}, add its cloud-init data to:")
+        output.line(f"  {creation_command(seen, offer.cloud)}")
     if seen.status.node is None and plan.node is not None:
         held_back = [c.message for c in seen.status.conditions if c.reason == HELD_BACK]
         node = plan.node_name or plan.node

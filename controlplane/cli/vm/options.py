@@ -46,6 +46,7 @@ _OPTION_OF_POINTER = {
     "/description": "--description",
     "/labels": "--label",
     "/template": "--template",
+    "/cloud": "--cloud",
     "/flavor": "--flavor",
     "/spec/vcpus": "--vcpus",
     "/spec/sockets": "--sockets",

@@ -5,10 +5,12 @@ from __future__ import annotations
 import msgspec
 
 from controlplane.cli.core.client import decode
+from controlplane.cli.core.output import stamp
 from sdk.errors import Problem
 from sdk.views.vm import (
     Adoption,
     FailedStarts,
+    VmCloudView,
     VmRow,
     VmSpec,
     VmStatusView,
@@ -27,6 +29,7 @@ def state_of(vm: VmView) -> str:
         "moving" if status.migration else "",
         "node off" if status.node_off_since else unreachable,
         "" if adoption is None or adoption.stage == "managed" else "watched",
+        f"as of {stamp(vm.cloud.as_of)}" if vm.cloud and vm.cloud.as_of else "",
     )
     return ", ".join(filter(None, notes))
 
@@ -59,6 +62,7 @@ def vm_of_row(item: msgspec.Raw) -> VmView:
         tenant=row.tenant,
         created_at=row.created_at,
         adoption=None if row.adoption is None else Adoption(stage=row.adoption),
+        cloud=None if row.cloud is None else VmCloudView(name=row.cloud, as_of=row.cloud_as_of),
         spec=VmSpec(vcpus=row.vcpus, memory_mib=row.memory_mib),
         status=VmStatusView(
             phase=row.phase,

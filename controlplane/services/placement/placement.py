@@ -17,6 +17,7 @@ from controlplane.scheduler.snapshot import Snapshot
 from controlplane.services.clouds import CloudVms
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.placement.capacity_moves import room_moves
+from controlplane.services.pricing import Pricing
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.plan_views import CandidateView, PlacementView, ReasonView
 from controlplane.services.schemas.requests import NewVm
@@ -59,7 +60,9 @@ async def explain_vm(context: Context, principal: Principal, reference: str) -> 
     flavor = context.state.named(Flavor, vm.flavor or "")
     same = NewVm(name=vm.name, spec=vm.spec, flavor=flavor)
     offers = context.ports[CloudVms].offers(context, vm.tenant, same)
-    return replace(view, fits_after=await room_moves(context, principal, vm), clouds=offers)
+    price = context.ports[Pricing].month_price(context.state, vm, context.clock.now().date())
+    moves = await room_moves(context, principal, vm)
+    return replace(view, fits_after=moves, clouds=offers, price=price)
 
 
 def hypothetical_vm(context: Context, principal: Principal, new: NewVm) -> Vm:

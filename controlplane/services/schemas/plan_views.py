@@ -48,7 +48,7 @@ class PlacementView(Struct, frozen=True, kw_only=True):
     ``refusals`` counts the nodes that cannot run the VM, by reason. ``policy`` chose among the
     others. ``at_odds``: the rules that the VM violates on its current node. ``fits_after`` is only
     in the explanation of a pending VM, for callers who may see nodes; ``clouds`` says there where
-    else such a VM could be created.
+    else such a VM could be created, and ``price`` what it costs on the nodes, for comparison.
     """
 
     node: str | None
@@ -60,6 +60,7 @@ class PlacementView(Struct, frozen=True, kw_only=True):
     revision: str
     fits_after: RoomMovesView | None = None
     clouds: tuple[CloudOffer, ...] = ()
+    price: MonthPriceView | None = None
 
 
 class PlannedSpec(Struct, frozen=True, kw_only=True):

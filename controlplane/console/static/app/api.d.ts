@@ -4991,7 +4991,7 @@ export interface PlacementSpec {
  * counts the nodes that cannot run the VM, by reason. `policy` chose among the others.
  * `at_odds`: the rules that the VM violates on its current node. `fits_after` is only in the
  * explanation of a pending VM, for callers who may see nodes; `clouds` says there where else
- * such a VM could be created.
+ * such a VM could be created, and `price` what it costs on the nodes, for comparison.
  */
 export interface PlacementView {
   node: string | null;
@@ -5003,6 +5003,7 @@ export interface PlacementView {
   revision: string;
   fits_after: RoomMovesView | null;
   clouds: CloudOffer[];
+  price: MonthPriceView | null;
 }
 
 /**
