@@ -103,6 +103,8 @@ def delete(
     view, deadline = inventory.get(kind.name, object_id), _Deadline(timeout_s)
     if view is not None and view.get("protected"):
         raise ChangeRefused(f"{kind.name} {view['name']} is protected from deletion")
+    if view is not None and kind.name == "vm" and view.get("cloud"):
+        raise ChangeRefused(f"vm {view['name']} {kind.obstacle(view)}")
     for request in () if view is None else kind.deletion(view):
         try:
             _perform(inventory, request, deadline)

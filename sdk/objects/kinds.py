@@ -256,6 +256,12 @@ class Pool(Kind):
         return bool(view["managed"] and (view["directory"] or view["ceph"]))
 
 
+class PriceList(Kind):
+    def describe(self, inventory: Inventory, view: Fields) -> Fields:
+        fields = super().describe(inventory, view)
+        return fields if view.get("cloud") else without(fields, "bills_stopped")
+
+
 class Standby(Kind):
     holds_data = True
 
@@ -403,6 +409,7 @@ _SPECIAL: dict[str, type[Kind]] = {
     "load-balancer": LoadBalancer,
     "network": Network,
     "pool": Pool,
+    "price-list": PriceList,
     "security-group": SecurityGroup,
     "service-account": Account,
     "silence": Silence,

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from .differences import Difference, Effect, differences
 from .inventory import Inventory, path_of
 from .kind import Kind, Request
-from .shapes import FieldPath, Fields, Shape, value_at, without
+from .shapes import ApiKind, FieldPath, Fields, Shape, value_at, without
 from .validation import parse_time
 
 RESTART_LABEL = "novacron.restart"
@@ -33,10 +33,19 @@ class Vm(Kind):
     holds_data = True
     more_secrets = ("cloud_init",)
 
+    def __init__(self, api: ApiKind) -> None:
+        super().__init__(api)
+        self.shape = replace(self.shape, fields=without(self.shape.fields, "cloud"))
+
     def is_declarable(self, view: Fields) -> bool:
-        return not view.get("vm_group")
+        return not (view.get("vm_group") or view.get("cloud"))
 
     def obstacle(self, view: Fields) -> str:
+        if cloud := view.get("cloud"):
+            return (
+                f"is at the cloud {cloud['name']}, where VMs cannot be declared: use another name, "
+                "or manage it with novacron vm"
+            )
         if view.get("vm_group"):
             return f"is a member of the VM group {view['vm_group']}: declare the group instead"
         return super().obstacle({"deleting": view["status"]["phase"] == "Deleting"})

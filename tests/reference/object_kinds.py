@@ -16,8 +16,8 @@ from controlplane.api.schema import Schema, components, input_components
 from controlplane.registry import ROUTES
 from controlplane.services.schemas.requests import DryRunQuery
 
-# An import is a job with an end; its result is a VM.
-NOT_OBJECTS = frozenset({"cells", "imports"})
+# An import is a job with an end; its result is a VM. A cloud's limits guard against automation.
+NOT_OBJECTS = frozenset({"cells", "clouds", "imports"})
 LIMITS = (
     *("minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems"),
     *("minProperties", "maxProperties", "pattern", "format"),

@@ -7,6 +7,8 @@ name: vms
 short_description: Dynamic inventory of NovaCron VMs
 description:
   - Lists VMs through the API, and groups them by their properties.
+  - A VM at a cloud has the variable C(novacron_cloud), is in the group C(cloud_NAME), and is
+    reached at its public address if it has one.
   - The file's name must end in C(novacron.yml) or C(novacron.yaml).
 version_added: 0.3.0
 author:
@@ -103,15 +105,20 @@ class InventoryModule(BaseInventoryPlugin, Constructable):
     def _add(self, vm, nodes):
         name = self.inventory.add_host(vm["name"])
         addresses = vm["status"]["addresses"]
+        cloud = vm.get("cloud") or {}
         facts = {
             "novacron_id": vm["id"],
             "novacron_phase": vm["status"]["phase"],
             "novacron_node": nodes.get(vm["status"]["node"]),
+            "novacron_cloud": cloud.get("name"),
             "novacron_labels": vm["labels"],
             "novacron_addresses": addresses,
         }
         if addresses:
-            facts["ansible_host"] = addresses[0]
+            facts["ansible_host"] = (cloud.get("public_addresses") or addresses)[0]
+        if cloud:
+            group = "cloud_" + cloud["name"].replace("-", "_").replace(".", "_")
+            self.inventory.add_child(self.inventory.add_group(group), name)
         for key, value in facts.items():
             self.inventory.set_variable(name, key, value)
         strict = self.get_option("strict")

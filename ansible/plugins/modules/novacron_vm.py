@@ -139,6 +139,11 @@ class VmTask:
     def run(self):
         wanted = self.module.params
         vm = self.api.find("vms", wanted["name"])
+        if vm is not None and vm.get("cloud"):
+            raise ApiError(
+                f"{vm['name']!r} is at the cloud {vm['cloud']['name']}, where VMs cannot be "
+                "declared: use another name, or manage it with novacron vm"
+            )
         if wanted["state"] == "absent":
             if vm is not None:
                 self._delete(vm)
