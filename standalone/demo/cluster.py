@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from controlplane.features.clouds.port import Providers
+from controlplane.features.clouds.simulated import SimulatedCloud
 from controlplane.features.ledger.times import LedgerTimes
 from standalone.demo.builder import LEDGER_TIMES, Builder
 from standalone.demo.clock import DemoClock
 from standalone.demo.topics import (
     backups,
     certificate,
+    clouds,
     costs,
     imports,
     library,
@@ -31,6 +34,7 @@ CELL = "sample"
 def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup:
     """Return the setup of the sample cluster; ``password`` is that of its tenant member."""
     present, usage = clock.now() + clock.lag, Usage()
+    provider = SimulatedCloud()
     steps = (
         *nodes.STEPS,
         *tenants.steps(password),
@@ -39,6 +43,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *costs.STEPS,
         *certificate.STEPS,
         *vms.STEPS,
+        *clouds.steps(provider),
         *vm_groups.STEPS,
         *storage.STEPS,
         *backups.steps(present),
@@ -53,6 +58,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
 
     machines, adapters = nodes.machines(usage.measure, present), notifications.adapters()
     adapters[LedgerTimes] = LEDGER_TIMES
+    adapters[Providers] = provider
     return ClusterSetup(
         nodes=machines,
         clock=clock,
