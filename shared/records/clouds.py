@@ -67,8 +67,9 @@ class Cloud(Record, frozen=True, kw_only=True):
     """One region of one account. ``endpoint`` replaces the provider's own addresses.
 
     ``account`` is the AWS account or the OpenStack project of the credentials in ``secret``, and
-    never changes. ``limits`` and ``spent`` are by tenant id. While it is ``read_only``, nothing
-    is changed at the provider.
+    never changes. ``limits`` and ``spent`` are by tenant id. ``owners`` has, by ``KIND:NAME``, the
+    tenant whose image or network a mapping was made for. While it is ``read_only``, nothing is
+    changed at the provider.
     """
 
     name: str
@@ -84,6 +85,7 @@ class Cloud(Record, frozen=True, kw_only=True):
     images: dict[str, str] = field(default_factory=dict)
     flavors: dict[str, InstanceType] = field(default_factory=dict)
     networks: dict[str, str] = field(default_factory=dict)
+    owners: dict[str, str] = field(default_factory=dict)
     limits: dict[str, str] = field(default_factory=dict)
     spent: dict[str, Spent] = field(default_factory=dict)
     status: CloudStatus = CloudStatus()

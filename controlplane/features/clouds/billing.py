@@ -162,7 +162,7 @@ class Billing:
             spent += self._spent(vm)
             rest += _cost(self._this, holding, self._left_s, self._left_s)
             next_month += _cost(self._next, holding, self._next.month_s, self._next.month_s)
-            if _unpriced(self._this, holding):
+            if self.unpriced(vm):
                 unpriced.append(vm.name)
         return Outlook(
             limit=Fraction(cloud.limits.get(tenant, "0")),

@@ -16,6 +16,8 @@ from shared.records.images import Image
 from shared.records.networks import Network
 
 PUBLIC = "public"
+# The kinds whose mappings can be closed to some tenants.
+OWNED: dict[str, type[Image | Network]] = {"image": Image, "network": Network}
 
 
 class Mapped(Struct, frozen=True):
@@ -48,7 +50,7 @@ def mapped(
 
     def lacks(pointer: str, kind: str, name: str) -> None:
         remedy = f"novacron cloud set {cloud.name} --map {kind}:{name}=…"
-        message = f"cloud {cloud.name} has no mapping for {kind} {name!r}: add one ({remedy})"
+        message = f"cloud {cloud.name} has no mapping of {kind} {name!r} for this tenant ({remedy})"
         faults.append(FieldError(pointer, "not_mapped", message))
 
     instance_type = cloud.flavors.get(flavor or "")
@@ -61,11 +63,12 @@ def mapped(
     image = _image_name(records, tenant, spec)
     if image is None:
         faults.append(FieldError("/spec/disks", "missing", "a VM at a cloud needs an image"))
-    elif image not in cloud.images:
+    elif image not in cloud.images or not is_open(records, cloud, "image", image, tenant):
         lacks("/spec/disks/0/source/image", "image", image)
     for index, nic in enumerate(spec.nics):
-        if nic.network not in cloud.networks or not may_use_network(records, nic.network, tenant):
-            lacks(f"/spec/nics/{index}/network", "network", nic.network)
+        name = nic.network
+        if name not in cloud.networks or not is_open(records, cloud, "network", name, tenant):
+            lacks(f"/spec/nics/{index}/network", "network", name)
     if not spec.nics:
         # The provider would choose a network, and perhaps a public address.
         faults.append(FieldError("/spec/nics", "missing", "a VM at a cloud needs a network"))
@@ -79,10 +82,13 @@ def mapped(
     return Mapped(instance_type, launch), ()
 
 
-def may_use_network(records: Records, name: str, tenant: str) -> bool:
-    """Return whether a mapping is open to a tenant: it is, unless the cluster's network is not."""
-    network = records.named(Network, name)
-    return network is None or is_open_to(network, tenant, records.find(Share, network.id))
+def is_open(records: Records, cloud: Cloud, word: str, name: str, tenant: str) -> bool:
+    """Return whether a tenant may use a mapping: it must be allowed to use what that stands for."""
+    owner = cloud.owners.get(f"{word}:{name}", "")
+    record = records.named(OWNED[word], name, owner)
+    if record is None:
+        return owner in ("", tenant)
+    return is_open_to(record, tenant, records.find(Share, record.id))
 
 
 def _image_name(records: Records, tenant: str, spec: VmSpec) -> str | None:

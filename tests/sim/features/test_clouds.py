@@ -16,7 +16,7 @@ from controlplane.features.clouds.checks import check_clouds, cloud_figures
 from controlplane.features.clouds.port import TAG, Resource, ResourceType
 from controlplane.features.clouds.reconcilers.inventory import Inventory
 from controlplane.services.vm.vms import get_vm
-from shared.errors import CloudLimitExceeded, NovacronError, StateConflict
+from shared.errors import CloudLimitExceeded, CloudUnreachable, NovacronError, StateConflict
 from shared.parts.cloud_instance import InstanceState
 from tests.sim.bench import ADMIN
 from tests.sim.cloud_bench import CHANGES, FAULTS, CloudBench, run
@@ -178,6 +178,57 @@ def test_deletion_names_what_stays_and_removes_a_disk_that_the_provider_left() -
     run(story)
 
 
+def test_deletion_keeps_and_names_disks_that_a_person_has_detached_or_kept() -> None:
+    async def story(bench: CloudBench) -> None:
+        for name in ("kept", "detached"):
+            await bench.done(bench.create(name))
+            own = bench.vm(name).cloud
+            (disk,) = own.disks
+            bench.cloud.others[disk.id] = replace(bench.cloud.others[disk.id], instance="")
+            bench.cloud.change(own.id, disks=())
+            if name == "kept":
+                bench.cloud.terminate(own.id)
+            (note,) = (await bench.done(bench.act("delete", name))).notes
+            assert note.startswith(f"disk {disk.id} stays")
+        assert len(bench.cloud.others) == 2
+
+    run(story)
+
+
+def test_one_denial_after_a_throttled_deletion_does_not_remove_the_vm() -> None:
+    async def story(bench: CloudBench) -> None:
+        await bench.done(bench.create())
+        bench.fault_of, fetch = once("delete", "throttled"), bench.cloud.instance
+        denials = iter([False, True])
+        bench.cloud.instance = lambda key: None if next(denials, False) else fetch(key)
+        await bench.done(bench.act("delete"))
+        assert bench.cloud.machines == {}
+
+    run(story)
+
+
+@pytest.mark.parametrize("error", [CloudUnreachable("500"), KeyError("a bug")])
+def test_instance_whose_calls_fail_holds_up_no_other(error: Exception) -> None:
+    async def story(bench: CloudBench) -> None:
+        for name in ("web-1", "web-2", "web-3"):
+            await bench.done(bench.create(name))
+        broken, fetch = bench.vm().cloud.id, bench.cloud.instance
+
+        def failing(instance_id: str):
+            if instance_id == broken:
+                raise error
+            return fetch(instance_id)
+
+        bench.cloud.instance = failing
+        bench.cloud.unlisted |= {broken} if isinstance(error, CloudUnreachable) else set()
+        await bench.act("stop")
+        await bench.done(bench.act("delete", "web-2"))
+        await bench.done(bench.act("release", "web-3"))
+        bench.check_at_rest()
+
+    run(story)
+
+
 def test_outage_keeps_vms_listed_and_a_deletion_waits_alerts_and_completes() -> None:
     async def story(bench: CloudBench) -> None:
         for name in ("web-1", "web-2"):
@@ -198,7 +249,7 @@ def test_outage_keeps_vms_listed_and_a_deletion_waits_alerts_and_completes() -> 
 
         bench.fault_of = lambda name: "unsent"
         await bench.act("delete", "web-2")
-        assert "keeps the tag" in (await bench.done(bench.act("release", "web-2"))).notes[0]
+        assert "keeps the tag" in (await bench.done(bench.act("release", "web-2"))).notes[-1]
 
     run(story)
 

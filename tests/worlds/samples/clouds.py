@@ -55,6 +55,7 @@ CLOUD = Cloud(
         )
     },
     networks={"lan": "subnet-1/sg-1/public"},
+    owners={"image:debian-13": "tenant-1"},
     limits={"tenant-1": "200"},
     spent={"tenant-1": Spent("2026-01", "1.5")},
     status=CloudStatus(

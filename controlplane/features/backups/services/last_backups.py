@@ -25,7 +25,7 @@ class LastBackups(Struct, frozen=True, kw_only=True):
 @needs(Permission.VMS_READ)
 async def get_last_backups(context: Context, principal: Principal) -> LastBackups:
     """Return the last good backup of each of the caller's VMs. Raises Forbidden."""
-    vms = [stored.record for stored in context.state.vms.values()]
+    vms = [stored.record for stored in context.state.vms.values() if not stored.record.cloud]
     all_series = [stored.record for stored in context.state.all_of(BackupSeries)]
 
     def collect() -> LastBackups:

@@ -11,8 +11,11 @@ from msgspec.structs import replace
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, KnowsCluster, require_level
+from controlplane.features.clouds.mapping import OWNED
+from controlplane.state import name_of
 from shared.derived.problems import named
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
+from shared.model import DEFAULT_TENANT
 from shared.records.clouds import CLOUDS_MAX, MAPPINGS_MAX, Cloud, CloudStatus, InstanceType
 
 V = TypeVar("V")
@@ -76,7 +79,21 @@ class ChangeCloud(Struct, frozen=True, kw_only=True, tag="change_cloud"):
             networks=_merged("networks", cloud.networks, self.networks),
             limits=_merged("limits", cloud.limits, self.limits),
         )
-        return change_named(transaction, "cloud", cloud, self.by)
+        owners = dict(cloud.owners)
+        for word, changes in (("image", self.images), ("network", self.networks)):
+            for name, target in changes.items():
+                owners[f"{word}:{name}"] = _owner_of(transaction, word, name) if target else ""
+        owners = {key: owner for key, owner in owners.items() if owner}
+        return change_named(transaction, "cloud", replace(cloud, owners=owners), self.by)
+
+
+def _owner_of(transaction: Transaction, word: str, name: str) -> str:
+    """Return the tenant of the record that a mapping means: the cluster's, the default tenant's,
+    or else the oldest. It is recorded, so that no tenant can take the name later.
+    """
+    found = ((*name_of(record), record.id) for record in transaction.all_of(OWNED[word]))
+    ranks = [(bool(t), t != DEFAULT_TENANT, key, t) for _, t, own, key in found if own == name]
+    return min(ranks)[-1] if ranks else ""
 
 
 def _merged(name: str, old: Mapping[str, V], changes: Mapping[str, V | None]) -> dict[str, V]:

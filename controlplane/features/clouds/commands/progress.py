@@ -32,7 +32,7 @@ from shared.records.price_lists import PriceList, month_of
 
 # The provider accepts the request; then the result is seen there.
 STEPS = ("request", "confirm")
-TAG_STAYS = f"nothing was changed at the provider: if it has an instance, that keeps the tag {TAG}"
+TAG_STAYS = f"its instance, if it has one, keeps the tag {TAG}: that could not be removed"
 _BY = Author("leader")
 _DETAIL_CHARS_MAX = 300
 _GOALS = {

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import itertools
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -46,7 +46,7 @@ from shared.errors import (
     UnsupportedAtCloud,
     ValidationFailed,
 )
-from shared.model import Operation, OperationStep, Power, Vm, VmPhase, VmSpec
+from shared.model import Operation, OperationStep, Power, StepState, Vm, VmPhase, VmSpec
 from shared.parts.cloud_instance import CloudInstance
 from shared.parts.spec_parts import GuestSpec, HaSpec
 from shared.records.cloud_init import SealedSeed
@@ -262,8 +262,15 @@ def _check_power(vm: Vm, action: VmAction, earlier: Operation | None) -> None:
         raise StateConflict(f"{refusal} while {earlier.id} ({earlier.kind}) is in progress")
 
 
+def sent_deletion_notes(operations: Iterable[Operation]) -> tuple[str, ...]:
+    """Return a warning if a release comes too late to keep the instance."""
+    begun = (op for op in operations if op.steps[0].state is not StepState.PENDING)
+    is_sent = any(operation.kind == DELETE for operation in begun)
+    return ("its deletion may already have reached the provider, and still take effect",) * is_sent
+
+
 class ReleaseCloudVm(Struct, frozen=True, kw_only=True, tag="release_cloud_vm"):
-    """Gives an instance back. If its tag cannot be removed now, only the VM is removed.
+    """Gives an instance back. If its tag cannot be removed, only the VM is removed.
 
     Returns the operation's id. Raises NotFound.
     """
@@ -274,7 +281,8 @@ class ReleaseCloudVm(Struct, frozen=True, kw_only=True, tag="release_cloud_vm"):
     def decide(self, transaction: Transaction) -> str:
         vm = replace(transaction.vm(self.vm_id), deleting=False)
         cloud = transaction.resource(Cloud, instance_of(vm).cloud)
-        operation_id = _open(transaction, RELEASE, vm, self.by)
-        if cloud.read_only or cloud.status.problem or not instance_of(vm).id:
+        notes = sent_deletion_notes(transaction.operations_on(vm.id))
+        operation_id = _open(transaction, RELEASE, vm, self.by, *notes)
+        if cloud.read_only or not instance_of(vm).id:
             remove_vm(transaction, vm, "vm.released", (TAG_STAYS,))
         return operation_id

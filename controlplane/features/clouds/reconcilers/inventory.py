@@ -10,10 +10,16 @@ from msgspec import Struct
 
 from controlplane.commands.transaction import Command
 from controlplane.features.clouds.billing import instance_of
-from controlplane.features.clouds.commands.progress import ObserveInstance, is_settled_by, observed
+from controlplane.features.clouds.commands.progress import (
+    MarkStale,
+    ObserveInstance,
+    is_settled_by,
+    observed,
+)
 from controlplane.features.clouds.port import CloudApi, Instance
 from controlplane.features.clouds.tags import created_for
 from controlplane.reconcilers.term_parts import TermParts
+from shared.errors import CloudNotAsked, CloudRefused, CloudUnreachable
 from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
 
@@ -101,7 +107,15 @@ class Inventory:
         lost = (vm for vm in unconfirmed if not self._term.state.newest_operation_on(vm.id))
         await self._record([(vm, None) for vm in lost if self.is_absent(vm)])
         for vm in self._term.rng.sample(missing, min(len(missing), LOOKUPS_MAX)):
-            await self.fetch(api, vm)
+            try:
+                await self.fetch(api, vm)
+            except CloudNotAsked:
+                raise
+            except (CloudUnreachable, CloudRefused):
+                # This concerns one instance, and must not hold up the operations on others.
+                if instance_of(vm).as_of is None:
+                    await self._term.applier.submit(MarkStale(vm_id=vm.id, as_of=vm.updated_at))
+                break
         waiting = {vm.id for vm in (*missing, *unconfirmed)}
         self._settles = {key: value for key, value in self._settles.items() if key in waiting}
         return instances

@@ -34,7 +34,6 @@ from shared.errors import (
     LeadershipLost,
     NotFound,
     NovacronError,
-    RecordUnreadable,
     StateConflict,
 )
 from shared.model import Operation, Record, Vm
@@ -176,7 +175,7 @@ class CloudLoop:
         sender = RequestSender(self._term, cloud, api, self._inventory, self._pace)
         operations, state = self._operations(), self._term.state
         self._due = {op.id: self._due.get(op.id, (0, now_s())) for op, _ in operations}
-        problem: NovacronError | None = None
+        problem: Exception | None = None
         for operation, vm in operations:
             failures, at_s = self._due[operation.id]
             if now_s() < at_s:
@@ -188,9 +187,9 @@ class CloudLoop:
                     await sender.advance(current, vm)
             except (NotFound, StateConflict) as changed:
                 log.debug("cloud %s: %s waits: %s", cloud.name, operation.id, changed)
-            except CloudNotAsked:
+            except (CloudNotAsked, LeadershipLost):
                 raise
-            except (CloudUnreachable, CloudRefused, RecordUnreadable) as error:
+            except Exception as error:
                 # This may concern one request only, which must not hold up the others.
                 self._due[operation.id] = failures + 1, now_s() + self._delay_s(failures + 1)
                 problem = error
@@ -215,7 +214,7 @@ class CloudLoop:
         self._retry_at_s = self._poll_at_s = now_s() + self._delay_s(self._failures)
         await self._write(self._with_problem(cloud, error))
 
-    def _with_problem(self, cloud: Cloud, error: NovacronError) -> CloudStatus:
+    def _with_problem(self, cloud: Cloud, error: Exception) -> CloudStatus:
         status, summary = self._status(), "cannot be called"
         if isinstance(error, CloudThrottled):
             summary = "is throttling requests"
@@ -223,9 +222,12 @@ class CloudLoop:
             summary = "does not answer"
         if status.summary == summary:
             return status  # Messages may differ each time, by a request id.
-        log.warning("cloud %s %s: %s", cloud.name, summary, error)
+        bug = None if isinstance(error, NovacronError) else error
+        log.warning("cloud %s %s: %s", cloud.name, summary, error, exc_info=bug)
         since = status.problem_since or self._term.clock.now()
-        return replace(status, problem=str(error), summary=summary, problem_since=since)
+        return replace(
+            status, problem=str(error) or repr(error), summary=summary, problem_since=since
+        )
 
     async def _while_failing(self, cloud: Cloud) -> None:
         """Once polls have failed for a while, mark VMs as stale, and let releases end."""

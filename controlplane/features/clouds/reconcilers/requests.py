@@ -9,8 +9,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 
-from msgspec.structs import replace
-
 from controlplane.commands.operations import ADOPT, CREATE, DELETE, RELEASE
 from controlplane.encryption import Ciphertext, available
 from controlplane.features.clouds.billing import Billing, instance_of
@@ -97,7 +95,8 @@ class RequestSender:
             instance_id = await self._api.create(new)
         except CloudRefused as refusal:
             self._inventory.note_unsent(vm, known.launch.attempts + 1)
-            await self._refused(operation, refusal)
+            earlier = "; if an earlier attempt has created an instance, that becomes a finding"
+            await self._refused(operation, refusal, earlier if known.launch.attempts else "")
         except (CloudNotAsked, Overloaded):
             self._inventory.note_unsent(vm, known.launch.attempts + 1)
             raise
@@ -150,8 +149,10 @@ class RequestSender:
             if known.state is InstanceState.GONE or self._inventory.is_absent(vm):
                 await self._term.applier.submit(RemoveCloudVm(operation_id=operation.id))
             return
-        # The request was only made for an instance that had just been seen.
-        was_deleted = request is not StepState.PENDING or known.state is InstanceState.GONE
+        # One denial is enough, unless the provider may merely not know a new instance yet.
+        age_s = (self._term.clock.now() - vm.created_at).total_seconds()
+        is_sent = request is StepState.DONE and age_s >= self._pace.new_gone_after_s
+        was_deleted = is_sent or known.state in (InstanceState.TERMINATING, InstanceState.GONE)
         found = await self._inventory.fetch(self._api, vm, was_deleted=was_deleted)
         if found is not None and not found.is_ending:
             if request is not StepState.DONE or self._is_overdue(operation):
@@ -181,19 +182,23 @@ class RequestSender:
     async def _confirm_disks(self, operation: Operation, vm: Vm) -> None:
         """Complete a deletion once the disks that go with the instance are gone, too."""
         known, is_complete = instance_of(vm), True
+        # Otherwise somebody else has deleted the instance, and may have chosen to keep a disk.
+        is_ours = operation.steps[0].state is not StepState.PENDING
+        recorded = {disk.id: disk for disk in known.disks}
+        doomed = [key for key, disk in recorded.items() if key and disk.deleted_with_vm]
+        disks = [await self._api.disk(disk_id) for disk_id in doomed]
+        if known.launch is not None:
+            listed = (await self._api.resources()).items
+            disks += [item for item in listed if item.tag == known.tag and item.id not in recorded]
         staying = staying_disks(known.disks)
-        if all(disk.id for disk in known.disks):
-            disks = [await self._api.disk(d.id) for d in known.disks if d.deleted_with_vm]
-        else:
-            # The instance was deleted before it listed its disks. Only the provider deletes these.
-            tagged = (item for item in (await self._api.resources()).items if item.tag == known.tag)
-            disks = [replace(item, tag="") for item in tagged]
         for disk in filter(None, disks):
-            if disk.instance not in ("", known.id):
-                staying.append(disk)  # Somebody has attached it to another instance.
+            # A disk has no recorded id if the instance was deleted before it listed its disks.
+            is_doomed = is_ours and (disk.id in recorded or "" in recorded)
+            if disk.instance != known.id and (disk.instance or not is_doomed):
+                staying.append(disk)
                 continue
             is_complete = False
-            if disk.tag == known.tag and not disk.instance:
+            if disk.id in recorded and disk.tag == known.tag and not disk.instance:
                 await self._begin(operation)
                 # A disk that the provider is already deleting is refused.
                 with contextlib.suppress(CloudRefused):
@@ -236,8 +241,8 @@ class RequestSender:
             )
         )
 
-    async def _refused(self, operation: Operation, refusal: CloudRefused) -> None:
-        fault = problem_of(CloudRefused(f"cloud {self._cloud.name} refused: {refusal}"))
+    async def _refused(self, operation: Operation, refusal: CloudRefused, more: str = "") -> None:
+        fault = problem_of(CloudRefused(f"cloud {self._cloud.name} refused: {refusal}{more}"))
         await self._term.applier.submit(FailRequest(operation_id=operation.id, fault=fault))
 
     async def _fail(self, operation: Operation, code: str, detail: str) -> None:

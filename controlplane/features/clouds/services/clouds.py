@@ -12,7 +12,7 @@ from controlplane.features.clouds.commands.clouds import (
     DeleteCloud,
     check_cloud_level,
 )
-from controlplane.features.clouds.mapping import may_use_network, nic_of
+from controlplane.features.clouds.mapping import is_open, nic_of
 from controlplane.features.clouds.port import Account, Identity
 from controlplane.features.clouds.providers.accounts import checked_account, nic_error
 from controlplane.features.clouds.schemas import (
@@ -247,11 +247,19 @@ def _narrowed(context: Context, principal: Principal, view: CloudView) -> CloudV
     if principal.sees_cell:
         return view
     state, tenant = context.state, principal.scope.tenant
+    cloud = state.find(Cloud, view.id)
+
+    def only_open(word: str, mappings: dict[str, str]) -> dict[str, str]:
+        return {
+            n: to for n, to in mappings.items() if cloud and is_open(state, cloud, word, n, tenant)
+        }
+
     return replace(
         view,
         endpoint="",
         account="",
-        networks={n: to for n, to in view.networks.items() if may_use_network(state, n, tenant)},
+        images=only_open("image", view.images),
+        networks=only_open("network", view.networks),
         limits=tuple(limit for limit in view.limits if limit.tenant == tenant),
         problem=view.problem.partition(":")[0],
     )

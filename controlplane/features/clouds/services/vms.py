@@ -18,6 +18,7 @@ from controlplane.features.clouds.commands.requests import (
     ReleaseCloudVm,
     check_creation,
     planned_vm,
+    sent_deletion_notes,
 )
 from controlplane.features.clouds.mapping import mapped, unsupported
 from controlplane.features.clouds.port import TAG, Resource, ResourceType
@@ -184,7 +185,9 @@ def _notes(context: Context, vm: Vm, action: str) -> tuple[str, ...]:
         return stay_notes(billing, instance.cloud_name, staying_disks(instance.disks))
     if action == "release":
         cost = f"{billing.monthly(billing.price(vm).running)} while it runs ({NOT_INCLUDED})"
-        return (f"its instance stays as it is, without the tag {TAG}, and costs {cost}",)
+        stays = f"its instance stays as it is, without the tag {TAG}, and costs {cost}"
+        earlier = context.state.newest_operation_on(vm.id)
+        return sent_deletion_notes(filter(None, (earlier,))) or (stays,)
     return ()
 
 

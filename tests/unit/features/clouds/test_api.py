@@ -14,11 +14,14 @@ from msgspec.structs import replace
 from controlplane.commands.holdings import held_by
 from controlplane.features.clouds.commands.progress import ObserveInstance, RemoveCloudVm
 from controlplane.features.clouds.port import TAG
+from controlplane.features.clouds.services.clouds import CLOUDS
 from controlplane.features.clouds.user_data import user_data_of
 from controlplane.features.costs.month import month_costs
 from controlplane.features.costs.services.price_lists import tariff_in
 from controlplane.features.costs.services.report_views import Report, costs_view
 from controlplane.registry import ROUTES
+from controlplane.services.context import Principal, Scope
+from controlplane.services.resources.named_resources import get_item
 from shared.model import Cluster, Vm
 from shared.parts.cloud_instance import InstanceState
 from shared.records.cloud_init import Seed
@@ -27,6 +30,7 @@ from shared.records.ledger import DAY_S, Day, Line, start_of
 from shared.runtime.codec import pack
 from tests.worlds.api.authorization_rules import BODIES
 from tests.worlds.api.world import SPEC, World
+from tests.worlds.core.world import ready_image
 from tests.worlds.features.clouds import KEY, SECRET, connect_cloud
 
 ORDER = {
@@ -134,6 +138,20 @@ async def test_creation_lists_everything_unmapped_or_unsupported(world: CloudWor
         "/spec/guest/ssh_keys/0": "not_found",
         "/expiry": "unsupported_at_cloud",
     }
+
+
+async def test_mapping_of_a_tenants_image_is_closed_to_others_with_that_name(
+    world: CloudWorld,
+) -> None:
+    bank = (await world.call("POST tenants", {"name": "bank"}))["id"]
+    world.state.put(replace(ready_image("image-2", "debian-13"), tenant=bank), 1)
+    await world.call("PATCH clouds/amazon", {"images": {"debian-13": "ami-payroll"}})
+    world.state.put(ready_image("image-1", "debian-13"), 1)
+    errors = await world.errors("POST vms", {**ORDER, "name": "web"})
+    assert errors == {"/spec/disks/0/source/image": "not_mapped"}
+    member = Principal("ada", frozenset({CLOUDS.reads}), Scope())
+    seen = await get_item(world.context, member, CLOUDS, "amazon")
+    assert (seen.images, seen.account, list(seen.networks)) == ({}, "", ["lan"])
 
 
 async def test_limit_is_zero_by_default_and_also_covers_the_next_month(world: CloudWorld) -> None:
