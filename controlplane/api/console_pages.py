@@ -33,7 +33,7 @@ TERMINAL_PATH = "/console/term"
 SECTIONS = (
     *("login", "overview", "vms", "nodes", "balance", "backups", "standbys", "imports"),
     *("activity", "library", "cluster", "access", "forecast", "recommendations", "costs"),
-    *("webhooks", "storage", "networks", "placement-rules", "automation", "cells"),
+    *("webhooks", "storage", "networks", "placement-rules", "automation", "cells", "clouds"),
 )
 READS = ("GET", "HEAD")
 

@@ -29,6 +29,7 @@ _PHRASES = {
     "vm.shut_off": "shut down",
     "vm.restarting": "is rebooting",
     "vm.crashed": "crashed",
+    "vm.gone": "no longer has an instance at its cloud",
     "vm.failed": "did not start",
     "vm.start_failed": "did not start",
     "vm.migrating": "is migrating",
@@ -179,7 +180,7 @@ _PHRASES = {
 # The last words of kinds that a storm must not hide.
 _BAD_ENDS = (
     *("failed", "failing", "crashed", "damaged", "fired", "unusable", "unreachable"),
-    *("lost", "lost_with_node", "silent", ".off", "was_not_off", "old_runs"),
+    *("lost", "lost_with_node", "silent", ".off", "was_not_off", "old_runs", "vm.gone"),
 )
 _DETAILS = ("summary", "detail", "why", "reason")
 # The word before a node, by the kind of event and the key of its data.
@@ -195,6 +196,7 @@ _PAGES = {
     "vm": "/vms/{}",
     "node": "/nodes/{}",
     "cluster": "/cluster",
+    "cloud": "/clouds?cloud={}",
     "alert": "/",
     "backup": "/backups",
     "standby": "/standbys",

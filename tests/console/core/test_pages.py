@@ -45,6 +45,7 @@ PAGES = (
     "/webhooks",
     "/library",
     "/cells",
+    "/clouds",
     "/cluster",
     "/access",
 )

@@ -6,6 +6,7 @@ import re
 
 from controlplane.commands.operations import GOALS
 from controlplane.commands.resources.images import COPY, RECEIVE
+from controlplane.features.clouds.commands.progress import STEPS as CLOUD_STEPS
 from controlplane.registry import SAGAS
 from tests.source_tree import text
 
@@ -16,4 +17,4 @@ def test_every_step_has_words() -> None:
     steps = {goal.name for goals in GOALS.values() for goal in goals}
     steps |= {step.name for saga in SAGAS.values() for step in saga.steps}
 
-    assert named == steps | {RECEIVE, COPY}
+    assert named == steps | {RECEIVE, COPY, *CLOUD_STEPS}

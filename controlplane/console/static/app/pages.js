@@ -49,6 +49,7 @@ export const PAGES = [
   { path: /^\/library$/, load: () => import("./pages/library.js"), section: "/library" },
   { path: /^\/cluster$/, load: () => import("./pages/cluster.js"), section: "/cluster" },
   { path: /^\/cells$/, load: () => import("./pages/cells.js"), section: "/cells" },
+  { path: /^\/clouds$/, load: () => import("./pages/clouds.js"), section: "/clouds" },
   { path: /^\/access$/, load: () => import("./pages/access.js"), section: "/access" },
 ];
 
@@ -84,6 +85,7 @@ const GROUPS = {
     ["/webhooks", "Notifications", "bell", "w", "webhooks:read", "webhooks"],
     ["/access", "Access", "user", "u", "me:read", "teams"],
     ["/cells", "Federation", "network", "x", "cells:read", "federation"],
+    ["/clouds", "Clouds", "cloud", "y", "clouds:read", "clouds"],
     ["/cluster", "Cluster", "sliders", "c", "cluster:read", "maintenance"],
   ],
 };

@@ -48,6 +48,7 @@ const NAMED = /** @type {const} */ ([
   "floating-ip",
   "load-balancer",
   "pool",
+  "cloud",
   "vm-group",
   "schedule",
 ]);
@@ -60,6 +61,7 @@ const TERMS = {
   "/vms": "virtual machines,guests,instances,clone,console,vnc,ip addresses,ip address",
   "/nodes": "hosts,servers,hypervisors,esxi",
   "/cells": "cells,hub,sites,clusters,datacenter manager",
+  "/clouds": "aws,amazon,ec2,openstack,hybrid cloud,spending limits",
   "/storage": "datastores,nfs",
   "/networks":
     "sdn,vlans,bridges,vswitch,port groups,nsx,ovn,overlay,nat,ipam,dhcp,private networks",

@@ -10,6 +10,7 @@ import { ask } from "../parts/overlay.js";
 
 const SIZE_MAX = 100;
 const NAMED_MAX = 5;
+const AT_CLOUDS = " At clouds, disks and addresses that were added to an instance stay.";
 
 /**
  * What can be done with many VMs. What stops guests has a text, and is asked about.
@@ -68,7 +69,7 @@ export function runBatch(verb, vms) {
   const label = verb.label.replace("…", "");
   ask({
     title: `${label} ${counted(vms.length, "VM")}?`,
-    text: verb.text,
+    text: verb.id === "delete" && vms.some((vm) => vm.cloud) ? verb.text + AT_CLOUDS : verb.text,
     names: vms.map((vm) => vm.name),
     isFinal: verb.danger,
     verb: label,

@@ -50,6 +50,7 @@ const AT_ONCE = 6;
 const POINTERS = {
   name: ["/name"],
   from: ["/template", "/spec/disks/0/source", "/spec/boot", "/spec/cdroms"],
+  cloud: ["/cloud"],
   size: ["/flavor"],
   vcpus: ["/spec/vcpus"],
   memory: ["/spec/memory_mib"],
@@ -136,7 +137,7 @@ export function CreateDialog({ close, like }) {
       wide: true,
       actions: [
         h("span", { class: "keys-hint quiet" }, h("kbd", null, "Ctrl Enter")),
-        h(Button, { not, onClick: () => create(true) }, "Create and open console"),
+        !form?.cloud && h(Button, { not, onClick: () => create(true) }, "Create and open console"),
         h(Button, { look: "primary", not, onClick: () => create(false) }, verb),
       ],
     },
@@ -190,6 +191,7 @@ function Basics({ form, source, vm, fault, names, change }) {
   const keys = form.keys ?? source.spec.guest?.ssh_keys ?? [];
   const networks = form.networks ?? (source.spec.nics ?? []).map((nic) => nic.network);
   const groups = choices("security-group");
+  const clouds = choices("cloud").map(({ value }) => ({ value, label: `Cloud ${value}` }));
   const inherited = (source.spec.nics ?? [])
     .filter((nic) => nic.groups?.length && networks.includes(nic.network))
     .map((nic) => `${nic.groups?.join(", ")} on ${nic.network}`);
@@ -224,6 +226,15 @@ function Basics({ form, source, vm, fault, names, change }) {
         change({ ...suggestedName(form, from), from, size: "", keys: null, networks: null }),
     }),
     h(Catalog, { key: "catalog", isOpen: false }),
+    clouds.length > 0 &&
+      h(SelectField, {
+        key: "cloud",
+        label: "Location",
+        value: form.cloud,
+        options: [{ value: "", label: "Own nodes" }, ...clouds],
+        error: errorAt(fault, ...POINTERS.cloud),
+        onChange: (cloud) => change({ cloud }),
+      }),
     h(SelectField, {
       key: "size",
       label: "Size",
@@ -275,6 +286,7 @@ function Basics({ form, source, vm, fault, names, change }) {
     }),
     networks.length > 0 &&
       groups.length > 0 &&
+      (!form.cloud || form.groups.length > 0) &&
       h(ChipsField, {
         key: "groups",
         label: "Security groups",

@@ -77,6 +77,7 @@ function optionsOf(order) {
     Object.entries(labels ?? {}).map(([key, value]) => `${key}=${value}`);
   return [
     ...option("--template", order.template),
+    ...option("--cloud", order.cloud),
     ...option("--flavor", order.flavor),
     ...option("--description", order.description),
     ...option("--vcpus", vcpus),

@@ -9,6 +9,7 @@ import { expiryChanges } from "../core/expiry.js";
  * @typedef {object} Form
  * @property {string} name
  * @property {string} count
+ * @property {string} cloud empty for the cluster's own nodes
  * @property {string} from such as "template:web", "image:debian-12", "cd:installer" or "vm:web-1"
  * @property {string} size "flavor:NAME", "own", or "" for that of the source
  * @property {string} vcpus
@@ -56,6 +57,7 @@ import { expiryChanges } from "../core/expiry.js";
 export const EMPTY_FORM = {
   name: "",
   count: "1",
+  cloud: "",
   from: "",
   size: "",
   vcpus: "2",
@@ -155,6 +157,7 @@ export function orderOf(form, source, labels) {
   const expiry = given({ ...expiryChanges(form), once: form.isJob || undefined });
   return given({
     name: form.name.trim(),
+    cloud: form.cloud || undefined,
     template: isTemplate ? source.name : undefined,
     flavor: sizeKind === "flavor" ? flavor : undefined,
     os: form.isWindows ? /** @type {const} */ ("windows") : undefined,

@@ -2,9 +2,10 @@
 
 import { h } from "../../vendor/ui.js";
 import { monthName } from "../core/calendar.js";
-import { counted, gib, mib } from "../core/format.js";
-import { money } from "../core/money.js";
+import { counted, gib, mib, sentence } from "../core/format.js";
+import { cloudMoney, money, NOT_INCLUDED } from "../core/money.js";
 import { Copy } from "../parts/button.js";
+import { Icon } from "../parts/icon.js";
 import { Band, Loading } from "../parts/page.js";
 import { commandOf } from "./create_command.js";
 import { Candidates } from "./plan.js";
@@ -17,15 +18,18 @@ import { Candidates } from "./plan.js";
 export function CreatePlan({ answer, order, names }) {
   const planned = answer.plan?.vms[0];
   const isOld = answer.isOld || answer.problem !== null;
+  const isAtCloud = planned?.clouds?.some((offer) => offer.chosen);
   return h(
     "aside",
     { class: `create-plan ${isOld ? "old" : ""}`, "aria-label": "Plan" },
     h("h3", null, "Placement preview"),
-    planned && h(Whereabouts, { planned, names }),
+    planned && !isAtCloud && h(Whereabouts, { planned, names }),
+    isAtCloud && planned?.notes.map((note) => h("p", null, sentence(note))),
     !planned && answer.problem && h("p", { class: "quiet" }, "Correct the form first."),
     !planned && !answer.problem && order && h(Loading, { rows: 3 }),
     planned?.made_as && h(MadeAs, { made: planned.made_as }),
-    planned?.price && h(Price, { price: planned.price, count: names.length }),
+    planned?.price && !isAtCloud && h(Price, { price: planned.price, count: names.length }),
+    planned?.clouds?.length ? h(Comparison, { planned, isAtCloud }) : null,
     order && h(Command, { order, names }),
   );
 }
@@ -100,6 +104,36 @@ function Price({ price, count }) {
       `For all of ${monthName(price.month)}, based on price list ${price.price_list}.`,
       unpriced.length > 0 && ` It has no price for ${unpriced.join(", ")}.`,
     ),
+  ];
+}
+
+/** @param {{planned: PlannedVm, isAtCloud?: boolean}} props */
+function Comparison({ planned, isAtCloud }) {
+  const { placement, price, clouds } = planned;
+  const fits = placement ? !!placement.node : !isAtCloud;
+  /** @param {string} name @param {string} cost @param {string[]} reasons */
+  const line = (name, cost, reasons) =>
+    h(
+      "li",
+      { class: reasons.length ? "" : "fits" },
+      h(Icon, reasons.length ? { name: "cross", label: "no" } : { name: "check", label: "fits" }),
+      h("strong", null, name),
+      cost,
+      reasons.length > 0 && h("span", { class: "reasons" }, reasons.join("; ")),
+    );
+  return [
+    h("h3", null, "Monthly cost by location, if running"),
+    h(
+      "ul",
+      { class: "candidates" },
+      line("Own nodes", money(price?.running, price?.currency), fits ? [] : ["no node fits"]),
+      clouds.map(({ cloud, type, price: there, available, reasons }) => {
+        const left = `${money(available)} of the limit is left`;
+        const cost = there && `${cloudMoney(there.running, there.currency)} as ${type}; ${left}`;
+        return line(cloud, cost ?? "", reasons);
+      }),
+    ),
+    h("p", { class: "quiet" }, NOT_INCLUDED),
   ];
 }
 

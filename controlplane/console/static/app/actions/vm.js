@@ -31,6 +31,7 @@ const POWER = {
   reset: { label: "Reset", phases: ["Running", "Paused"], icon: "alert" },
 };
 const CUTS = new Set(["stop", "reset"]);
+const AT_CLOUD = new Set(["start", "shutdown", "reboot", "stop", "delete"]);
 
 /**
  * Send a power action; those that cut a guest off ask first.
@@ -51,14 +52,27 @@ export function power(vm, verb) {
   return undefined;
 }
 
-/** @param {Vm} vm */
+/** @param {Vm & {cloud?: string | null}} vm */
 export function deleteVm(vm) {
   const key = newKey();
   ask({
     title: `Delete ${vm.name}?`,
-    text: "Its disks and standby copies are also deleted. Volumes are kept. This cannot be undone.",
+    text: vm.cloud
+      ? `Its instance at ${vm.cloud} is deleted with the disks created with it. Other disks and addresses stay, and keep costing money. This cannot be undone.`
+      : "Its disks and standby copies are also deleted. Volumes are kept. This cannot be undone.",
     verb: "Delete",
     run: () => send("DELETE", `/vms/${vm.id}`, undefined, { key }),
+  });
+}
+
+/** @param {VmRow} vm */
+function releaseFromCloud(vm) {
+  const key = newKey();
+  ask({
+    title: `Release ${vm.name}?`,
+    text: `Its instance stays at ${vm.cloud}, and keeps costing money outside every limit.`,
+    verb: "Release",
+    run: () => send("POST", `/vms/${vm.id}/actions/release`, {}, { key }),
   });
 }
 
@@ -105,6 +119,16 @@ export async function createLike(vm) {
  * @returns {Action[]}
  */
 export function vmActions(vm) {
+  if (!vm.cloud) return allActions(vm);
+  const run = () => releaseFromCloud(vm);
+  return [
+    ...allActions(vm).filter(({ id }) => AT_CLOUD.has(id)),
+    { id: "release", label: "Release…", danger: true, not: forbidden("clouds:write"), run },
+  ];
+}
+
+/** @param {VmRow} vm @returns {Action[]} */
+function allActions(vm) {
   const watched = vm.adoption === "watched" ? "this VM is only watched: manage it first" : "";
   const notWrite = forbidden("vms:write") || watched;
   const { phase } = vm;

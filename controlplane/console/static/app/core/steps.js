@@ -49,6 +49,8 @@ const WORDS = {
   start: "starting the source VM",
   image: "preparing the test image",
   check: "running its checks",
+  request: "asking the provider",
+  confirm: "waiting for the provider to confirm",
 };
 /** What a step means in operations of one kind only. @type {Record<string, string>} */
 const WORDS_OF_KIND = {

@@ -18,7 +18,7 @@ import { may } from "./session.js";
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
  *   | "backup-plan" | "standby" | "import-source" | "import" | "identity-provider"
- *   | "placement-rule" | "alert-route" | "pool" | NetworkKind | AutomationKind} PlainKind
+ *   | "placement-rule" | "alert-route" | "pool" | "cloud" | NetworkKind | AutomationKind} PlainKind
  */
 /** @typedef {"vm" | "node" | "operation" | "alert" | PlainKind} Kind */
 /**
@@ -287,6 +287,7 @@ export const tables = {
   "floating-ip": plain("floating-ip", true),
   "load-balancer": plain("load-balancer", true),
   pool: plain("pool", true),
+  cloud: plain("cloud", true),
 };
 
 /**

@@ -11,6 +11,7 @@ import { openInItsTenant, useVmsOfOtherTenants } from "../parts/other_tenants.js
 import { Band, Empty, Loading, ProblemBand, Tabs } from "../parts/page.js";
 import { ActivityTab } from "./vm/activity.js";
 import { BackupsTab } from "./vm/backups.js";
+import { CloudNotes, InstanceTab, LogTab } from "./vm/cloud.js";
 import { ConsoleTab } from "./vm/console.js";
 import { DisksTab } from "./vm/disks.js";
 import { Head } from "./vm/head.js";
@@ -36,6 +37,13 @@ const TABS = [
   ["standby", "Replication", StandbyTab],
   ["activity", "Activity", ActivityTab],
   ["placement", "Placement", PlacementTab],
+];
+
+/** @type {typeof TABS} */
+const CLOUD_TABS = [
+  ["", "Summary", InstanceTab],
+  ["log", "Serial log", LogTab],
+  ["activity", "Activity", ActivityTab],
 ];
 
 /** @param {{vm: string}} props the name or id in the address */
@@ -97,20 +105,20 @@ function Vm({ row }) {
   const { data: vm, problem, reload } = useRead(`/vms/${row.id}`, [row]);
   // Events name nodes by their ids.
   table("node");
-  const open = place.value.query.get("tab") ?? "";
-  const [, , Tab] = TABS.find(([id]) => id === open) ?? TABS[0];
+  const tabs = row.cloud ? CLOUD_TABS : TABS;
+  const [open, , Tab] = tabs.find(([id]) => id === place.value.query.get("tab")) ?? tabs[0];
   const path = vmPath(row);
   return h(
     "div",
     { class: `vm-page ${open}` },
     h(Head, { row }),
-    h(Notes, { row, vm }),
+    h(row.cloud ? CloudNotes : Notes, { row, vm }),
     h(Upcoming, { row }),
-    vm && open !== "standby" && h(StandbyNotes, { row, vm }),
+    vm && !row.cloud && open !== "standby" && h(StandbyNotes, { row, vm }),
     h(Tabs, {
       label: `Sections of ${row.name}`,
       open,
-      tabs: TABS.map(([id, label]) => ({ id, label, href: id ? `${path}?tab=${id}` : path })),
+      tabs: tabs.map(([id, label]) => ({ id, label, href: id ? `${path}?tab=${id}` : path })),
     }),
     !vm && problem && h(ProblemBand, { problem, retry: reload }),
     !vm && !problem && h(Loading, {}),

@@ -29,6 +29,7 @@ import { CPU_USE, LAST_BACKUP, UPTIME, useColumnData } from "./vms/live_columns.
 const FIELDS = {
   name: (vm) => vm.name,
   node: (vm) => vm.node_name,
+  cloud: (vm) => vm.cloud,
   phase: (vm) => (vm.migration ? ["Migrating", "Moving", vm.phase] : vm.phase),
   label: (vm) => labelTexts(vm.labels),
   address: (vm) => vm.addresses,
@@ -41,7 +42,7 @@ const HINT = "Search, e.g. web node:n1 phase:running -label:tier=test";
 
 /** @type {Record<string, [string, (vm: VmRow) => string]>} */
 const GROUPS = {
-  node: ["node", (vm) => vm.node_name ?? "no node"],
+  node: ["node", (vm) => (vm.cloud ? `cloud ${vm.cloud}` : (vm.node_name ?? "no node"))],
   phase: ["state", (vm) => vm.phase],
   flavor: ["flavor", (vm) => vm.flavor ?? "no flavor"],
   tenant: ["tenant", (vm) => vm.tenant],
@@ -55,7 +56,7 @@ const COLUMNS = [
     id: "node",
     title: "Node",
     width: "minmax(50px, 1.4fr)",
-    order: (vm) => vm.node_name ?? "",
+    order: (vm) => vm.cloud ?? vm.node_name ?? "",
     cell: (vm) => h(Whereabouts, { vm }),
   },
   {
@@ -99,6 +100,7 @@ const COLUMNS = [
     width: "24px",
     cell: (vm) =>
       vm.phase === "Running" &&
+      !vm.cloud &&
       may("vms:console") &&
       h(Button, {
         look: "quiet",
@@ -127,7 +129,9 @@ export default function Vms() {
 
   const shown = useMemo(() => {
     const test = filter(search, FIELDS, (vm) =>
-      [vm.name, vm.id, vm.description, ...vm.addresses, ...labelTexts(vm.labels)].join(" "),
+      [vm.name, vm.id, vm.description, vm.cloud, ...vm.addresses, ...labelTexts(vm.labels)].join(
+        " ",
+      ),
     );
     const found = sorted(all.filter(test), COLUMNS, sort);
     return group ? found.sort((one, other) => group[1](one).localeCompare(group[1](other))) : found;
@@ -218,6 +222,11 @@ export default function Vms() {
 /** The node of a VM, or why it has none. @param {{vm: VmRow}} props */
 function Whereabouts({ vm }) {
   const move = vm.migration && progress.value.get(vm.migration);
+  if (vm.cloud) {
+    const href = `/clouds?cloud=${encodeURIComponent(vm.cloud)}`;
+    const asOf = vm.cloud_as_of && [" · as of ", h(Ago, { at: vm.cloud_as_of })];
+    return [h("a", { href }, `cloud ${vm.cloud}`), h("span", { class: "quiet" }, asOf)];
+  }
   if (vm.waits) {
     const why = inWords(vm.waits.message);
     return h("a", { class: "why", href: `${vmPath(vm)}?tab=placement`, title: why }, why);
@@ -320,6 +329,7 @@ function Panel({ vm, close }) {
     h(Facts, {
       facts: [
         ["Node", vm.node_name],
+        ["Cloud", vm.cloud],
         ["Addresses", vm.addresses.join(", ")],
         ["Size", `${vm.vcpus} vCPU · ${mib(vm.memory_mib)}`],
         ["Uptime", vm.started_at && UPTIME.cell(vm)],

@@ -1,6 +1,7 @@
 /** Shows the state of an object with a sign, a word and a colour. */
 
 import { h } from "../../vendor/ui.js";
+import { fullTime } from "../core/format.js";
 import { Icon } from "./icon.js";
 
 /** @import { Children } from "../../vendor/ui.js" */
@@ -17,6 +18,7 @@ const PHASES = {
   Stopping: ["warn", "wait"],
   Stopped: ["idle", "stop"],
   Crashed: ["bad", "cross"],
+  Gone: ["bad", "cross"],
   Deleting: ["bad", "wait"],
   Unknown: ["idle", "alert"],
 };
@@ -33,6 +35,10 @@ export function Phase({ vm }) {
   if (vm.node_silent_since && vm.phase === "Running") {
     const title = "its node is unreachable; the VM was running when last seen";
     return h(Badge, { look: "warn", icon: "alert", title }, "Running?");
+  }
+  if (vm.cloud_as_of) {
+    const title = `as of ${fullTime(vm.cloud_as_of)}; its cloud does not answer`;
+    return h(Badge, { look: "warn", icon: "alert", title }, `${vm.phase}?`);
   }
   const [look, icon] = PHASES[vm.phase] ?? ["idle", "dot"];
   return h(Badge, { look, icon }, vm.phase);

@@ -41,6 +41,7 @@ const PATHS = {
   bell: "M2.5 11.5L4 9V6a4 4 0 018 0v3l1.5 2.5zM7 14h2",
   sliders: "M2 4.5h12M2 11.5h12M5.5 2.5v4M10.5 9.5v4",
   book: "M8 4.5L6 3H2v9h4l2 1.5 2-1.5h4V3h-4zv9",
+  cloud: "M4.5 12.5a3 3 0 01-.4-6 4 4 0 017.8 0 3 3 0 01-.4 6z",
   dot: "M8 5a3 3 0 100 6 3 3 0 000-6z",
 };
 const FILLED = new Set(["run", "stop", "pause", "dot"]);

@@ -97,7 +97,12 @@ function waysOf(backup) {
  */
 function Details({ backup, choice, change, problem }) {
   const { into, name, atOnce, keeps, disk, attach } = choice;
-  const vms = into === "volume" ? table("vm").all() : [];
+  const vms =
+    into === "volume"
+      ? table("vm")
+          .all()
+          .filter((vm) => !vm.cloud)
+      : [];
   return [
     into === "same-vm" &&
       h(

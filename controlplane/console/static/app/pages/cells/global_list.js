@@ -28,7 +28,7 @@ const KINDS = {
     row: (/** @type {GlobalVmRow} */ vm, link) => [
       link(vm.name, vmPath(vm), vm.tenant_name),
       vm.tenant_name,
-      h(Phase, { vm }),
+      [h(Phase, { vm }), vm.cloud && ` at cloud ${vm.cloud}`],
       `${vm.vcpus} vCPU, ${mib(vm.memory_mib)}`,
       vm.addresses.join(", "),
     ],

@@ -4,13 +4,13 @@ import { h } from "../../../vendor/ui.js";
 import { segment, send } from "../../core/api.js";
 import { monthName, thisMonth } from "../../core/calendar.js";
 import { quoted } from "../../core/format.js";
-import { money } from "../../core/money.js";
+import { money, NOT_INCLUDED } from "../../core/money.js";
 import { useRead } from "../../core/read.js";
 import { forbidden } from "../../core/session.js";
 import { events } from "../../core/stream.js";
 import { Badge } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
-import { openForm } from "../../parts/form.js";
+import { choices, openForm } from "../../parts/form.js";
 import { ask, Dialog, openDialog } from "../../parts/overlay.js";
 import { Card, Empty, Loading } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
@@ -37,6 +37,14 @@ const NAMED = /** @type {const} */ ([
   ["label_month", "Surcharge for label", "per month", "support=gold=15"],
 ]);
 
+/** The prices that a cloud's list can have: what is charged, and an example. */
+const AT_CLOUD = /** @type {Record<string, [string, string]>} */ ({
+  address_month: ["Public address", ""],
+  disk_gib_month: ["GiB of disk of type", "gp3=0.095"],
+  snapshot_gib_month: ["GiB of snapshots", "default=0.054"],
+  flavor_hour: ["Instance type", "t3.small=0.024"],
+});
+
 /** Return a value that changes whenever somebody adds or deletes a price list. */
 export function priceListChange() {
   return events.value.find((each) => each.object_kind === "price-list")?.seq;
@@ -55,11 +63,13 @@ export function PriceLists() {
     );
   }
   const lists = data.items.toSorted((one, other) => (one.first_month < other.first_month ? 1 : -1));
-  const current = lists.find((each) => each.first_month <= thisMonth());
+  /** @param {PriceListView} list */
+  const isCurrent = (list) =>
+    list === lists.find((one) => one.cloud === list.cloud && one.first_month <= thisMonth());
   return h(
     "div",
     { class: "columns" },
-    lists.map((list) => h(List, { key: list.id, list, isCurrent: list === current, reload })),
+    lists.map((list) => h(List, { key: list.id, list, isCurrent: isCurrent(list), reload })),
   );
 }
 
@@ -68,10 +78,16 @@ function List({ list, isCurrent, reload }) {
   const not =
     forbidden("price-lists:write") ||
     (list.first_month < thisMonth() ? "reports for past months depend on this price list" : "");
+  /** @param {string} name @param {string} what */
+  const subject = (name, what) => (list.cloud && AT_CLOUD[name]?.[0]) || what;
   const prices = [
-    ...SINGLE.map(([name, what, time]) => [what, list[name], time]),
+    ...SINGLE.map(([name, what, time]) => [subject(name, what), list[name], time]),
     ...NAMED.flatMap(([name, what, time]) =>
-      Object.entries(list[name]).map(([key, price]) => [`${what} ${key}`, price, time]),
+      Object.entries(list[name]).map(([key, price]) => [
+        `${subject(name, what)} ${key}`,
+        price,
+        time,
+      ]),
     ),
   ].filter(([, price]) => price !== null);
   const label = `Delete ${list.name}`;
@@ -86,6 +102,12 @@ function List({ list, isCurrent, reload }) {
       ),
     },
     h("p", { class: "quiet" }, `Valid from ${monthName(list.first_month)}. ${list.description}`),
+    list.cloud &&
+      h(
+        "p",
+        { class: "quiet" },
+        `For the cloud ${list.cloud}, which bills ${list.bills_stopped ? "also stopped" : "only running"} instances. ${NOT_INCLUDED}`,
+      ),
     h(
       Table,
       { label: `Prices of ${list.name}`, titles: ["Item", list.currency, "Period"], figures: [1] },
@@ -124,6 +146,8 @@ function create() {
     text:
       "Price lists cannot be edited later. Hourly prices apply while a VM is running; monthly " +
       "prices always apply. Leave free items empty.",
+    note: ({ cloud }) =>
+      cloud && h("p", null, `At a cloud, enter 0 for a free item. ${NOT_INCLUDED}`),
     values: { first_month: thisMonth() },
     fields: [
       { name: "name", label: "Name", required: true, codes: ["name_taken"] },
@@ -141,12 +165,24 @@ function create() {
         when: ({ first_month: month }) => `${month}`.trim() < thisMonth(),
       },
       { name: "currency", label: "Currency", hint: "Example: EUR", required: true },
-      ...SINGLE.map(([name, what, time]) => ({ name, label: `${what}, ${time}` })),
-      ...NAMED.map(([name, what, time, example]) => ({
-        name,
-        label: `${what}, ${time}`,
-        hint: `Example: ${example}`,
-      })),
+      {
+        name: "cloud",
+        label: "Applies to",
+        type: "choice",
+        options: () => choices("cloud", "Own nodes"),
+        when: () => choices("cloud").length > 0,
+      },
+      ...[...SINGLE, ...NAMED].flatMap(([name, what, time, example]) => {
+        /** @param {boolean} isCloud @param {string} subject @param {string} [sample] */
+        const field = (isCloud, subject, sample) => ({
+          name,
+          label: `${subject}, ${time}`,
+          hint: sample && `Example: ${sample}`,
+          when: (/** @type {Values} */ { cloud }) => !!cloud === isCloud,
+        });
+        const there = AT_CLOUD[name];
+        return [field(false, what, example), ...(there ? [field(true, ...there)] : [])];
+      }),
       { name: "description", label: "Description" },
     ],
     command: commandOf,
@@ -175,25 +211,40 @@ function tellWarnings({ name, warnings = [] }) {
 function orderOf(values) {
   /** @param {string} name */
   const text = (name) => `${values[name] ?? ""}`.trim();
+  const cloud = text("cloud");
+  /** @param {string} name */
+  const price = (name) => (cloud && !AT_CLOUD[name] ? "" : text(name));
   return {
+    ...(cloud ? { cloud } : {}),
     name: text("name"),
     first_month: text("first_month"),
     currency: text("currency").toUpperCase(),
     description: text("description"),
     ...(values.backdate ? { backdate: true } : {}),
-    ...Object.fromEntries(SINGLE.map(([name]) => [name, text(name) || null])),
-    ...Object.fromEntries(NAMED.map(([name]) => [name, pricesOf(text(name))])),
+    ...Object.fromEntries(SINGLE.map(([name]) => [name, price(name) || null])),
+    ...Object.fromEntries(NAMED.map(([name]) => [name, pricesOf(price(name), !!cloud)])),
   };
 }
 
-/** Return the prices in words such as fast=0.12 or os=windows=0.02. @param {string} text */
-function pricesOf(text) {
+/** Return a provider's type as price lists spell it, like `price_key`. @param {string} type */
+function priceKey(type) {
+  const words = type.toLowerCase().replace(/[^a-z0-9.]+/g, "-");
+  return words.replace(/^[-.]+|[-.]+$/g, "") || "default";
+}
+
+/**
+ * Return the prices in words such as fast=0.12 or os=windows=0.02.
+ * @param {string} text
+ * @param {boolean} isCloud
+ */
+function pricesOf(text, isCloud) {
   // Only blanks part them: "0,12" is to be refused, and not to be read as 0.
   const words = text.split(/,?\s+/).filter(Boolean);
   return Object.fromEntries(
     words.map((word) => {
       const at = word.lastIndexOf("=");
-      return at < 0 ? [word, ""] : [word.slice(0, at), word.slice(at + 1)];
+      const [name, price] = at < 0 ? [word, ""] : [word.slice(0, at), word.slice(at + 1)];
+      return [isCloud ? priceKey(name) : name, price];
     }),
   );
 }
@@ -207,6 +258,7 @@ function commandOf(values) {
     `novacron price-list create ${quoted(order.name || "NAME")}`,
     option("from", order.first_month),
     option("currency", order.currency),
+    option("cloud", order.cloud),
     ...SINGLE.map(([name]) => option(name, order[name])),
     ...NAMED.flatMap(([name]) =>
       Object.entries(order[name] ?? {}).map((pair) => option(name, pair.join("="))),

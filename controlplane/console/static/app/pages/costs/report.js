@@ -3,7 +3,7 @@
 import { h } from "../../../vendor/ui.js";
 import { dayName, utcMinute } from "../../core/calendar.js";
 import { counted } from "../../core/format.js";
-import { money } from "../../core/money.js";
+import { cloudMoney, money, NOT_INCLUDED } from "../../core/money.js";
 import { may } from "../../core/session.js";
 import { pathOf } from "../../parts/events.js";
 import { Band, Card, Empty } from "../../parts/page.js";
@@ -88,7 +88,7 @@ export function Lines({ report }) {
       "tr",
       { class: look },
       h("td", null, name),
-      total !== null && h("td", { class: "figure cost" }, money(line.cost)),
+      total !== null && h("td", { class: "figure cost" }, cloudMoney(line.cost)),
       split !== null && h("td", { class: "figure cost" }, money(line.share)),
       budgets.size > 0 && h("td", { class: "figure" }, budgets.get(line.key)),
       amounts.map(([each]) => h("td", { class: "figure" }, amount(line.held[each]))),
@@ -134,6 +134,8 @@ export function Charges({ report }) {
         Card,
         { title: "Charges" },
         h(Items, { label: "Charges", items: charges, cost: report.total, currency }),
+        charges.some(({ name }) => name.includes(" at ")) &&
+          h("p", { class: "quiet" }, NOT_INCLUDED),
       ),
     unused && unused.items.length > 0 && h(Unused, { unused, currency }),
   );

@@ -23,6 +23,7 @@ const BEGINS = {
   Running: ["vm.running"],
   Paused: ["vm.paused"],
   Stopped: ["vm.stopped", "vm.shut_off"],
+  Gone: ["vm.gone"],
   Crashed: ["vm.crashed", "vm.failed"],
 };
 /** The most usual power action in a phase; to start in all others. @type {Record<string, string>} */
@@ -80,18 +81,19 @@ export function Head({ row }) {
       back: { href: "/vms", label: "VMs" },
       command: `novacron vm show ${quoted(row.name)}`,
       actions: [
-        h(Split, { key: "console", action: screen, label: "Console", more: windows }),
+        screen && h(Split, { key: "console", action: screen, label: "Console", more: windows }),
         h(Split, {
           key: "power",
           action: power,
           label: power?.label ?? "",
           more: actions.filter((each) => POWER.includes(each.id)),
         }),
-        h(
-          Button,
-          { key: "migrate", icon: "move", not: migrate?.not, onClick: () => migrate?.run?.() },
-          "Migrate",
-        ),
+        migrate &&
+          h(
+            Button,
+            { key: "migrate", icon: "move", not: migrate?.not, onClick: () => migrate?.run?.() },
+            "Migrate",
+          ),
         h(Button, {
           key: "more",
           icon: "more",
@@ -133,6 +135,10 @@ function Split({ action, label, more }) {
 
 /** @param {{row: VmRow}} props */
 function Where({ row }) {
+  if (row.cloud) {
+    const href = `/clouds?cloud=${segment(row.cloud)}`;
+    return h("span", null, "at cloud ", h("a", { href }, row.cloud));
+  }
   if (!row.node_name) return null;
   const name = may("nodes:read")
     ? h("a", { href: `/nodes/${segment(row.node_name)}` }, row.node_name)

@@ -30,7 +30,9 @@ export const CPU_USE = {
   order: (vm) => cpuUse(vm) ?? -1,
   cell(vm) {
     const percent = cpuUse(vm);
-    return percent === undefined ? missing(vm.phase === "Running") : `${Math.round(percent)} %`;
+    return percent === undefined
+      ? missing(vm.phase === "Running" && !vm.cloud)
+      : `${Math.round(percent)} %`;
   },
 };
 
@@ -59,7 +61,7 @@ export const LAST_BACKUP = {
   order: (vm) => Date.parse(lastBackups.value.get(vm.id) ?? "") || 0,
   cell(vm) {
     const at = lastBackups.value.get(vm.id);
-    if (at === undefined) return missing(true);
+    if (at === undefined) return missing(!vm.cloud);
     return at ? h(Ago, { at }) : h("span", { class: "quiet" }, "none");
   },
 };
