@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from datetime import UTC, datetime, time, timedelta
+from datetime import UTC, datetime, timedelta
 from fractions import Fraction
 
 from msgspec import Struct
@@ -61,6 +61,18 @@ class Outlook(Struct, frozen=True, kw_only=True):
         return math.floor(100 * self.needed / self.limit) if self.limit else 0
 
 
+class _Rates(Struct, frozen=True):
+    """A VM's ticks for each second that it exists and that it runs; and for both together, with
+    all the addresses that it has while it runs, in this month and the next.
+    """
+
+    held: int
+    run: int
+    running: int
+    running_next: int
+    is_unpriced: bool
+
+
 def instance_of(vm: Vm) -> CloudInstance:
     assert vm.cloud is not None, "only VMs at clouds come here"
     return vm.cloud
@@ -68,13 +80,13 @@ def instance_of(vm: Vm) -> CloudInstance:
 
 def run_s_of(instance: CloudInstance, now: datetime) -> int:
     """Return for how long an instance has run in this month."""
-    earlier_s = instance.run_s if instance.month == month_of(now.date()) else 0
+    earlier_s = instance.run_s if instance.run_s and instance.month == month_of(now) else 0
     since = instance.running_since
     return earlier_s + (0 if since is None else _in_month_s(since, now))
 
 
 def _month_start(now: datetime) -> datetime:
-    return datetime.combine(now.date().replace(day=1), time(), UTC)
+    return datetime(now.year, now.month, 1, tzinfo=UTC)
 
 
 def _in_month_s(since: datetime, now: datetime) -> int:
@@ -105,6 +117,7 @@ class Billing:
         self._next = tariff_of(lists, end.date())
         self._left_s = int((end - now).total_seconds())
         self.month, self.decimals = month_of(now.date()), self._this.decimals
+        self._rates: dict[object, _Rates] = {}
         leading = self._this.price_list
         self.currency = None if leading is None else leading.currency
 
@@ -153,28 +166,28 @@ class Billing:
 
     def outlook(self, cloud: Cloud, tenant: str, vms: Iterable[Vm]) -> Outlook:
         """Return a tenant's two months; ``vms`` may include those of other tenants."""
-        spent, rest, next_month = self._of_removed(cloud, tenant), Fraction(), Fraction()
+        spent = running = running_next = 0
         unpriced = []
         for vm in vms:
-            if vm.tenant != tenant or instance_of(vm).state is InstanceState.GONE:
-                continue
-            holding = _while_running(vm)
-            spent += self._spent(vm)
-            rest += _cost(self._this, holding, self._left_s, self._left_s)
-            next_month += _cost(self._next, holding, self._next.month_s, self._next.month_s)
-            if self.unpriced(vm):
-                unpriced.append(vm.name)
+            if vm.tenant == tenant and instance_of(vm).state is not InstanceState.GONE:
+                rates = self._rates_of(vm)
+                spent += self._spent(vm, rates)
+                running, running_next = running + rates.running, running_next + rates.running_next
+                unpriced += [vm.name] if rates.is_unpriced else []
+        so_far = self._of_removed(cloud, tenant) + Fraction(spent, self._this.ticks_in_one)
         return Outlook(
             limit=Fraction(cloud.limits.get(tenant, "0")),
-            spent=spent,
-            this_month=spent + rest,
-            next_month=next_month,
+            spent=so_far,
+            this_month=so_far + Fraction(running * self._left_s, self._this.ticks_in_one),
+            next_month=Fraction(running_next * self._next.month_s, self._next.ticks_in_one),
             unpriced=tuple(sorted(unpriced)),
         )
 
     def with_removed(self, cloud: Cloud, vm: Vm) -> Cloud:
         """Return a cloud that remembers what a VM, which is leaving it, has cost in this month."""
-        amount = self._of_removed(cloud, vm.tenant) + self._spent(vm)
+        amount = self._of_removed(cloud, vm.tenant) + Fraction(
+            self._spent(vm, self._rates_of(vm)), self._this.ticks_in_one
+        )
         spent = {tenant: past for tenant, past in cloud.spent.items() if past.month == self.month}
         text = decimal_text(rounded(amount, PRICE_DECIMALS), PRICE_DECIMALS)
         return replace(cloud, spent={**spent, vm.tenant: Spent(self.month, text)})
@@ -183,7 +196,22 @@ class Billing:
         past = cloud.spent.get(tenant)
         return Fraction(past.amount if past is not None and past.month == self.month else 0)
 
-    def _spent(self, vm: Vm) -> Fraction:
+    def _spent(self, vm: Vm, rates: _Rates) -> int:
         instance = instance_of(vm)
         held_s = _in_month_s(vm.created_at, self._now) if instance.exists else 0
-        return _cost(self._this, holding_of(vm), held_s, run_s_of(instance, self._now))
+        return rates.held * held_s + rates.run * run_s_of(instance, self._now)
+
+    def _rates_of(self, vm: Vm) -> _Rates:
+        """Most VMs are alike, and pricing one takes 0.1 ms of the event loop."""
+        own = instance_of(vm)
+        disks = tuple((disk.type, disk.size_gib) for disk in own.disks)
+        key = own.cloud, own.type, disks, own.address_count, len(own.public_addresses)
+        if key not in self._rates:
+            running = _while_running(vm)
+            self._rates[key] = _Rates(
+                *self._this.rates(holding_of(vm)),
+                running=sum(self._this.rates(running)),
+                running_next=sum(self._next.rates(running)),
+                is_unpriced=bool(self.unpriced(vm)),
+            )
+        return self._rates[key]

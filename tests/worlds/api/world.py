@@ -226,10 +226,9 @@ class World:
             ports=default_ports(),
             vaults=self.vaults,
         )
-        self.context.ports[clouds.Providers] = self.cloud = SimulatedCloud()
-        self.context.ports[Providers] = Providers(
-            self.provider, self.clock, KeyRing([bytes(KEY_BYTES)])
-        )
+        ports, ring = self.context.ports, KeyRing([bytes(KEY_BYTES)])
+        ports[clouds.Providers] = self.cloud = SimulatedCloud()
+        ports[Providers] = Providers(self.provider, self.clock, ring)
 
     def app(self) -> Starlette:
         return build_app(self.context, self.metrics, ROUTES)
