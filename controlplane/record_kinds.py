@@ -28,6 +28,8 @@ from shared.records.identity import (
 from shared.records.images import Image
 from shared.records.imports import Import, ImportSource
 from shared.records.ledger_head import LedgerHead
+from shared.records.network.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
 from shared.records.node_hardware import NodeHardware
 from shared.records.placement_rules import PlacementRule
@@ -35,8 +37,6 @@ from shared.records.pools import Pool
 from shared.records.price_lists import PriceList
 from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
-from shared.records.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
-from shared.records.security_groups import SecurityGroup
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from shared.records.standbys import Standby, StandbySeries
 from shared.records.templates import Template

@@ -25,9 +25,11 @@ from shared.journals.migration import Leftover, MigrationClaim
 from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import DiskOrigin, DiskState, Port
-from shared.parts.balancer_status import BalancerStatus
 from shared.parts.cloud_instance import CloudInstance
-from shared.parts.cluster_settings import (
+from shared.parts.cluster.balancer_status import BalancerStatus
+from shared.parts.cluster.image_catalog import CatalogSettings
+from shared.parts.cluster.rebalance_settings import RebalanceSettings
+from shared.parts.cluster.settings import (
     AuditSettings,
     BackupSlots,
     ForecastSettings,
@@ -45,7 +47,6 @@ from shared.parts.failed_starts import FailedStarts
 from shared.parts.firewall import GroupNames
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.hardware import HardwareSpec, NicSlot
-from shared.parts.image_catalog import CatalogSettings
 from shared.parts.inventory import Inventory
 from shared.parts.membership import Membership
 from shared.parts.next_size import EarlierSize, NextSize
@@ -54,7 +55,6 @@ from shared.parts.node_faults import NodeFault, NodeFaultKind
 from shared.parts.node_power import NodeLossSettings, NodeOff, NodePower, ended_boot
 from shared.parts.operation_spans import OperationSpans
 from shared.parts.ovn import OvnService
-from shared.parts.rebalance_settings import RebalanceSettings
 from shared.parts.restores import NodeRecovery, Restored, Unproven
 from shared.parts.schedule_marks import ScheduleMarks
 from shared.parts.spec_parts import (

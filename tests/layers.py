@@ -15,7 +15,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/scheduler": (
         "shared.parts.attachments",
         "shared.derived.busy_moments",
-        "shared.parts.cluster_settings",
+        "shared.parts.cluster.settings",
         "shared.parts.cpu_models",
         "shared.derived.unpinned_vms",
         "shared.parts.firewall",

@@ -16,7 +16,7 @@ from controlplane.services.passwords import network_of
 from controlplane.state import ClusterState
 from controlplane.telemetry.exporter import Metrics
 from shared.errors import TooManyRequests
-from shared.parts.cluster_settings import RequestLimits
+from shared.parts.cluster.settings import RequestLimits
 
 # Less than clients and proxies wait for an answer, and than a stopping replica for open requests.
 WAIT_S = 5.0

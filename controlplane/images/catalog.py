@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from shared.parts.image_catalog import CatalogEntry, CatalogMirror, CatalogSettings
+from shared.parts.cluster.image_catalog import CatalogEntry, CatalogMirror, CatalogSettings
 
 
 def _debian(release: str, codename: str) -> CatalogEntry:

@@ -9,7 +9,7 @@ from urllib.parse import unquote
 
 from controlplane.images.download import Source
 from shared.errors import SourceFailed, SourceRefused
-from shared.parts.image_catalog import CatalogEntry
+from shared.parts.cluster.image_catalog import CatalogEntry
 from shared.text.units import MIB
 
 # Enough for 5,000 lines; publishers list fewer than 200 files in a folder.

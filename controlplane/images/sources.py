@@ -9,7 +9,7 @@ from controlplane.images.download import Source
 from controlplane.images.settings import ImageSettings
 from controlplane.images.source_url import HIDDEN, SourceUrl, parse_source
 from shared.errors import SourceRefused
-from shared.parts.image_catalog import CatalogEntry
+from shared.parts.cluster.image_catalog import CatalogEntry
 from shared.records.images import Image
 
 # Far more than are imported at a time; beyond this the oldest are forgotten.

@@ -22,7 +22,7 @@ from shared.derived.vm_properties import (
 )
 from shared.model import Cluster, Vm, VmSpec
 from shared.parts.attachments import Port
-from shared.parts.cluster_settings import LimitGroup
+from shared.parts.cluster.settings import LimitGroup
 from shared.parts.inventory import CpuFacts
 from shared.parts.node_rules import NodeRule
 from shared.parts.placement_policies import POLICY_NAMES, PlacementPolicy, SpareNodes

@@ -25,9 +25,9 @@ from shared.parts.inventory import Inventory
 from shared.records.alerts import Alert, Silence, is_matched
 from shared.records.backups import BackupPlan
 from shared.records.identity import ServiceAccount, Share, Tenant, User
+from shared.records.network.routers import FloatingIp, LoadBalancer, Router
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, Router
-from shared.records.security_groups import SecurityGroup
 from shared.records.sign_on import IdentityProvider
 from shared.records.standbys import Standby
 from shared.records.vm_groups import VmGroup

@@ -57,8 +57,8 @@ from shared.messages.queries import Answer, Query
 from shared.model import Node, NodeState, Record, Term, Vm
 from shared.records.admission import Admission
 from shared.records.images import Image
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.pools import Pool
-from shared.records.security_groups import SecurityGroup
 from shared.records.standbys import StandbySeries
 from shared.records.tpm import TpmState
 from shared.records.volumes import Volume

@@ -13,10 +13,10 @@ from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import LoginLink, Preferences, Session, Share, SigningKey
 from shared.records.ledger_head import LedgerHead
+from shared.records.network.routers import ProtectedHosts
 from shared.records.node_hardware import NodeHardware
 from shared.records.public_certificate import PublicCertificate
 from shared.records.recommendations import Dismissals
-from shared.records.routers import ProtectedHosts
 from shared.records.sign_on import Guesses, LogOut
 from shared.records.standbys import StandbySeries
 from shared.records.tpm import SavedFirmware, TpmState

@@ -7,9 +7,9 @@ from shared.model import ApiKey, DiskSpec, Record, Vm
 from shared.parts.attachments import DiskState
 from shared.parts.firewall import DEFAULT_GROUP
 from shared.parts.quota_limits import Quota
+from shared.records.network.routers import FloatingIp, LoadBalancer, Router
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, Router
-from shared.records.security_groups import SecurityGroup
 from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
 

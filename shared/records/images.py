@@ -13,7 +13,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from shared.model import DEFAULT_TENANT, Problem, Record
-from shared.parts.image_catalog import CatalogEntry
+from shared.parts.cluster.image_catalog import CatalogEntry
 from shared.text.open_enum import OpenEnum
 from shared.text.units import MIB
 

@@ -14,7 +14,7 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-from shared.parts.cluster_settings import RequestLimits
+from shared.parts.cluster.settings import RequestLimits
 from tests.bench.bench_login import log_in
 from tests.bench.bootstrap import upper_bound
 from tests.bench.result import BenchResult, figure

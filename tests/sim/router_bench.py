@@ -16,7 +16,7 @@ from controlplane.features.security_groups.services.nics import set_nic_groups
 from controlplane.services.resources.networks import change_network, create_network
 from controlplane.services.schemas.networks import NetworkPatch
 from shared.parts.firewall import IpProtocol
-from shared.records.routers import Router
+from shared.records.network.routers import Router
 from shared.runtime.tasks import until_one_ends
 from tests.sim.bench import ADMIN
 from tests.sim.components.node import SimNode

@@ -8,7 +8,7 @@ from ipaddress import IPv4Address, IPv6Address, IPv6Network, ip_address, ip_netw
 from urllib.parse import urlsplit
 
 from shared.errors import FieldError
-from shared.parts.cluster_settings import ProxySettings
+from shared.parts.cluster.settings import ProxySettings
 
 HTTPS_PORT = 443
 # The widest subnets of proxies: 10.0.0.0/8 and fc00::/7. Two halves would stand for every address.

@@ -15,7 +15,8 @@ from controlplane.commands.vm.cpu import changed_cpu
 from controlplane.commands.vm.migrations import MigrationLimits
 from shared.errors import FieldError, Unavailable, ValidationFailed
 from shared.model import Cluster
-from shared.parts.cluster_settings import (
+from shared.parts.cluster.rebalance_settings import RebalancePatch
+from shared.parts.cluster.settings import (
     AuditPatch,
     BackupSlotsPatch,
     ForecastPatch,
@@ -30,7 +31,6 @@ from shared.parts.cluster_settings import (
     WebhookSettingsPatch,
 )
 from shared.parts.cpu_models import CpuGroup, CpuModel
-from shared.parts.rebalance_settings import RebalancePatch
 from shared.parts.schedules import schedule_faults
 from shared.records.spec_patch import merged
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from controlplane.commands.cluster.proxy import https_origin
 from shared.errors import FieldError
-from shared.parts.cluster_settings import WebhookSettings
+from shared.parts.cluster.settings import WebhookSettings
 
 _HTTPS = "https://"
 

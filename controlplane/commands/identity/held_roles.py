@@ -12,7 +12,7 @@ from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Transaction
 from shared.errors import StateConflict
 from shared.model import DEFAULT_TENANT
-from shared.parts.cluster_settings import SignOnSettings
+from shared.parts.cluster.settings import SignOnSettings
 from shared.records.federation import HUB_KEY, MEMBERSHIP, Cell, HubKey, Membership
 from shared.records.identity import (
     ALL_CELLS,

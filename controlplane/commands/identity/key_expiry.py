@@ -19,7 +19,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.state import ClusterState
 from shared.model import ApiKey
-from shared.parts.cluster_settings import SignOnSettings
+from shared.parts.cluster.settings import SignOnSettings
 from shared.records.identity import ServiceAccount, User
 
 NOTICE = timedelta(days=7)

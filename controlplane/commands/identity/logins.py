@@ -14,7 +14,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, KnowsCluster, require_level
 from shared.errors import NotFound, Unauthenticated
 from shared.model import DEFAULT_TENANT, ApiKey, Record
-from shared.parts.cluster_settings import SignOnSettings
+from shared.parts.cluster.settings import SignOnSettings
 from shared.records.identity import (
     LoginLink,
     Preferences,

@@ -30,7 +30,7 @@ from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.quota_limits import Quota
 from shared.records.identity import Tenant
 from shared.records.ledger_head import DELETED_TENANTS_MAX, LEDGER, LedgerHead
-from shared.records.security_groups import SecurityGroup
+from shared.records.network.security_groups import SecurityGroup
 
 _WHAT = "tenants"
 _NEW_IN_0_7 = ("security_groups", "routers", "floating_ips", "load_balancers")

@@ -13,8 +13,8 @@ from controlplane.state import ClusterState
 from shared.derived.problems import named
 from shared.model import Node, NodeState
 from shared.parts.ovn import PORT_REFUSED_FAULT, UplinkFacts
+from shared.records.network.routers import Router
 from shared.records.networks import Network
-from shared.records.routers import Router
 
 # Each gateway has a BFD session with every node that has a VM behind the router.
 GATEWAYS_MAX = 3

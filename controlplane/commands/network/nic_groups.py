@@ -14,7 +14,7 @@ from shared.errors import FieldError
 from shared.model import NicSpec
 from shared.parts.attachments import Port
 from shared.parts.firewall import ALLOW_ALL, DEFAULT_GROUP, FirewallRule, IpProtocol
-from shared.records.security_groups import SecurityGroup
+from shared.records.network.security_groups import SecurityGroup
 
 SECURITY_GROUPS = "security groups"
 _DEFAULT_INBOUND = (

@@ -13,8 +13,8 @@ from shared.derived.vm_properties import is_deleted
 from shared.errors import FieldError, InUse
 from shared.model import AttemptState, Node, NodeState, Power, Vm
 from shared.parts.attachments import Port
+from shared.records.network.routers import FloatingIp, LoadBalancer, Router
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, Router
 
 ROUTERS = "routers"
 # The flows that keep forged addresses out name each subnet of a router.

@@ -30,7 +30,7 @@ from shared.derived.vm_properties import data_elsewhere
 from shared.errors import StateConflict
 from shared.journals.migration import DrainJournal, DrainTry, Unanswered, VmLeft
 from shared.model import AttemptState, Node, Operation, OperationState, Vm
-from shared.records.routers import Router
+from shared.records.network.routers import Router
 
 DRAIN = "node.drain"
 # A node of 100 VMs empties within hours, two at a time; a longer wait needs a person.

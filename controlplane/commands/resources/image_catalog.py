@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from shared.errors import Conflict, NotFound, Unavailable
-from shared.parts.image_catalog import CatalogEntry, CatalogMirror
+from shared.parts.cluster.image_catalog import CatalogEntry, CatalogMirror
 
 # The result of a change, under which a repeated request finds the catalog.
 CATALOG = "catalog"

@@ -35,7 +35,7 @@ from shared.model import (
     StepState,
     Vm,
 )
-from shared.parts.image_catalog import CatalogEntry
+from shared.parts.cluster.image_catalog import CatalogEntry
 from shared.records.identity import Share
 from shared.records.images import Image, ImageFormat, ImageState
 from shared.records.vm_groups import VmGroup

@@ -26,8 +26,8 @@ from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
 from shared.model import DEFAULT_TENANT, Node, Vm
 from shared.parts.ovn import OvnNetwork
 from shared.records.identity import Tenant
+from shared.records.network.routers import Router
 from shared.records.networks import Network
-from shared.records.routers import Router
 
 OVERLAY_NETWORKS = "overlay networks"
 NO_NODE_HAS_OVN = (

@@ -6,8 +6,8 @@ import hashlib
 from collections.abc import Container
 
 from controlplane.commands.transaction import Transaction
+from shared.records.network.routers import Router
 from shared.records.networks import Network
-from shared.records.routers import Router
 
 # Geneve has 24 bits, of which OVN keeps the highest 65,536 values for itself.
 TUNNEL_KEY_MAX = 16_711_679

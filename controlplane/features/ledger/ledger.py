@@ -33,7 +33,7 @@ from controlplane.state import ClusterState
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader, PeerHistory
 from shared.errors import Unavailable
-from shared.parts.cluster_settings import LedgerSettings
+from shared.parts.cluster.settings import LedgerSettings
 from shared.records.ledger import (
     DAY_S,
     ONE_DAY,

@@ -37,14 +37,14 @@ from shared.derived.vm_properties import has_moved
 from shared.model import Node, Vm
 from shared.parts.attachments import Port, bare_address
 from shared.parts.firewall import FirewallRule
-from shared.records.networks import Network
-from shared.records.routers import (
+from shared.records.network.routers import (
     PROTECTED_HOSTS,
     FloatingIp,
     LoadBalancer,
     ProtectedHosts,
     Router,
 )
+from shared.records.networks import Network
 
 # The least that IPv4 allows; a node reports 0 for a bridge that is missing.
 _MTU_MIN = 576

@@ -21,8 +21,8 @@ from controlplane.state import ClusterState
 from shared.journals.migration import MigrationStage
 from shared.model import Node, Vm
 from shared.parts.ovn import is_older
+from shared.records.network.routers import Router
 from shared.records.networks import Network
-from shared.records.routers import Router
 
 _ON_BOTH_NODES = frozenset(
     {MigrationStage.PREPARE, MigrationStage.TRANSFER, MigrationStage.ABORT, MigrationStage.LOOK}

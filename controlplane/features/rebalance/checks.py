@@ -8,8 +8,8 @@ from controlplane.services.issue import Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.journals.rebalancing import REBALANCE
 from shared.model import Cluster, Operation
-from shared.parts.balancer_status import BUSY_ABOVE, RebalanceAdvice
-from shared.parts.rebalance_settings import RebalanceMode
+from shared.parts.cluster.balancer_status import BUSY_ABOVE, RebalanceAdvice
+from shared.parts.cluster.rebalance_settings import RebalanceMode
 from shared.parts.schedules import known_zone
 
 SUBJECT = "balance"

@@ -9,7 +9,7 @@ from controlplane.features.routers.services.routers import NO_GATEWAY, router_pr
 from controlplane.services.context import Context, Principal, read_permission
 from controlplane.services.issue import NAME, Issue, some
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
-from shared.records.routers import PROTECTED_HOSTS, LoadBalancer, ProtectedHosts, Router
+from shared.records.network.routers import PROTECTED_HOSTS, LoadBalancer, ProtectedHosts, Router
 
 
 def check_routers(context: Context, _: datetime) -> Iterator[Issue]:

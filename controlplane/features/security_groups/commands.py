@@ -24,7 +24,7 @@ from shared.errors import FieldError, InUse, NotFound, ValidationFailed
 from shared.model import DEFAULT_TENANT
 from shared.parts.firewall import DEFAULT_GROUP, RULES_MAX, FirewallRule
 from shared.records.identity import Tenant
-from shared.records.security_groups import SecurityGroup
+from shared.records.network.security_groups import SecurityGroup
 
 Rules = tuple[FirewallRule, ...]
 

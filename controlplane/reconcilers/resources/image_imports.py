@@ -30,7 +30,7 @@ from shared.errors import (
     Unavailable,
 )
 from shared.model import Problem
-from shared.parts.image_catalog import CatalogEntry
+from shared.parts.cluster.image_catalog import CatalogEntry
 from shared.records.images import Image
 from shared.runtime.clock import Clock
 

@@ -18,7 +18,8 @@ from controlplane.state import ClusterState
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import Unavailable
 from shared.model import Cluster, Node, Vm
-from shared.parts.cluster_settings import (
+from shared.parts.cluster.rebalance_settings import RebalanceSettings
+from shared.parts.cluster.settings import (
     AuditSettings,
     BackupSlots,
     ForecastSettings,
@@ -29,7 +30,6 @@ from shared.parts.cluster_settings import (
 )
 from shared.parts.cpu_models import QEMU64, CpuGroup, CpuSettings, baseline, lowering
 from shared.parts.node_power import NodeLossSettings
-from shared.parts.rebalance_settings import RebalanceSettings
 from shared.parts.virtualization import EMULATION, KVM
 from shared.text.open_enum import OpenEnum
 

@@ -13,7 +13,7 @@ from controlplane.services.context import Context, Permission, Principal, read_p
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import name_faults
 from shared.errors import FieldError, SourceRefused, ValidationFailed
-from shared.parts.image_catalog import CatalogEntry, CatalogMirror, CatalogSettings
+from shared.parts.cluster.image_catalog import CatalogEntry, CatalogMirror, CatalogSettings
 from shared.records.images import Image
 
 

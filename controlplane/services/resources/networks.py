@@ -46,8 +46,8 @@ from controlplane.state import ClusterState, Versioned
 from shared.derived.problems import named
 from shared.errors import FieldError, Forbidden, ValidationFailed
 from shared.parts.attachments import UsedSubnet, clashing
+from shared.records.network.routers import Router
 from shared.records.networks import Network
-from shared.records.routers import Router
 
 Subnet = ipaddress.IPv4Network | ipaddress.IPv6Network
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address

@@ -10,7 +10,7 @@ from controlplane.services.revisions import epoch_of, object_revision
 from controlplane.services.schemas.record_views import view_from
 from controlplane.state import ClusterState, Versioned
 from shared.model import Problem
-from shared.parts.image_catalog import CatalogEntry
+from shared.parts.cluster.image_catalog import CatalogEntry
 from shared.records.images import Image, ImageFormat, ImageState
 
 

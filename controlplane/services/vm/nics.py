@@ -24,7 +24,7 @@ from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, ValidationFailed
 from shared.model import NicSpec, Node, Vm
 from shared.parts.attachments import Port
-from shared.records.routers import FloatingIp
+from shared.records.network.routers import FloatingIp
 
 
 class NicView(Struct, frozen=True, kw_only=True):

@@ -7,7 +7,7 @@ from playwright.sync_api import expect
 from controlplane.features.alerts.port import Receivers
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
-from tests.worlds.features.alert_receivers import HandReceivers
+from tests.worlds.features.alerting.receivers import HandReceivers
 
 
 def test_routes_are_added_tested_and_deleted(

@@ -14,8 +14,8 @@ from controlplane.features.routers.commands.load_balancers import NoteBackendHea
 from controlplane.features.vm_groups.commands.groups import CreateVmGroup
 from shared.model import DEFAULT_TENANT, Vm
 from shared.records.identity import Role
-from shared.records.routers import LoadBalancer
-from shared.records.security_groups import SecurityGroup
+from shared.records.network.routers import LoadBalancer
+from shared.records.network.security_groups import SecurityGroup
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.forms import press, row, submit

@@ -16,7 +16,7 @@ from tests.lab.own_network import own_network
 from tests.worlds.contract.clouds.nova_site import LOGIN, OpenStackSite, openstack_site
 from tests.worlds.contract.clouds.proxy import Response, as_json, fault_proxy
 from tests.worlds.contract.clouds.site import processes
-from tests.worlds.features.alert_receivers import certificates
+from tests.worlds.features.alerting.receivers import certificates
 
 pytestmark = pytest.mark.lab
 ID = "11111111-1111-4111-8111-111111111111"

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.world import new_world
-from tests.worlds.features.alert_receivers import certificates, hook, mailbox
+from tests.worlds.features.alerting.receivers import certificates, hook, mailbox
 
 pytestmark = pytest.mark.etcd
 

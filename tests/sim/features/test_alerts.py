@@ -12,12 +12,12 @@ from controlplane.features.alerts.services.alert_routes import (
     send_test_message,
 )
 from controlplane.services.cluster.settings import change_settings
-from shared.parts.cluster_settings import ProxyPatch
+from shared.parts.cluster.settings import ProxyPatch
 from shared.records.alerts import alert_id
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.components.process import adopt_by_context
 from tests.sim.virtual_loop import run_virtual
-from tests.worlds.features.alert_receivers import HandReceivers
+from tests.worlds.features.alerting.receivers import HandReceivers
 
 SETTINGS = ClusterSettings(replicas=3, members=3, nodes=2)
 OPS = NewAlertRoute(name="ops", mail=("ada@example.com",))

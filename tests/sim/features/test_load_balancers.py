@@ -18,7 +18,7 @@ from controlplane.services.vm.vms import act_on_vm, change_vm
 from shared.derived.states import VmAction
 from shared.model import NicSpec
 from shared.parts.membership import Health
-from shared.records.routers import LoadBalancer
+from shared.records.network.routers import LoadBalancer
 from shared.records.spec_patch import BootPatch, SpecParts
 from tests.sim.bench import ADMIN
 from tests.sim.components.node import SimNode

@@ -11,7 +11,7 @@ from controlplane.commands.cluster.settings import SettingsPatch
 from controlplane.services.checks.findings import list_findings
 from controlplane.services.history.operations import cancel_operation
 from shared.journals.rebalancing import REBALANCE
-from shared.parts.rebalance_settings import RebalanceMode, RebalancePatch
+from shared.parts.cluster.rebalance_settings import RebalanceMode, RebalancePatch
 from shared.parts.spec_parts import PlacementSpec
 from tests.sim.bench import Bench
 from tests.sim.cluster import ADMIN

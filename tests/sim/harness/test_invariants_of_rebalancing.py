@@ -19,9 +19,9 @@ from shared.journals.rebalancing import (
     RebalanceOrder,
 )
 from shared.model import Cluster, Node, NodeState, Operation, OperationState, Record, Vm, VmStatus
-from shared.parts.cluster_settings import MigrationSlots
+from shared.parts.cluster.rebalance_settings import RebalanceMode, RebalanceSettings
+from shared.parts.cluster.settings import MigrationSlots
 from shared.parts.node_power import NodeOff, OffProof
-from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings
 from shared.parts.spec_parts import MigrationSpec
 from shared.parts.virtualization import KVM
 from tests.sim.invariants import INVARIANTS, Judge, Violation, rebalances

@@ -13,7 +13,7 @@ from shared.derived.vm_properties import condition, keeps_reservation
 from shared.journals.migration import DrainJournal, MigrationClaim, MigrationJournal, MigrationStage
 from shared.journals.rebalancing import REBALANCE, TOO_BUSY, RebalanceJournal
 from shared.model import Cluster, NodeState, Operation, OperationState, Power, Record, Vm
-from shared.parts.rebalance_settings import RebalanceSettings
+from shared.parts.cluster.rebalance_settings import RebalanceSettings
 from shared.parts.virtualization import KVM
 from tests.sim.invariants.records import overrun
 from tests.sim.observers.events import Committed, SimEvent

@@ -14,8 +14,8 @@ from msgspec import Struct
 from controlplane.features.ovn.simulated_policy import Datagram
 from shared.model import AttemptState, Vm
 from shared.parts.firewall import FirewallRule
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.security_groups import SecurityGroup
 from tests.sim.observers.overlay_witness import Nic, nics_of
 from tests.sim.observers.replay import Replay
 

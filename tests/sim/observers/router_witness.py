@@ -21,9 +21,9 @@ from shared.model import Node, NodeState, Power, Record, Vm
 from shared.parts.firewall import IpProtocol
 from shared.parts.membership import Health
 from shared.records.admission import Admission
+from shared.records.network.routers import FloatingIp, LoadBalancer, Router
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, Router
-from shared.records.security_groups import SecurityGroup
 from tests.sim.cluster import SimCluster
 from tests.sim.observers.events import Committed, RecordsLost, SimEvent
 from tests.sim.observers.firewall_replay import FirewallReplay, are_connected

@@ -12,9 +12,9 @@ from shared.derived.vm_properties import fallback_size, is_deleted
 from shared.model import ApiKey, Cluster, Record, Vm
 from shared.parts.quota_limits import Quota
 from shared.records.identity import WHOLE_CLUSTER, Role, Tenant, User
+from shared.records.network.routers import FloatingIp, LoadBalancer, Router
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, Router
-from shared.records.security_groups import SecurityGroup
 from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
 from tests.sim.observers.sign_on_replay import SignOnReplay

@@ -18,9 +18,9 @@ from controlplane.features.routers.commands import addresses
 from controlplane.features.routers.reconcilers import gateways
 from controlplane.state import ClusterState
 from shared.model import Node
+from shared.records.network.routers import FloatingIp
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp
-from shared.records.security_groups import SecurityGroup
 
 
 @contextmanager

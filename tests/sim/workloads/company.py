@@ -64,7 +64,7 @@ from shared.errors import (
     UpgradeUnfinished,
 )
 from shared.model import DEFAULT_TENANT
-from shared.parts.cluster_settings import SignOnPatch
+from shared.parts.cluster.settings import SignOnPatch
 from shared.records.identity import Role, Session, User
 from tests.sign_on.own_provider import COMPANY, OFFICE
 from tests.sim.cluster import SimCluster

@@ -23,8 +23,8 @@ from controlplane.services.vm.vms import change_vm
 from shared.derived.states import VmAction
 from shared.journals.rebalancing import MoveState, PlannedMove, RebalanceJournal
 from shared.model import DEFAULT_TENANT, BootSpec, DiskSpec, Operation, Vm, VmSpec
-from shared.parts.cluster_settings import MigrationSlotsPatch
-from shared.parts.rebalance_settings import RebalanceMode, RebalancePatch
+from shared.parts.cluster.rebalance_settings import RebalanceMode, RebalancePatch
+from shared.parts.cluster.settings import MigrationSlotsPatch
 from shared.parts.spec_parts import PlacementSpec
 from shared.records.spec_patch import MigrationPatch
 from tests.sim.client import Client, served, use

@@ -43,9 +43,9 @@ from controlplane.services.schemas.requests import RevokeOrder
 from controlplane.services.vm.vms import change_vm
 from shared.model import DEFAULT_TENANT
 from shared.records.admission import Admission
+from shared.records.network.routers import FloatingIp, LoadBalancer, Router
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, Router
-from shared.records.security_groups import SecurityGroup
 from tests.sim.cluster import SimCluster
 from tests.sim.components.node import SimNode
 from tests.sim.components.process import current

@@ -25,7 +25,7 @@ from controlplane.services.revisions import epoch_of, event_id
 from controlplane.services.schemas.requests import EventQuery
 from shared.errors import NovacronError, Unavailable
 from shared.model import DEFAULT_TENANT, SCHEMA_LEVEL
-from shared.parts.cluster_settings import WebhookSettingsPatch
+from shared.parts.cluster.settings import WebhookSettingsPatch
 from shared.runtime.codec import to_json
 from tests.sim.client import Client, write
 from tests.sim.cluster import ADMIN, SimCluster

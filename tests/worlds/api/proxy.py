@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
-from shared.parts.cluster_settings import ProxyPatch
+from shared.parts.cluster.settings import ProxyPatch
 from tests.worlds.api.world import SYSTEM, World
 
 URL = "https://cloud.example.com"

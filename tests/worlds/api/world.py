@@ -59,7 +59,7 @@ from shared.messages.protocol import VmReport
 from shared.messages.queries import Query, QueryKind
 from shared.model import ApiKey, Cluster, NodeState, ObservedPower
 from shared.parts.audit import ChainEnd
-from shared.parts.cluster_settings import RequestLimits
+from shared.parts.cluster.settings import RequestLimits
 from shared.parts.guests import GuestAnswer, GuestFacts
 from shared.parts.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
 from shared.records.coordination import Applied, Replica

@@ -21,8 +21,8 @@ from shared.derived.problems import problem
 from shared.derived.states import OperationEvent
 from shared.journals.rebalancing import RebalanceJournal, RebalanceOrder
 from shared.model import Cluster, Node, Operation, Vm
+from shared.parts.cluster.rebalance_settings import RebalancePatch
 from shared.parts.inventory import MigrationFacts
-from shared.parts.rebalance_settings import RebalancePatch
 from tests.running_vms import running_vm
 from tests.worlds.api.world import BORN, SYSTEM, SteppedClock, World
 from tests.worlds.core.term_parts import term_parts

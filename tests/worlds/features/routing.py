@@ -10,9 +10,9 @@ from controlplane.features.routers.commands.routers import CreateRouter
 from controlplane.features.security_groups.commands import CreateSecurityGroup
 from shared.parts.firewall import IpProtocol
 from shared.parts.ovn import OvnFacts, UplinkFacts
+from shared.records.network.routers import LoadBalancer
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.routers import LoadBalancer
-from shared.records.security_groups import SecurityGroup
 from tests.worlds.api.world import BORN, SYSTEM, World
 
 WAN = UplinkFacts(name="wan", bridge="br0", mtu=1500)

@@ -13,8 +13,10 @@ from shared.model import ApiKey, Cluster, Problem
 from shared.parts import node_power, spec_parts
 from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.attachments import PoolFile
-from shared.parts.balancer_status import BalancerStatus, RebalanceAdvice
-from shared.parts.cluster_settings import (
+from shared.parts.cluster.balancer_status import BalancerStatus, RebalanceAdvice
+from shared.parts.cluster.image_catalog import CatalogEntry, CatalogMirror, CatalogSettings
+from shared.parts.cluster.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
+from shared.parts.cluster.settings import (
     AuditSettings,
     BackupSlots,
     ForecastSettings,
@@ -28,13 +30,11 @@ from shared.parts.cluster_settings import (
     WebhookSettings,
 )
 from shared.parts.cpu_models import CpuSettings
-from shared.parts.image_catalog import CatalogEntry, CatalogMirror, CatalogSettings
 from shared.parts.node_faults import NodeFault, NodeFaultKind, ReportedFault
 from shared.parts.ovn import OutsideNetwork, OvnNetwork, OvnService, OvnState
 from shared.parts.placement_policies import PlacementPolicy, SpareNodes
 from shared.parts.pools import CephSource, PoolLimits
 from shared.parts.quota_limits import Quota
-from shared.parts.rebalance_settings import RebalanceMode, RebalanceSettings, Relief
 from shared.parts.restores import Restored
 from shared.parts.schedules import Weekday
 from shared.parts.spec_parts import IoLimits

@@ -5,8 +5,14 @@ from __future__ import annotations
 from datetime import UTC, datetime
 
 from shared.parts.firewall import FirewallRule, IpProtocol
-from shared.records.routers import PROTECTED_HOSTS, FloatingIp, LoadBalancer, ProtectedHosts, Router
-from shared.records.security_groups import SecurityGroup
+from shared.records.network.routers import (
+    PROTECTED_HOSTS,
+    FloatingIp,
+    LoadBalancer,
+    ProtectedHosts,
+    Router,
+)
+from shared.records.network.security_groups import SecurityGroup
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
 _OWNED = {"tenant": "tenant-1", "created_at": AT, "updated_at": AT}

@@ -11,7 +11,7 @@ from controlplane.services.schemas.requests import CordonOrder, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import create_vm
 from shared.model import BootSpec, OperationState, VmSpec
-from shared.parts.cluster_settings import MigrationSlotsPatch
+from shared.parts.cluster.settings import MigrationSlotsPatch
 from tests.sim.bench import Bench
 from tests.sim.cluster import ADMIN
 

@@ -33,7 +33,7 @@ from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim, BackupJournal
 from shared.messages.backup_orders import BackupJobState
 from shared.model import Operation, OperationState, Power, Vm
-from shared.parts.cluster_settings import BackupSlots
+from shared.parts.cluster.settings import BackupSlots
 from shared.parts.tpm import EncryptedFirmware
 from shared.records.backups import (
     BACKUPS_MAX,

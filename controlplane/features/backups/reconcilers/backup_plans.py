@@ -30,7 +30,7 @@ from shared.derived.backup_schedule import begins_after, last_due, window
 from shared.errors import LeadershipLost, NovacronError
 from shared.journals.backups import BackupJournal, VerifyJournal
 from shared.model import Operation, Vm
-from shared.parts.cluster_settings import BackupSlots
+from shared.parts.cluster.settings import BackupSlots
 from shared.records.backups import Backup, BackupPlan, BackupSeries, BackupTarget, Vault, series_id
 from shared.runtime.ids import created_at_of
 from shared.runtime.retry import backoff_delay

@@ -50,7 +50,7 @@ from shared.journals.backups import BackupJournal
 from shared.messages.backup_orders import BackupJobState, BackupOrder, EndSending, SendDisks
 from shared.messages.vault import Accepted, EndJob, SaveDisks, Stage, VaultJobState, VaultPlace
 from shared.model import AttemptState, Node, Problem, Vm
-from shared.parts.cluster_settings import BackupSlots
+from shared.parts.cluster.settings import BackupSlots
 from shared.parts.tpm import FirmwareState
 from shared.records.backups import (
     ArchivedVm,

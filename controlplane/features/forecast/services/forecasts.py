@@ -30,7 +30,7 @@ from controlplane.scheduler.request import memory_needed_mib
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import needs
 from shared.errors import FieldError, ValidationFailed
-from shared.parts.cluster_settings import ForecastSettings
+from shared.parts.cluster.settings import ForecastSettings
 from shared.parts.placement_policies import SpareNodes
 from shared.parts.spec_parts import DEFAULT_POOL
 from shared.records.flavors import Flavor

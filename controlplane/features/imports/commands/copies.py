@@ -36,7 +36,7 @@ from shared.errors import NameTaken, StateConflict
 from shared.journals.backups import BackupJournal
 from shared.messages.source_vms import keys_in
 from shared.model import Operation, OperationState
-from shared.parts.cluster_settings import BackupSlots
+from shared.parts.cluster.settings import BackupSlots
 from shared.records.backups import BACKUPS_MAX, Backup, BackupSeries, BackupTarget, series_id
 from shared.records.imports import IMPORTS_MAX, Import, ImportSource
 

@@ -21,7 +21,7 @@ from controlplane.sagas.context import Done, Outcome, Saga, Step, StepContext, S
 from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem_of
 from shared.errors import Unavailable
-from shared.parts.cluster_settings import BackupSlots
+from shared.parts.cluster.settings import BackupSlots
 
 # The data needs no replica: it goes on while only these cannot reach the vault.
 UNREACHABLE_LIMIT = timedelta(minutes=15)

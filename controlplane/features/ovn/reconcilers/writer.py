@@ -28,9 +28,9 @@ from shared.derived.vm_properties import has_moved, ovn_nics
 from shared.model import AttemptState, Node, Record, Vm
 from shared.records.admission import Admission
 from shared.records.backups import Vault
+from shared.records.network.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
-from shared.records.security_groups import SecurityGroup
 
 log = logging.getLogger("controlplane.reconcilers.ovn.writer")
 

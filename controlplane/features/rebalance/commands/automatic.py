@@ -11,8 +11,8 @@ from controlplane.commands.transaction import Transaction
 from controlplane.features.rebalance.commands.requests import RequestRebalance
 from shared.errors import StateConflict
 from shared.model import Cluster
-from shared.parts.balancer_status import WINDOWS_RETAINED, RebalanceAdvice
-from shared.parts.rebalance_settings import RebalanceSettings
+from shared.parts.cluster.balancer_status import WINDOWS_RETAINED, RebalanceAdvice
+from shared.parts.cluster.rebalance_settings import RebalanceSettings
 
 
 class BeginAutomaticRun(Struct, frozen=True, kw_only=True):

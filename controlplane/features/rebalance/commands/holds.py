@@ -8,7 +8,7 @@ from controlplane.commands.restored import is_recovering
 from shared.derived.backup_schedule import last_due, window
 from shared.journals.rebalancing import RebalanceOrder
 from shared.model import Cluster
-from shared.parts.rebalance_settings import RebalanceMode
+from shared.parts.cluster.rebalance_settings import RebalanceMode
 
 # The VMs of a lost node start elsewhere first, and the node may be back by then.
 PAUSE_AFTER_LOSS = timedelta(minutes=15)

@@ -22,8 +22,8 @@ from controlplane.scheduler.balance.exclusions import why_excluded
 from controlplane.scheduler.balance.plan import plan_balance
 from controlplane.scheduler.balance.plans import BalancePlan, BrokenRule, Situation, StayReason
 from shared.journals.rebalancing import MovePurpose, RebalanceOrder
-from shared.parts.balancer_status import BUSY_ABOVE, RebalanceAdvice
-from shared.parts.rebalance_settings import RebalanceMode
+from shared.parts.cluster.balancer_status import BUSY_ABOVE, RebalanceAdvice
+from shared.parts.cluster.rebalance_settings import RebalanceMode
 
 EVERY_S = 3600.0
 NAMED_MAX = 3

@@ -17,8 +17,8 @@ from shared.derived.states import check_local
 from shared.derived.vm_properties import is_deleted, ports_of
 from shared.errors import FieldError, InUse, ValidationFailed
 from shared.model import Vm
+from shared.records.network.routers import FloatingIp, LoadBalancer
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer
 
 
 class CreateFloatingIp(Struct, frozen=True, kw_only=True, tag="create_floating_ip"):

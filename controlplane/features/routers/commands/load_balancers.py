@@ -20,8 +20,8 @@ from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.features.routers.commands.floating_ips import leads_to
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Vm
+from shared.records.network.routers import FloatingIp, LoadBalancer, Router
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer, Router
 from shared.records.vm_groups import VmGroup
 
 # OVN computes the flows of each one for each network of its router.

@@ -21,8 +21,14 @@ from shared.derived.problems import named
 from shared.errors import FieldError, InUse, ValidationFailed
 from shared.model import DEFAULT_TENANT, Node
 from shared.records.identity import Tenant
+from shared.records.network.routers import (
+    PROTECTED_HOSTS,
+    FloatingIp,
+    LoadBalancer,
+    ProtectedHosts,
+    Router,
+)
 from shared.records.networks import Network
-from shared.records.routers import PROTECTED_HOSTS, FloatingIp, LoadBalancer, ProtectedHosts, Router
 
 # Open vSwitch drops a broadcast that takes more than 4,096 steps, and each router adds some.
 ROUTERS_PER_OUTSIDE_MAX = 200

@@ -25,7 +25,7 @@ from controlplane.features.routers.commands.routers import MoveGateways
 from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.term_parts import TermParts
 from shared.model import Node
-from shared.records.routers import Router
+from shared.records.network.routers import Router
 
 # A node whose agent or ovn-controller is away keeps its routers for so long without applying a
 # write. That covers a restart of either, and the search for a new leader.

@@ -9,7 +9,7 @@ from controlplane.features.ovn.reconcilers.service import ServeOvn
 from controlplane.features.routers.commands.load_balancers import NoteBackendHealth
 from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.term_parts import TermParts
-from shared.records.routers import LoadBalancer
+from shared.records.network.routers import LoadBalancer
 
 # Bounds the writes of a backend that keeps failing and recovering.
 PAUSE_S = 1.0

@@ -22,7 +22,7 @@ from controlplane.reconcilers.term_parts import TermParts
 from shared.model import Node, NodeState, ObservedPower, Vm
 from shared.parts.firewall import IpProtocol
 from shared.parts.membership import CheckKind, Health
-from shared.records.routers import LoadBalancer
+from shared.records.network.routers import LoadBalancer
 from shared.records.vm_groups import VmGroup
 
 # A guest that keeps crashing stays FAILING for so long after each start, unless its check passes.

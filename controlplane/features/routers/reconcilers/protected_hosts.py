@@ -16,7 +16,7 @@ from controlplane.features.routers.commands.routers import NoteProtectedHosts
 from controlplane.features.routers.host_lookup import HostLookup
 from controlplane.reconcilers.term_parts import TermParts
 from shared.records.coordination import Replica
-from shared.records.routers import PROTECTED_HOSTS, ProtectedHosts, Router
+from shared.records.network.routers import PROTECTED_HOSTS, ProtectedHosts, Router
 from shared.text.addresses import host_and_port
 
 log = logging.getLogger(__name__)

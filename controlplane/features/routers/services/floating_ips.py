@@ -24,8 +24,8 @@ from controlplane.state import ClusterState, Versioned
 from shared.model import Vm
 from shared.parts.attachments import Port, bare_address
 from shared.parts.firewall import FirewallRule
+from shared.records.network.routers import FloatingIp, LoadBalancer
 from shared.records.networks import Network
-from shared.records.routers import FloatingIp, LoadBalancer
 
 
 @needs(write_permission(FloatingIp))

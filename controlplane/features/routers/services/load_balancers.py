@@ -46,7 +46,7 @@ from shared.model import Node, NodeState, Vm
 from shared.parts.attachments import Port, bare_address
 from shared.parts.firewall import IpProtocol
 from shared.parts.ovn import OvnState
-from shared.records.routers import FloatingIp, LoadBalancer, Router
+from shared.records.network.routers import FloatingIp, LoadBalancer, Router
 from shared.records.vm_groups import VmGroup
 
 _SHOWN_MAX = 2 * BACKENDS_MAX

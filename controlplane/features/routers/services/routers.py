@@ -19,8 +19,8 @@ from controlplane.state import ClusterState, Versioned
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Node
 from shared.parts.ovn import WHY_CHANGES_WAIT, OvnState
+from shared.records.network.routers import Router
 from shared.records.networks import Network
-from shared.records.routers import Router
 
 NO_GATEWAY = "no node has a working uplink for its outside network"
 

@@ -13,8 +13,8 @@ from controlplane.features.security_groups.schemas import CutOffView, FirewallPl
 from controlplane.state import ClusterState
 from shared.model import Vm
 from shared.parts.firewall import ALLOW_ALL, FirewallRule
-from shared.records.routers import FloatingIp, LoadBalancer
-from shared.records.security_groups import SecurityGroup
+from shared.records.network.routers import FloatingIp, LoadBalancer
+from shared.records.network.security_groups import SecurityGroup
 
 NAMES_MAX = 100
 

@@ -33,7 +33,7 @@ from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned
 from shared.errors import FieldError, ValidationFailed
 from shared.parts.firewall import ALLOW_ALL, DEFAULT_GROUP, parse_rule
-from shared.records.security_groups import SecurityGroup
+from shared.records.network.security_groups import SecurityGroup
 
 
 @needs(write_permission(SecurityGroup))

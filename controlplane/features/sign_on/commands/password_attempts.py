@@ -16,7 +16,7 @@ from controlplane.commands.identity.logins import sign_on_settings
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from shared.errors import NotFound, TooManyAttempts
-from shared.parts.cluster_settings import SignOnSettings
+from shared.parts.cluster.settings import SignOnSettings
 from shared.records.sign_on import Guesses
 
 # Of names without an account. None is dropped early: that would allow more guesses for it.

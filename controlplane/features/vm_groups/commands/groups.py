@@ -16,7 +16,7 @@ from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
 from shared.parts.membership import ReadyCheck
 from shared.records.cloud_init import SealedSeed
 from shared.records.images import Image
-from shared.records.routers import LoadBalancer
+from shared.records.network.routers import LoadBalancer
 from shared.records.vm_groups import GroupTimes, GroupVersion, Scaling, VmGroup
 from shared.records.vm_schedules import VmSchedule
 

@@ -19,7 +19,7 @@ from shared.model import Vm
 from shared.parts.firewall import IpProtocol
 from shared.parts.membership import CheckKind, Membership
 from shared.records.images import Image
-from shared.records.routers import LoadBalancer
+from shared.records.network.routers import LoadBalancer
 from shared.records.vm_groups import GroupVersion, VmGroup
 
 _REPLACED = "replaced, unless it recovers"

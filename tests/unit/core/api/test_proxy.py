@@ -15,7 +15,7 @@ from controlplane.services.public_urls import AskedName, url_for_client
 from controlplane.services.untrusted_proxies import ADDRESSES_MAX, RETENTION
 from controlplane.tokens import Token
 from shared.errors import UpgradeUnfinished
-from shared.parts.cluster_settings import ProxySettings
+from shared.parts.cluster.settings import ProxySettings
 from shared.records.identity import WHOLE_CLUSTER, Role
 from tests.worlds.api.proxy import CLIENT, PROXY, URL, set_proxy, world
 from tests.worlds.api.tenant_world import make_user, token_of

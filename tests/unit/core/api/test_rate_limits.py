@@ -15,7 +15,7 @@ from controlplane.api import rate_limits
 from controlplane.api.rate_limits import ROWS_PER_REQUEST, WAIT_S, WAITING_MAX
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.model import DEFAULT_TENANT, ApiKey
-from shared.parts.cluster_settings import RequestLimits
+from shared.parts.cluster.settings import RequestLimits
 from shared.records.identity import Role
 from tests.running_vms import running_vm
 from tests.sim.virtual_loop import run_virtual

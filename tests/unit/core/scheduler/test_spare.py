@@ -18,7 +18,7 @@ from controlplane.scheduler.spare import RULE, SpareCapacity
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import HELD_BACK, PLACED, condition
 from shared.model import Node, ObservedPower, Vm
-from shared.parts.cluster_settings import PlacementLimits
+from shared.parts.cluster.settings import PlacementLimits
 from shared.parts.cpu_models import CpuSettings
 from shared.parts.placement_policies import SpareNodes
 from tests.worlds.core.lost_node import bound

@@ -22,8 +22,8 @@ from controlplane.services.spec.vm_copies import without_deleted_references
 from shared.derived.problems import problem
 from shared.errors import StateConflict
 from shared.model import DiskSpec, VmSpec
+from shared.parts.cluster.image_catalog import CatalogEntry
 from shared.parts.cpu_models import CpuSettings
-from shared.parts.image_catalog import CatalogEntry
 from shared.parts.spec_parts import Cdrom, DiskSource
 from shared.parts.virtualization import KVM
 from shared.records.images import Image

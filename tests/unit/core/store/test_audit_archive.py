@@ -18,7 +18,7 @@ from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter, EntryType, Owners
 from shared.errors import Unavailable
 from shared.model import Cluster
-from shared.parts.cluster_settings import AuditSettings
+from shared.parts.cluster.settings import AuditSettings
 from shared.records.history_entries import AuditRecord, HistoryEntry
 from shared.runtime.executor import inline
 from tests.worlds.commands.audit_chain import chain

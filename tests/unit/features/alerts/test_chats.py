@@ -18,8 +18,8 @@ from shared.records.idempotency import IdempotencyRecord
 from shared.runtime.codec import to_json
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.core.world import BORN
-from tests.worlds.features.alert_receivers import hook
-from tests.worlds.features.alert_routes import ROUTES, world_with
+from tests.worlds.features.alerting.receivers import hook
+from tests.worlds.features.alerting.routes import ROUTES, world_with
 
 PATH = "/services/T0/s3cret?token=s3cret"
 CHAT = {"name": "ops", "webhook": f"https://chat.example.com{PATH}", "form": "chat"}

@@ -29,7 +29,7 @@ from shared.errors import ConfigInvalid
 from shared.records.alerts import Alert, AlertRoute, Severity
 from tests.closed_port import closed_port
 from tests.worlds.api.world import BORN, SteppedClock
-from tests.worlds.features.alert_receivers import certificates, hook, mailbox
+from tests.worlds.features.alerting.receivers import certificates, hook, mailbox
 
 __all__ = ["closed_port"]
 

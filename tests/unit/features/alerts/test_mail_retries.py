@@ -16,8 +16,8 @@ from controlplane.features.alerts.port import DeliveredInPart, DeliveryFailed
 from controlplane.features.alerts.settings import MailSettings
 from shared.records.alerts import AlertRoute
 from tests.worlds.api.world import BORN, SYSTEM
-from tests.worlds.features.alert_notifications import SOON_S, Alerts, Term
-from tests.worlds.features.alert_receivers import HandReceivers, certificates, mailbox
+from tests.worlds.features.alerting.notifications import SOON_S, Alerts, Term
+from tests.worlds.features.alerting.receivers import HandReceivers, certificates, mailbox
 
 ADA, BOB, EVE = "ada@example.com", "bob@example.com", "eve@example.com"
 

@@ -16,8 +16,8 @@ from controlplane.store.applier import Applier
 from shared.records.alerts import Alert, Severity
 from tests.worlds.api.world import BORN, SYSTEM
 from tests.worlds.core.term_parts import term_parts
-from tests.worlds.features.alert_notifications import SOON_S, Alerts, Term
-from tests.worlds.features.alert_receivers import HandReceivers
+from tests.worlds.features.alerting.notifications import SOON_S, Alerts, Term
+from tests.worlds.features.alerting.receivers import HandReceivers
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -17,8 +17,8 @@ from controlplane.store.applier import Applier
 from shared.records.alerts import ROUTES_MAX, AlertRoute
 from tests.source_tree import ROOT
 from tests.worlds.core.term_parts import term_parts
-from tests.worlds.features.alert_receivers import Posted, hook
-from tests.worlds.features.alert_routes import ROUTES, world_with
+from tests.worlds.features.alerting.receivers import Posted, hook
+from tests.worlds.features.alerting.routes import ROUTES, world_with
 
 DOCUMENTATION = ROOT / "docs" / "api.md"
 

@@ -21,7 +21,7 @@ from controlplane.telemetry.figure_table import FigureTable
 from shared.text.units import GIB
 from tests.reference.alert_rules import render_inhibition, render_rules
 from tests.source_tree import ROOT
-from tests.worlds.features.alert_series import (
+from tests.worlds.features.alerting.series import (
     Scenario,
     Series,
     Values,

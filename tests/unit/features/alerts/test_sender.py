@@ -18,7 +18,7 @@ from controlplane.features.alerts.sender import GROUP_S, POLL_S, Sender
 from shared.errors import StoreUnavailable
 from shared.records.alerts import Alert, AlertRoute, Severity
 from tests.worlds.core.world import BORN, HandClock
-from tests.worlds.features.alert_receivers import HandReceivers
+from tests.worlds.features.alerting.receivers import HandReceivers
 
 pytestmark = pytest.mark.virtual_clock
 

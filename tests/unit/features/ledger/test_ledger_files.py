@@ -13,7 +13,7 @@ from controlplane.features.ledger.files import LedgerFolder
 from controlplane.ports.ledger import LedgerReader
 from controlplane.reconcilers.cluster.history import ForgetHistory
 from shared.errors import Unavailable
-from shared.parts.cluster_settings import LedgerSettings
+from shared.parts.cluster.settings import LedgerSettings
 from shared.parts.restores import Restored
 from shared.records.history_entries import Event
 from shared.records.ledger import moment_of

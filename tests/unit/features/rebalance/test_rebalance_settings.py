@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.model import Cluster
-from shared.parts.rebalance_settings import RebalanceSettings
+from shared.parts.cluster.rebalance_settings import RebalanceSettings
 from shared.parts.schedules import Schedule, Weekday
 from tests.worlds.api.world import World
 from tests.worlds.cli.fake_api import Cli, FakeApi

@@ -9,7 +9,7 @@ from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.webhooks.endpoint import hosts_for
 from shared.errors import UpgradeUnfinished
-from shared.parts.cluster_settings import WebhookSettingsPatch
+from shared.parts.cluster.settings import WebhookSettingsPatch
 from tests.worlds.api.world import SYSTEM, World
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.settings import migration_limits
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.scheduler.request import SchedulerSettings, scheduler_settings
-from shared.parts.cluster_settings import PlacementLimits
+from shared.parts.cluster.settings import PlacementLimits
 from shared.parts.placement_policies import POLICY_NAMES, PlacementPolicy
 from tests.worlds.api.world import World, inventory, new_vm
 from tests.worlds.cli.fake_api import Cli, FakeApi

@@ -17,7 +17,7 @@ from controlplane.features.alerts.rules import Subject
 from controlplane.features.alerts.sender import Sender
 from shared.records.alerts import AlertRoute, Silence
 from tests.worlds.core.world import BORN, CELL, CoreWorld
-from tests.worlds.features.alert_receivers import HandReceivers
+from tests.worlds.features.alerting.receivers import HandReceivers
 
 pytestmark = pytest.mark.virtual_clock
 

@@ -18,7 +18,7 @@ from controlplane.sagas.migrate import MIGRATION
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
 from shared.model import Cluster, ObservedPower, OperationState
-from shared.parts.cluster_settings import BackupSlots
+from shared.parts.cluster.settings import BackupSlots
 from shared.records.backups import BackupMode, checkpoint_name
 from tests.worlds.core.world import BORN, CELL, USER
 from tests.worlds.features.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld

@@ -16,7 +16,7 @@ from controlplane.services.context import ROLES, Permission, Principal, Scope
 from controlplane.services.schemas.finding_views import FindingView
 from shared.derived.states import OperationEvent
 from shared.journals.rebalancing import RebalanceOrder
-from shared.parts.rebalance_settings import RebalanceMode
+from shared.parts.cluster.rebalance_settings import RebalanceMode
 from shared.parts.spec_parts import MigrationSpec, PlacementSpec
 from tests.worlds.api.world import BORN, SYSTEM
 from tests.worlds.features.balancer_world import BalancerWorld

@@ -13,7 +13,7 @@ from controlplane.features.rebalance.reconcilers.automatic import RELIEF_PLANS_M
 from controlplane.features.rebalance.sagas.rebalance import REBALANCING
 from shared.errors import StateConflict
 from shared.journals.rebalancing import RebalanceOrder
-from shared.parts.rebalance_settings import RebalanceMode, Relief
+from shared.parts.cluster.rebalance_settings import RebalanceMode, Relief
 from shared.parts.restores import Restored
 from shared.parts.schedules import Weekday
 from shared.parts.spec_parts import MigrationSpec

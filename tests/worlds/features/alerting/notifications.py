@@ -19,7 +19,7 @@ from shared.records.alerts import Alert, AlertRoute, Severity, Silence
 from shared.records.history_entries import Event
 from tests.worlds.api.world import BORN, SYSTEM, World
 from tests.worlds.core.term_parts import term_parts
-from tests.worlds.features.alert_receivers import HandReceivers
+from tests.worlds.features.alerting.receivers import HandReceivers
 
 SOON_S = GROUP_S + 5
 

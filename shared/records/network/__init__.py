@@ -1,0 +1,1 @@
+"""The records of routers, load balancers and firewalls."""

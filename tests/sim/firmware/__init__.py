@@ -1,0 +1,1 @@
+"""Simulations of TPM states and UEFI variables."""
