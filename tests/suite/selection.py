@@ -40,6 +40,7 @@ SIMULATION_SLICE = (
     "tests/sim/migration/test_migration.py",
     "tests/sim/core/test_fencing.py",
     "tests/sim/core/test_operator_storm.py",
+    "tests/sim/features/test_clouds.py",
     "tests/sim/features/test_webhooks.py",
 )
 

@@ -62,6 +62,7 @@ def cloud_fields(cloud: CloudView) -> list[tuple[str, str]]:
         ("Region", cloud.region),
         ("Endpoint", cloud.endpoint),
         ("Account", cloud.account),
+        ("Tag", f"novacron={cloud.tag_prefix}…" if cloud.account else ""),
         ("Maps", "\n".join(maps) or NOTHING),
         ("Limits", "" if cloud.limits else "none, so no VM can be created there"),
     ]
