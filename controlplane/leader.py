@@ -99,7 +99,8 @@ from shared.derived.busy_moments import CpuUse, NoCpuUse
 from shared.errors import LeadershipLost, NoLeader, NovacronError
 from shared.messages.protocol import ImageProgress, MigrationProgress
 from shared.messages.queries import Query
-from shared.model import Cluster, Term
+from shared.model import Term
+from shared.records.cluster import Cluster
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
 from shared.runtime.ids import IdSource

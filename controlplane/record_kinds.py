@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
+from shared.model import ApiKey, Node, Operation, Record, Vm
 from shared.records.admission import Admission, JoinToken
 from shared.records.alerts import Alert, AlertRoute, Silence
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.records.cloud_init import SealedSeed, SshKey
 from shared.records.clouds import Cloud
+from shared.records.cluster import Cluster
 from shared.records.event_sinks import EventSink
 from shared.records.federation import Cell, CellToken, HubCopy, HubKey, Membership
 from shared.records.flavors import Flavor

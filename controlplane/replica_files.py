@@ -19,7 +19,8 @@ from controlplane.issuer import Issuer, Trust
 from controlplane.replica_ports import Bootstrap
 from controlplane.store.etcd_grpc import EtcdTls
 from shared.errors import ConfigInvalid, FieldError, TextUnreadable, ValidationFailed
-from shared.model import ApiKey, Cluster
+from shared.model import ApiKey
+from shared.records.cluster import Cluster
 from shared.runtime.clock import Clock
 from shared.text.text_files import read_text
 from shared.transport.tls import load_material

@@ -37,7 +37,7 @@ from shared.errors import (
     RestoreRefused,
     StoreUnavailable,
 )
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.runtime.clock import Clock
 from shared.runtime.config import load_config
 from shared.runtime.executor import inline

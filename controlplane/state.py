@@ -26,10 +26,11 @@ from shared.derived.quotas import (
     subtracted,
 )
 from shared.derived.vm_sizes import CommonSizes, SizeCounts
-from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
+from shared.model import ApiKey, Node, Operation, Record, Vm
 from shared.parts.placement_policies import PlacementPolicy
 from shared.records.admission import Admission, JoinToken
 from shared.records.cloud_init import SealedSeed, SshKey
+from shared.records.cluster import Cluster
 from shared.records.flavors import Flavor
 from shared.records.history_entries import HistoryEntry
 from shared.records.idempotency import IdempotencyRecord

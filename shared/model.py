@@ -26,22 +26,7 @@ from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import DiskOrigin, DiskState, Port
 from shared.parts.cloud_instance import CloudInstance
-from shared.parts.cluster.balancer_status import BalancerStatus
-from shared.parts.cluster.image_catalog import CatalogSettings
-from shared.parts.cluster.rebalance_settings import RebalanceSettings
-from shared.parts.cluster.settings import (
-    AuditSettings,
-    BackupSlots,
-    ForecastSettings,
-    LedgerSettings,
-    MigrationSlots,
-    PlacementLimits,
-    ProxySettings,
-    RequestLimits,
-    SignOnSettings,
-    WebhookSettings,
-)
-from shared.parts.cpu_models import CpuModel, CpuSettings
+from shared.parts.cpu_models import CpuModel
 from shared.parts.expiry import Expiry
 from shared.parts.failed_starts import FailedStarts
 from shared.parts.firewall import GroupNames
@@ -52,10 +37,9 @@ from shared.parts.membership import Membership
 from shared.parts.next_size import EarlierSize, NextSize
 from shared.parts.nic_places import NicPlaces
 from shared.parts.node_faults import NodeFault, NodeFaultKind
-from shared.parts.node_power import NodeLossSettings, NodeOff, NodePower, ended_boot
+from shared.parts.node_power import NodeOff, NodePower, ended_boot
 from shared.parts.operation_spans import OperationSpans
-from shared.parts.ovn import OvnService
-from shared.parts.restores import NodeRecovery, Restored, Unproven
+from shared.parts.restores import NodeRecovery, Unproven
 from shared.parts.schedule_marks import ScheduleMarks
 from shared.parts.spec_parts import (
     CDROMS_MAX,
@@ -563,35 +547,3 @@ class ApiKey(Record, frozen=True, kw_only=True):
     used_at: datetime | None = None
     announced_end: datetime | None = None
     plan_only: bool = False
-
-
-class Cluster(Record, frozen=True, kw_only=True):
-    """The cluster's singleton record. ``epoch`` changes with every restore of etcd.
-
-    ``backed_up_at``: the moment of the last backup that was downloaded whole. ``ovn`` is set while
-    there are overlay networks. ``node_lost_at``: when a node was last proven off.
-    """
-
-    cell: str
-    epoch: int = 1
-    schema_level: int = SCHEMA_LEVEL
-    created_at: datetime
-    restored: Restored | None = None
-    cpu: CpuSettings = CpuSettings()
-    node_loss: NodeLossSettings = NodeLossSettings()
-    scheduler: PlacementLimits = PlacementLimits()
-    migrations: MigrationSlots = MigrationSlots()
-    audit: AuditSettings = AuditSettings()
-    backups: BackupSlots = BackupSlots()
-    backed_up_at: datetime | None = None
-    ovn: OvnService | None = None
-    proxy: ProxySettings = ProxySettings()
-    requests: RequestLimits = RequestLimits()
-    sign_on: SignOnSettings = SignOnSettings()
-    rebalance: RebalanceSettings = RebalanceSettings()
-    balancer: BalancerStatus = BalancerStatus()
-    node_lost_at: datetime | None = None
-    ledger: LedgerSettings = LedgerSettings()
-    webhooks: WebhookSettings = WebhookSettings()
-    forecast: ForecastSettings = ForecastSettings()
-    image_catalog: CatalogSettings = CatalogSettings()

@@ -19,6 +19,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.parts.cpu_models",
         "shared.derived.unpinned_vms",
         "shared.parts.firewall",
+        "shared.records.cluster",
         "shared.records.identity",
         "shared.parts.inventory",
         "shared.model",

@@ -44,7 +44,8 @@ from shared.errors import (
     StoreFull,
     StoreUnavailable,
 )
-from shared.model import SCHEMA_LEVEL, Cluster
+from shared.model import SCHEMA_LEVEL
+from shared.records.cluster import Cluster
 from shared.records.coordination import Applied, LeaderKey
 from shared.runtime.codec import pack, unpack
 

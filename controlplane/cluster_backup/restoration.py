@@ -37,12 +37,13 @@ from shared.errors import RecordUnreadable
 from shared.journals.backups import RestoreJournal
 from shared.journals.imports import Hold
 from shared.journals.rebalancing import REBALANCE
-from shared.model import Cluster, Node, NodeState, Operation, Problem, Record, Vm
+from shared.model import Node, NodeState, Operation, Problem, Record, Vm
 from shared.parts.node_power import ended_boot
 from shared.parts.restores import ENTRIES_PER_S, NodeRecovery, Restored, Unproven
 from shared.records.admission import Admission, JoinToken
 from shared.records.backups import BackupSeries
 from shared.records.clouds import Cloud
+from shared.records.cluster import Cluster
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
 from shared.records.identity import LoginLink, Session

@@ -15,7 +15,7 @@ from controlplane.store import keys
 from controlplane.store.history import History
 from controlplane.store.port import Listing, Store
 from shared.errors import Unavailable
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.records.coordination import Applied
 from shared.runtime.codec import unpack
 

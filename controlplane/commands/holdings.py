@@ -10,8 +10,9 @@ from typing import Protocol, TypeVar
 from msgspec import Struct
 
 from shared.derived.vm_properties import devices_by_name, is_deleted
-from shared.model import AttemptState, Cluster, Node, NodeState, Record, Vm
+from shared.model import AttemptState, Node, NodeState, Record, Vm
 from shared.parts.cloud_instance import CloudInstance
+from shared.records.cluster import Cluster
 from shared.records.ledger import Closing, Holding, Note, seconds_of
 from shared.records.price_lists import cloud_item
 from shared.records.volumes import Volume

@@ -6,7 +6,8 @@ from controlplane.commands.transaction import Transaction
 from shared.derived.vm_properties import unknown_node
 from shared.errors import StateConflict
 from shared.messages.protocol import VmReport
-from shared.model import Cluster, Node, Vm
+from shared.model import Node, Vm
+from shared.records.cluster import Cluster
 
 # Type of a VM's condition; False: the restore left something unknown.
 RECOVERED = "Recovered"

@@ -24,10 +24,11 @@ from shared.errors import (
     UpgradeBlocked,
     UpgradeUnfinished,
 )
-from shared.model import DEFAULT_TENANT, SCHEMA_LEVEL, Cluster, Node, NodeState, VmSpec
+from shared.model import DEFAULT_TENANT, SCHEMA_LEVEL, Node, NodeState, VmSpec
 from shared.parts.hardware import HardwareSpec
 from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import HOT_PLUG_PORTS, Firmware, GuestSpec
+from shared.records.cluster import Cluster
 from shared.records.coordination import Replica
 from shared.records.identity import Tenant, default_tenant
 from shared.text.mac_addresses import is_assigned_mac

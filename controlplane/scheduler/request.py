@@ -20,7 +20,7 @@ from shared.derived.vm_properties import (
     may_have_disks,
     ports_of,
 )
-from shared.model import Cluster, Vm, VmSpec
+from shared.model import Vm, VmSpec
 from shared.parts.attachments import Port
 from shared.parts.cluster.settings import LimitGroup
 from shared.parts.inventory import CpuFacts
@@ -29,6 +29,7 @@ from shared.parts.placement_policies import POLICY_NAMES, PlacementPolicy, Spare
 from shared.parts.pools import DEFAULT_LIMITS, PoolLimits
 from shared.parts.spec_parts import Firmware, GroupRule, PlacementSpec
 from shared.parts.taints import Toleration
+from shared.records.cluster import Cluster
 from shared.records.pools import Pool
 from shared.text.names import Labels
 

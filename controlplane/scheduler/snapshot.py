@@ -33,9 +33,10 @@ from controlplane.scheduler.request import (
 )
 from controlplane.scheduler.vm_loads import foreign_load, loads_of
 from controlplane.scheduler.vm_mix import VmMix
-from shared.model import Cluster, Node, Vm
+from shared.model import Node, Vm
 from shared.parts.cpu_models import CpuSettings
 from shared.parts.placement_policies import PlacementPolicy
+from shared.records.cluster import Cluster
 from shared.records.identity import Share
 
 Key = TypeVar("Key", str, GroupKey)

@@ -21,8 +21,9 @@ from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import fallback_size, keeps_reservation, nodes_of
 from shared.journals.rebalancing import REBALANCE
-from shared.model import AttemptState, Cluster, Node, NodeState, Operation, Record, Vm
+from shared.model import AttemptState, Node, NodeState, Operation, Record, Vm
 from shared.parts.cpu_models import CpuSettings
+from shared.records.cluster import Cluster
 from shared.records.federation import Cell, Membership
 from shared.records.identity import Share, Tenant
 from shared.records.placement_rules import PlacementRule

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from controlplane.record_kinds import RESOURCES
 from shared.errors import RecordUnreadable
-from shared.model import ApiKey, Cluster, Node, Operation, Record, Vm
+from shared.model import ApiKey, Node, Operation, Record, Vm
 from shared.records.admission import Admission, JoinToken
 from shared.records.alerts import Alert
 from shared.records.backups import BackupSeries
 from shared.records.cloud_init import SealedSeed
+from shared.records.cluster import Cluster
 from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import LoginLink, Preferences, Session, Share, SigningKey

@@ -25,7 +25,7 @@ from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.port import KeyValue, Listing, Store
 from shared.errors import RecordUnreadable
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.runtime.codec import unpack
 
 log = logging.getLogger(__name__)

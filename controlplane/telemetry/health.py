@@ -24,10 +24,11 @@ from controlplane.telemetry.standby_coverage import StandbyWatch
 from controlplane.telemetry.stuck_vms import VmHealth, VmWatch, is_unreachable
 from controlplane.telemetry.windows import Windows
 from shared.derived.hardware_signs import FAILING, WORDS
-from shared.model import Cluster, Node, NodeState
+from shared.model import Node, NodeState
 from shared.parts.node_power import NodeLossSettings
 from shared.parts.ovn import OvnState
 from shared.parts.pools import DEFAULT_LIMITS
+from shared.records.cluster import Cluster
 from shared.records.coordination import Replica
 from shared.records.imports import Import
 from shared.records.node_hardware import NodeHardware

@@ -24,7 +24,7 @@ from controlplane.registry import default_ports
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader, NoPeers
 from shared.errors import LeadershipLost
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.records.event_sinks import STREAM_BYTES, STREAM_DAYS, EventSink, SinkType
 from shared.records.webhooks import Position, Positions
 from shared.runtime.executor import inline

@@ -14,7 +14,6 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require
 from controlplane.commands.vm.cpu import changed_cpu
 from controlplane.commands.vm.migrations import MigrationLimits
 from shared.errors import FieldError, Unavailable, ValidationFailed
-from shared.model import Cluster
 from shared.parts.cluster.rebalance_settings import RebalancePatch
 from shared.parts.cluster.settings import (
     AuditPatch,
@@ -32,6 +31,7 @@ from shared.parts.cluster.settings import (
 )
 from shared.parts.cpu_models import CpuGroup, CpuModel
 from shared.parts.schedules import schedule_faults
+from shared.records.cluster import Cluster
 from shared.records.spec_patch import merged
 
 # Settings have no id; this stands for them in an idempotency record.

@@ -5,8 +5,9 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.commands.object_names import TENANT_NETWORK
+from controlplane.commands.record_view import word_of
 from controlplane.commands.resources.shares import forget_share
-from controlplane.commands.transaction import Author, Transaction, word_of
+from controlplane.commands.transaction import Author, Transaction
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import name_of
 from shared.errors import NameTaken

@@ -26,8 +26,8 @@ from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context, Principal
 from controlplane.services.extensions import Checks
 from controlplane.services.issue import Issue
-from shared.model import Cluster
 from shared.records.backups import BackupPlan
+from shared.records.cluster import Cluster
 
 
 async def _check_overdue(context: Context, principal: Principal, _: bool) -> Iterable[Issue]:

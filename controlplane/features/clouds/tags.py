@@ -6,9 +6,10 @@ from collections.abc import Iterable, Iterator
 
 from controlplane.features.clouds.billing import instance_of
 from controlplane.features.clouds.port import TAG, Instance, Resource, ResourceType
-from shared.model import Cluster, Vm
+from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
 from shared.records.clouds import Orphan
+from shared.records.cluster import Cluster
 
 
 def tag_prefix(cluster: Cluster | None) -> str:

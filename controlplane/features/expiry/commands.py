@@ -15,8 +15,9 @@ from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import backup_tie, undeletable_data
 from shared.errors import StateConflict
-from shared.model import Cluster, Node, Power, Vm, VmPhase
+from shared.model import Node, Power, Vm, VmPhase
 from shared.parts.expiry import Expiry, Retention
+from shared.records.cluster import Cluster
 
 # Time for a guest that installs updates as it shuts down; below the deadline of the operation.
 SHUTDOWN_DEADLINE_S = 600.0

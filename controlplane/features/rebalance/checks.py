@@ -7,10 +7,11 @@ from collections.abc import Iterable, Iterator
 from controlplane.services.issue import Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode
 from shared.journals.rebalancing import REBALANCE
-from shared.model import Cluster, Operation
+from shared.model import Operation
 from shared.parts.cluster.balancer_status import BUSY_ABOVE, RebalanceAdvice
 from shared.parts.cluster.rebalance_settings import RebalanceMode
 from shared.parts.schedules import known_zone
+from shared.records.cluster import Cluster
 
 SUBJECT = "balance"
 _PLAN = "novacron cluster rebalance --dry-run"

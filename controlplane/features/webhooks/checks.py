@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from controlplane.commands.transaction import word_of
+from controlplane.commands.record_view import word_of
 from controlplane.features.webhooks.services.state import DeliveryPhase, DeliveryView, delivery_view
 from controlplane.record_kinds import RESOURCES, SUBSCRIPTIONS
 from controlplane.services.authentication import tenant_name

@@ -23,7 +23,7 @@ from shared.derived.vm_properties import is_displaced
 from shared.errors import NovacronError, StateConflict
 from shared.journals.migration import EndState
 from shared.messages.queries import Query, QueryKind, Survey
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.runtime.codec import unpack
 from shared.runtime.tracing import bound
 

@@ -29,8 +29,9 @@ from controlplane.state import ClusterState
 from controlplane.store.port import MemberStatus, Room
 from shared.derived.vm_properties import is_deleted
 from shared.errors import FieldError, NoLeader, NovacronError, Unavailable
-from shared.model import SCHEMA_LEVEL, Cluster, NodeState
+from shared.model import SCHEMA_LEVEL, NodeState
 from shared.records.clouds import Cloud
+from shared.records.cluster import Cluster
 from shared.records.coordination import Replica
 
 # The members' status is left out when it takes longer than this: the page must not hang.

@@ -17,7 +17,7 @@ from controlplane.services.scope import needs
 from controlplane.state import ClusterState
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import Unavailable
-from shared.model import Cluster, Node, Vm
+from shared.model import Node, Vm
 from shared.parts.cluster.rebalance_settings import RebalanceSettings
 from shared.parts.cluster.settings import (
     AuditSettings,
@@ -31,6 +31,7 @@ from shared.parts.cluster.settings import (
 from shared.parts.cpu_models import QEMU64, CpuGroup, CpuSettings, baseline, lowering
 from shared.parts.node_power import NodeLossSettings
 from shared.parts.virtualization import EMULATION, KVM
+from shared.records.cluster import Cluster
 from shared.text.open_enum import OpenEnum
 
 # A page shows the first of them and the total.

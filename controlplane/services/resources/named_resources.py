@@ -13,8 +13,9 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
+from controlplane.commands.record_view import word_of
 from controlplane.commands.shared_objects import is_of_cell, is_open_to, own_or_common, usable
-from controlplane.commands.transaction import Author, Command, word_of
+from controlplane.commands.transaction import Author, Command
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import (
     Context,

@@ -10,7 +10,8 @@ from typing import Any
 from prometheus_client import CollectorRegistry
 from starlette.applications import Starlette
 
-from shared.model import ApiKey, Cluster, Node, Record, Vm
+from shared.model import ApiKey, Node, Record, Vm
+from shared.records.cluster import Cluster
 from shared.runtime.codec import pack, unpack
 from tests.previous_release import VERSION
 from tests.sim.previous import load

@@ -21,7 +21,8 @@ from controlplane.features.schedules.commands.schedules import CreateSchedule
 from controlplane.features.schedules.reconcilers import RunSchedules
 from controlplane.features.schedules.services.views import plan_of
 from controlplane.store.applier import GROUP_WRITES_MAX
-from shared.model import AttemptState, Cluster, ObservedPower, Power, Record, Vm
+from shared.model import AttemptState, ObservedPower, Power, Record, Vm
+from shared.records.cluster import Cluster
 from shared.records.vm_schedules import VmSchedule
 from tests.bench.bench_applier import Writer, writing
 from tests.bench.result import BenchResult, at_most

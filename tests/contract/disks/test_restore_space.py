@@ -8,7 +8,7 @@ from controlplane.cluster_backup import into_etcd
 from controlplane.cluster_backup.restoration import Restoration
 from controlplane.store import keys
 from controlplane.store.port import Put
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.records.coordination import Applied
 from tests.contract.store.etcd_process import EtcdCluster
 from tests.contract.store.store_worlds import RELEASES, Release, etcd_world

@@ -16,7 +16,8 @@ from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.store import keys
 from controlplane.store.etcd_pool import EtcdStore, connect
 from controlplane.store.port import CommitGuard, Committed, Put
-from shared.model import SCHEMA_LEVEL, Cluster
+from shared.model import SCHEMA_LEVEL
+from shared.records.cluster import Cluster
 from shared.records.coordination import LeaderKey
 from shared.runtime.codec import pack, unpack
 from shared.version import VERSION

@@ -18,12 +18,13 @@ from shared.journals.rebalancing import (
     RebalanceJournal,
     RebalanceOrder,
 )
-from shared.model import Cluster, Node, NodeState, Operation, OperationState, Record, Vm, VmStatus
+from shared.model import Node, NodeState, Operation, OperationState, Record, Vm, VmStatus
 from shared.parts.cluster.rebalance_settings import RebalanceMode, RebalanceSettings
 from shared.parts.cluster.settings import MigrationSlots
 from shared.parts.node_power import NodeOff, OffProof
 from shared.parts.spec_parts import MigrationSpec
 from shared.parts.virtualization import KVM
+from shared.records.cluster import Cluster
 from tests.sim.invariants import INVARIANTS, Judge, Violation, rebalances
 from tests.sim.observers.events import Committed
 from tests.sim.observers.replay import Replay

@@ -12,9 +12,10 @@ from controlplane.commands.vm.migrations import MIGRATE, MigrationLimits
 from shared.derived.vm_properties import condition, keeps_reservation
 from shared.journals.migration import DrainJournal, MigrationClaim, MigrationJournal, MigrationStage
 from shared.journals.rebalancing import REBALANCE, TOO_BUSY, RebalanceJournal
-from shared.model import Cluster, NodeState, Operation, OperationState, Power, Record, Vm
+from shared.model import NodeState, Operation, OperationState, Power, Record, Vm
 from shared.parts.cluster.rebalance_settings import RebalanceSettings
 from shared.parts.virtualization import KVM
+from shared.records.cluster import Cluster
 from tests.sim.invariants.records import overrun
 from tests.sim.observers.events import Committed, SimEvent
 from tests.sim.observers.replay import Replay, attempt_is_open

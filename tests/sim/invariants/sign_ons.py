@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from shared.model import Cluster, Record
+from shared.model import Record
 from shared.parts.cluster.settings import SignOnSettings
+from shared.records.cluster import Cluster
 from shared.records.identity import LoginLink, ServiceAccount, Session, User
 from shared.records.sign_on import Guesses, IdentityProvider, LogOut
 from tests.sign_on.own_provider import LOCKED_AFTER

@@ -12,7 +12,8 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
-from shared.model import AttemptState, Cluster, Node, NodeState, Record, Vm
+from shared.model import AttemptState, Node, NodeState, Record, Vm
+from shared.records.cluster import Cluster
 from shared.records.ledger import DAY_S, Gap, Holding, start_of
 from shared.records.ledger_head import LedgerHead
 from shared.records.volumes import Volume

@@ -8,7 +8,8 @@ from controlplane.features.backups.simulated_sources import Question
 from shared.derived.vm_properties import is_deleted
 from shared.journals.backups import RestoreJournal
 from shared.journals.imports import Hold
-from shared.model import Cluster, Operation, Vm
+from shared.model import Operation, Vm
+from shared.records.cluster import Cluster
 from shared.records.history_entries import FinishedOperation
 from shared.records.imports import Import, Runs
 from tests.sim.cluster import SimCluster

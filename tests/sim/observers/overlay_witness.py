@@ -15,9 +15,10 @@ from controlplane.features.ovn.simulated import SimulatedDatabases
 from controlplane.features.ovn.simulated_nodes import Packet, Place
 from shared.derived.vm_properties import CONNECTED, condition
 from shared.journals.migration import MigrationStage
-from shared.model import Cluster, Vm
+from shared.model import Vm
 from shared.parts.attachments import Port, bare_address
 from shared.parts.ovn import OvnService, OvnState
+from shared.records.cluster import Cluster
 from shared.records.networks import Network
 from tests.sim.cluster import SimCluster
 from tests.sim.observers.events import Committed, RecordsLost, SimEvent

@@ -8,7 +8,8 @@ from datetime import datetime
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.journals.migration import MigrationJournal
 from shared.journals.rebalancing import RebalanceJournal
-from shared.model import Cluster, Node, Operation
+from shared.model import Node, Operation
+from shared.records.cluster import Cluster
 from tests.sim.observers.team_replay import Change
 
 

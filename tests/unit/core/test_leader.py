@@ -13,7 +13,8 @@ from controlplane.commands.upgrade import SCHEMA_LEVEL_MIN
 from controlplane.store import keys
 from shared.errors import LeadershipLost, NoLeader, NovacronError, ReleaseTooNew, ReleaseTooOld
 from shared.messages.queries import Query, QueryKind
-from shared.model import SCHEMA_LEVEL, Cluster
+from shared.model import SCHEMA_LEVEL
+from shared.records.cluster import Cluster
 from tests.worlds.core.leader import FOUNDING, LIMIT_S, replica
 
 pytestmark = pytest.mark.virtual_clock

@@ -17,6 +17,7 @@ from shared import model
 from shared.messages import consoles, protocol, queries, telemetry
 from shared.parts import guests
 from shared.records import (
+    cluster,
     coordination,
     history_entries,
     idempotency,
@@ -52,7 +53,7 @@ INSIDE_OTHERS = frozenset(
 )
 MODULES = (
     history_entries,
-    *(model, idempotency, coordination, guests),
+    *(model, cluster, idempotency, coordination, guests),
     *(protocol, queries, telemetry, consoles, peer_messages),
     *(ledger, ledger_head, recommendations),
     *{sys.modules[kind.__module__] for kind in RESOURCES},

@@ -24,7 +24,8 @@ from controlplane.store.informer import Informer
 from controlplane.store.port import Store
 from controlplane.telemetry.exporter import unscraped_metrics
 from controlplane.telemetry.windows import Windows
-from shared.model import ApiKey, Cluster
+from shared.model import ApiKey
+from shared.records.cluster import Cluster
 from shared.runtime.executor import inline
 from shared.runtime.ids import IdSource
 from tests.contract.store.store_worlds import World, model_world

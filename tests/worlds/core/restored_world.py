@@ -11,8 +11,9 @@ from controlplane.commands.vm.locate_vm import ReportedDomain
 from shared.derived.vm_properties import nodes_of
 from shared.journals.migration import EndState
 from shared.messages.queries import Sighting
-from shared.model import Cluster, ObservedPower, Vm
+from shared.model import ObservedPower, Vm
 from shared.parts.restores import Restored, Unproven
+from shared.records.cluster import Cluster
 from tests.worlds.core.world import BORN, CELL, LEADER, CoreWorld
 
 EPOCH = 1_800_000_000

@@ -11,8 +11,8 @@ from controlplane.commands.transaction import Command
 from controlplane.features.alerts.reconcilers.alerts import RecordAlerts
 from controlplane.features.alerts.watch import AlertWatch
 from controlplane.telemetry.figure_table import FigureTable
-from shared.model import Cluster
 from shared.records.alerts import Alert
+from shared.records.cluster import Cluster
 from shared.runtime.executor import inline
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.core.world import BORN, CELL, CoreWorld

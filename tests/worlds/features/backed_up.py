@@ -10,7 +10,8 @@ from controlplane.cluster_backup.take import take
 from controlplane.store import keys
 from controlplane.store.history import History
 from controlplane.store.port import CommitGuard, Committed, Put
-from shared.model import Cluster, Record
+from shared.model import Record
+from shared.records.cluster import Cluster
 from shared.records.coordination import Applied
 from shared.records.history_entries import HistoryEntry
 from shared.runtime.codec import pack

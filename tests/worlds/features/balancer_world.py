@@ -20,9 +20,10 @@ from shared.derived.busy_moments import MOMENTS, BusyMoments
 from shared.derived.problems import problem
 from shared.derived.states import OperationEvent
 from shared.journals.rebalancing import RebalanceJournal, RebalanceOrder
-from shared.model import Cluster, Node, Operation, Vm
+from shared.model import Node, Operation, Vm
 from shared.parts.cluster.rebalance_settings import RebalancePatch
 from shared.parts.inventory import MigrationFacts
+from shared.records.cluster import Cluster
 from tests.running_vms import running_vm
 from tests.worlds.api.world import BORN, SYSTEM, SteppedClock, World
 from tests.worlds.core.term_parts import term_parts

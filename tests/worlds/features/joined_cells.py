@@ -11,7 +11,8 @@ from controlplane.features.federation.assertions import assertion_for
 from controlplane.features.federation.reconcilers.directory import CellKeeper, DirectoryChanges
 from controlplane.services.authentication import Shown, authenticator_of
 from controlplane.services.context import Permission
-from shared.model import Cluster, Record
+from shared.model import Record
+from shared.records.cluster import Cluster
 from shared.records.federation import Cell
 from tests.worlds.api.logins import API, PASSWORD
 from tests.worlds.features.federation import Site, Sites

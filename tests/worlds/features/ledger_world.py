@@ -18,7 +18,8 @@ from controlplane.scheduler.request import SchedulerSettings
 from controlplane.store.history import History
 from shared.derived.states import VmAction
 from shared.errors import Unavailable
-from shared.model import Cluster, NodeState, ObservedPower
+from shared.model import NodeState, ObservedPower
+from shared.records.cluster import Cluster
 from shared.records.ledger import seconds_of
 from shared.runtime.executor import inline
 from tests.worlds.core.world import BORN, CELL, LEADER, CoreWorld

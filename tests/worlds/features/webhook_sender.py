@@ -17,7 +17,7 @@ from controlplane.registry import default_ports
 from controlplane.store.history import History
 from controlplane.store.history_reader import HistoryReader
 from shared.errors import StoreUnavailable
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.records.webhooks import Backlog, Position, Webhook
 from shared.runtime.executor import inline
 from tests.sim.components.encryptor import PlainEncryptor

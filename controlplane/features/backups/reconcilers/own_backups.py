@@ -20,8 +20,8 @@ from controlplane.features.backups.commands.own_backups import RecordOwnBackup
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import NovacronError, PayloadTooLarge, Unavailable
 from shared.messages.vault import CALL_BYTES_MAX, KeepFile
-from shared.model import Cluster
 from shared.records.backups import BackupPlan, BackupTarget, Vault
+from shared.records.cluster import Cluster
 
 log = logging.getLogger("controlplane.reconcilers.backup.own_backups")
 

@@ -10,8 +10,9 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from controlplane.features.ovn.port import Databases
 from controlplane.state import ClusterState
 from shared.errors import Unavailable
-from shared.model import Cluster, Record
+from shared.model import Record
 from shared.parts.ovn import OvnState
+from shared.records.cluster import Cluster
 from shared.records.coordination import Replica
 from shared.text.addresses import host_and_port
 

@@ -19,9 +19,10 @@ from controlplane.features.ovn.projection import nodes_cut_off_by, tunnels_of, w
 from controlplane.features.ovn.reconcilers.writer import POLICY_KINDS, WiringWriter, wired_part
 from controlplane.state import Changes, ClusterState
 from shared.errors import Unavailable
-from shared.model import Cluster, Node, Record, Vm
+from shared.model import Node, Record, Vm
 from shared.parts.ovn import OvnState
 from shared.records.admission import Admission
+from shared.records.cluster import Cluster
 from shared.records.networks import Network
 
 log = logging.getLogger("controlplane.reconcilers.ovn.service")

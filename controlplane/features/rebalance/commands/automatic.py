@@ -10,9 +10,9 @@ from msgspec.structs import replace
 from controlplane.commands.transaction import Transaction
 from controlplane.features.rebalance.commands.requests import RequestRebalance
 from shared.errors import StateConflict
-from shared.model import Cluster
 from shared.parts.cluster.balancer_status import WINDOWS_RETAINED, RebalanceAdvice
 from shared.parts.cluster.rebalance_settings import RebalanceSettings
+from shared.records.cluster import Cluster
 
 
 class BeginAutomaticRun(Struct, frozen=True, kw_only=True):

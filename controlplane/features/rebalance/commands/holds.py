@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 from controlplane.commands.restored import is_recovering
 from shared.derived.backup_schedule import last_due, window
 from shared.journals.rebalancing import RebalanceOrder
-from shared.model import Cluster
 from shared.parts.cluster.rebalance_settings import RebalanceMode
+from shared.records.cluster import Cluster
 
 # The VMs of a lost node start elsewhere first, and the node may be back by then.
 PAUSE_AFTER_LOSS = timedelta(minutes=15)

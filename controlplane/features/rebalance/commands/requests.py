@@ -14,7 +14,8 @@ from controlplane.scheduler.reserved_capacity import Records, waits_for_capacity
 from controlplane.state import ClusterState
 from shared.errors import NotFound, StateConflict, Unavailable
 from shared.journals.rebalancing import REBALANCE, RebalanceJournal, RebalanceOrder
-from shared.model import Cluster, Node, Operation, Power, Vm
+from shared.model import Node, Operation, Power, Vm
+from shared.records.cluster import Cluster
 
 # 200 moves, five at a time, take hours; a plan that is a day old is of another cluster.
 REBALANCE_DEADLINE = timedelta(hours=24)

@@ -22,8 +22,8 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.scheduler.balance.plan import plan_balance
 from shared.derived.backup_schedule import last_due, window
 from shared.journals.rebalancing import MoveState, RebalanceOrder
-from shared.model import Cluster
 from shared.parts.cluster.rebalance_settings import RebalanceMode, RebalanceSettings
+from shared.records.cluster import Cluster
 
 LEADER = Author("leader")
 PERIOD_S = 60.0

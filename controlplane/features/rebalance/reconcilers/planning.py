@@ -10,7 +10,7 @@ from controlplane.rules.situation import cpu_figures, situation_of
 from controlplane.scheduler.balance.plans import Situation
 from controlplane.state import ClusterState
 from shared.journals.rebalancing import RebalanceJournal, RebalanceOrder
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 
 
 def balanced_cluster(term: TermParts) -> Cluster | None:

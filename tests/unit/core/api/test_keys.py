@@ -15,7 +15,7 @@ from controlplane.services.context import Permission
 from controlplane.services.identity.api_keys import create_api_key
 from controlplane.services.schemas.login_views import NewApiKey
 from shared.errors import Forbidden, Unauthenticated
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from tests.worlds.api.world import World
 
 API = "/api/v1"

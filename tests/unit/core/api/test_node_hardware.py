@@ -12,7 +12,7 @@ from controlplane.commands.node.nodes import RemoveNode, ReportInventory
 from controlplane.commands.transaction import Author
 from controlplane.services.checks.hardware import check_hardware
 from shared.errors import NodeUnreachable, StateConflict, UpgradeUnfinished
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.records.node_hardware import NodeHardware
 from shared.runtime.codec import pack
 from tests.worlds.agent.hardware_files import HardwareFiles, nvme, sata

@@ -27,7 +27,8 @@ from controlplane.store import keys
 from controlplane.store.history import History
 from controlplane.store.port import CommitGuard, Committed, NotCommitted, Put, Store, Write
 from shared.errors import LeadershipLost, OutcomeUnknown, StoreError, StoreFull, StoreUnavailable
-from shared.model import SCHEMA_LEVEL, Cluster
+from shared.model import SCHEMA_LEVEL
+from shared.records.cluster import Cluster
 from shared.records.coordination import LeaderKey, Replica
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline

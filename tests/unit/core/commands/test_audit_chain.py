@@ -25,8 +25,9 @@ from controlplane.store.applier import Applier
 from controlplane.store.informer import Informer
 from controlplane.store.port import KeyValue, Store
 from shared.errors import StateConflict
-from shared.model import Cluster, Term
+from shared.model import Term
 from shared.parts.audit import ChainEnd, FieldChange
+from shared.records.cluster import Cluster
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
 from shared.runtime.codec import pack, unpack

@@ -24,9 +24,10 @@ from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.state import ClusterState
-from shared.model import ApiKey, Cluster, Record
+from shared.model import ApiKey, Record
 from shared.parts.audit import FieldChange
 from shared.records.admission import Admission, JoinToken
+from shared.records.cluster import Cluster
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import LoginLink, ServiceAccount, Session, SigningKey, User
 from shared.runtime.codec import to_json

@@ -12,7 +12,8 @@ from hypothesis import strategies as st
 from controlplane import record_history
 from controlplane.record_history import RecordHistory
 from controlplane.state import ClusterState
-from shared.model import ApiKey, Cluster, Vm
+from shared.model import ApiKey, Vm
+from shared.records.cluster import Cluster
 from tests.worlds.api.world import BORN, World, new_vm
 
 VMS = "/api/v1/vms"

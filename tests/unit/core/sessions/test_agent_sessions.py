@@ -39,8 +39,9 @@ from shared.messages.protocol import (
     Welcome,
 )
 from shared.messages.queries import Answer, Query, QueryKind
-from shared.model import Cluster, NodeState, ObservedPower, Term
+from shared.model import NodeState, ObservedPower, Term
 from shared.parts.restores import Restored
+from shared.records.cluster import Cluster
 from tests.sim.virtual_loop import run_virtual
 from tests.worlds.core.agent_sessions import A_WHILE_S, a_hello, a_report, greeted, site
 from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER, USER

@@ -10,7 +10,8 @@ from controlplane.reconcilers.node.node_heartbeats import MarkUnreachableNodes
 from controlplane.sessions.agent_sessions import AgentSessionSettings
 from shared.errors import Disconnected
 from shared.messages.protocol import InSync, Stopping
-from shared.model import Cluster, NodeState
+from shared.model import NodeState
+from shared.records.cluster import Cluster
 from tests.worlds.agent.pipes import PipeEnd
 from tests.worlds.core.agent_sessions import Site, site
 from tests.worlds.core.term_parts import term_parts

@@ -17,8 +17,8 @@ from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter, EntryType, Owners
 from shared.errors import Unavailable
-from shared.model import Cluster
 from shared.parts.cluster.settings import AuditSettings
+from shared.records.cluster import Cluster
 from shared.records.history_entries import AuditRecord, HistoryEntry
 from shared.runtime.executor import inline
 from tests.worlds.commands.audit_chain import chain

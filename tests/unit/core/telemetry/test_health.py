@@ -23,13 +23,14 @@ from controlplane.telemetry.health import HealthFigures, HealthSources
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import Windows
 from shared.messages.samples import Sample
-from shared.model import Cluster, NodeState, ObservedPower
+from shared.model import NodeState, ObservedPower
 from shared.parts.inventory import PoolFacts
 from shared.parts.node_faults import NodeFault, NodeFaultKind
 from shared.parts.node_power import NodePower, PowerDevice, PowerFault, as_off
 from shared.parts.ovn import OvnFacts, OvnService, OvnState
 from shared.parts.virtualization import EMULATION, KVM
 from shared.records.admission import Admission
+from shared.records.cluster import Cluster
 from shared.records.coordination import Replica
 from shared.text.units import GIB
 from tests.worlds.core.move_world import MoveWorld

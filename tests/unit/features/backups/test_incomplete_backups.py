@@ -12,8 +12,9 @@ from controlplane.features.backups.checks import check_backups
 from controlplane.features.backups.retention import surplus
 from shared.derived.backup_coverage import newest_good
 from shared.derived.vm_properties import AS_RECORDED
-from shared.model import Cluster, Condition, OperationState
+from shared.model import Condition, OperationState
 from shared.records.backups import Backup, BackupMode, BackupPlan, BackupSeries, Keep
+from shared.records.cluster import Cluster
 from tests.worlds.core.world import BORN, CELL
 from tests.worlds.features.backup_saga_world import BackupWorld
 from tests.worlds.samples.backups import BACKUPS

@@ -22,10 +22,11 @@ from controlplane.features.costs.services.report_views import Report, costs_view
 from controlplane.registry import ROUTES
 from controlplane.services.context import Principal, Scope
 from controlplane.services.resources.named_resources import get_item
-from shared.model import Cluster, Vm
+from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
 from shared.records.cloud_init import Seed
 from shared.records.clouds import Cloud
+from shared.records.cluster import Cluster
 from shared.records.ledger import DAY_S, Day, Line, start_of
 from shared.runtime.codec import pack
 from tests.worlds.api.authorization_rules import BODIES

@@ -16,7 +16,7 @@ from controlplane.ports.ledger import LedgerReader
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.health import HealthFigures, HealthSources
 from shared.errors import Unavailable
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.records.identity import Tenant
 from shared.records.ledger import Day, Gap, Holding, Line, days_from, start_of
 from tests.worlds.api.access_warnings import Team

@@ -16,9 +16,10 @@ from controlplane.features.expiry.commands import CountRetention, ExpireVm
 from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim
 from shared.messages.protocol import VmReport
-from shared.model import Cluster, NodeState, ObservedPower, Power, Vm
+from shared.model import NodeState, ObservedPower, Power, Vm
 from shared.parts.expiry import KEEP_DEFAULT_S, Expiry
 from shared.parts.restores import Restored
+from shared.records.cluster import Cluster
 from shared.records.history_entries import AuditRecord
 from tests.worlds.api.findings import Cell
 from tests.worlds.api.world import BORN, new_vm

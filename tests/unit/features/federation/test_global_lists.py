@@ -15,7 +15,8 @@ from starlette.responses import JSONResponse
 
 from controlplane.features.federation.index import feed
 from controlplane.features.federation.services import fan_out
-from shared.model import Cluster, Vm
+from shared.model import Vm
+from shared.records.cluster import Cluster
 from tests.worlds.features.global_index import TENANT, create_vm, furnished, running_index, until
 from tests.worlds.features.joined_cells import Federation, ok, send
 

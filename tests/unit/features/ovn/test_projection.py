@@ -21,10 +21,11 @@ from controlplane.services.checks.vms import check_vm
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import CONNECTED, condition
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
-from shared.model import Cluster, NicSpec, ObservedPower
+from shared.model import NicSpec, ObservedPower
 from shared.parts.ovn import OvnFacts, OvnState, UplinkFacts, is_older
 from shared.parts.restores import Unproven
 from shared.records.admission import Admission
+from shared.records.cluster import Cluster
 from shared.records.coordination import Replica
 from tests.worlds.core.world import BORN, CELL, INVENTORY, USER, CoreWorld
 

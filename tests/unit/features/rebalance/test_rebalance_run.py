@@ -29,8 +29,8 @@ from shared.journals.rebalancing import (
     PlannedMove,
     RebalanceOrder,
 )
-from shared.model import Cluster
 from shared.parts.cluster.rebalance_settings import RebalanceMode, RebalanceSettings
+from shared.records.cluster import Cluster
 from shared.records.history_entries import FinishedOperation
 from tests.worlds.core.move_world import MoveWorld
 from tests.worlds.core.restoration import history_of, items_of, made

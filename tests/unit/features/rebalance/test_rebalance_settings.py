@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from shared.model import Cluster
 from shared.parts.cluster.rebalance_settings import RebalanceSettings
 from shared.parts.schedules import Schedule, Weekday
+from shared.records.cluster import Cluster
 from tests.worlds.api.world import World
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli

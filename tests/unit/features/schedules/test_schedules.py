@@ -16,11 +16,12 @@ from controlplane.features.vm_groups.commands.groups import CreateVmGroup
 from controlplane.features.vm_groups.peaks import Peak
 from shared.derived.states import vm_phase
 from shared.messages.protocol import VmReport
-from shared.model import Cluster, DiskSpec, NodeState, ObservedPower, Vm, VmPhase
+from shared.model import DiskSpec, NodeState, ObservedPower, Vm, VmPhase
 from shared.parts.attachments import DiskFiles
 from shared.parts.expiry import Expiry
 from shared.parts.restores import Restored
 from shared.parts.spec_parts import HaSpec
+from shared.records.cluster import Cluster
 from shared.records.vm_groups import Scaling, VmGroup
 from tests.worlds.api.world import SYSTEM
 from tests.worlds.cli.fake_api import served

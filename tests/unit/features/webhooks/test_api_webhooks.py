@@ -19,7 +19,7 @@ from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
 from shared.errors import Unavailable
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.records.history_entries import HistoryEntry
 from shared.records.identity import WHOLE_CLUSTER, Role
 from shared.records.webhooks import (

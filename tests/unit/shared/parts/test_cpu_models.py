@@ -13,7 +13,7 @@ from controlplane.scheduler.place import explain
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.errors import UpgradeUnfinished, ValidationFailed
-from shared.model import Cluster, Node, ObservedPower, Vm
+from shared.model import Node, ObservedPower, Vm
 from shared.parts.cpu_models import (
     LEVELS,
     PASSTHROUGH,
@@ -27,6 +27,7 @@ from shared.parts.cpu_models import (
 )
 from shared.parts.inventory import CpuFacts
 from shared.parts.virtualization import EMULATION, KVM
+from shared.records.cluster import Cluster
 from tests.worlds.agent.domain_xml import definition, layout
 from tests.worlds.core.world import BORN, USER, CoreWorld
 

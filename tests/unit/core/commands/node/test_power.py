@@ -16,8 +16,9 @@ from controlplane.power.passwords import password_of
 from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.store.applier import Applier
-from shared.model import Cluster, Node
+from shared.model import Node
 from shared.parts.node_power import NodePower
+from shared.records.cluster import Cluster
 from tests.worlds.api.world import BORN, World
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.samples.power import heard

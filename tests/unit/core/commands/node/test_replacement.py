@@ -11,8 +11,9 @@ from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.node.nodes import SetNodeState
 from shared.errors import Conflict, FieldError, ValidationFailed
 from shared.journals.migration import Leftover
-from shared.model import Cluster, NodeState, ObservedPower
+from shared.model import NodeState, ObservedPower
 from shared.parts.restores import Restored, Unproven
+from shared.records.cluster import Cluster
 from shared.runtime.executor import inline
 from tests.worlds.commands.admission import UNTIL, made
 from tests.worlds.core.world import BORN, LEADER, USER, CoreWorld

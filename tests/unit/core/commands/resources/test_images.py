@@ -22,8 +22,9 @@ from shared.errors import (
     StateConflict,
     UpgradeUnfinished,
 )
-from shared.model import Cluster, OperationState
+from shared.model import OperationState
 from shared.parts.attachments import DiskOrigin
+from shared.records.cluster import Cluster
 from shared.records.images import Image, ImageState
 from tests.worlds.commands.images import SEGMENTS, WHOLE, Library
 from tests.worlds.core.world import BORN, CELL, LEADER, USER

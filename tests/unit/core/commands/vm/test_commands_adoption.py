@@ -20,15 +20,9 @@ from shared.derived.states import VmAction, vm_phase
 from shared.errors import StateConflict
 from shared.messages.consoles import ConsoleKind
 from shared.messages.foreign_domains import ForeignNic
-from shared.model import (
-    Cluster,
-    NodeState,
-    ObservedPower,
-    OperationState,
-    Power,
-    VmPhase,
-)
+from shared.model import NodeState, ObservedPower, OperationState, Power, VmPhase
 from shared.parts.adoption import AdoptionStage
+from shared.records.cluster import Cluster
 from shared.records.networks import Network
 from tests.worlds.commands.adoption_commands import (
     RUNNING,

@@ -10,7 +10,8 @@ from controlplane.commands.vm.disk_removal import RemoveDisk
 from controlplane.commands.vm.snapshots import DeleteSnapshot
 from shared.derived.states import VmAction
 from shared.errors import NotFound, UpgradeUnfinished
-from shared.model import Cluster, DiskSpec, ObservedPower, OperationState, Power
+from shared.model import DiskSpec, ObservedPower, OperationState, Power
+from shared.records.cluster import Cluster
 from tests.worlds.api.world import BORN
 from tests.worlds.cli.fake_api import Cli, FakeApi, an_operation
 from tests.worlds.cli.fixtures import api, cell, cli

@@ -14,8 +14,9 @@ from shared.derived.states import vm_phase
 from shared.errors import UpgradeUnfinished
 from shared.journals.migration import Leftover
 from shared.messages.protocol import VmReport
-from shared.model import AttemptState, Cluster, NodeState, ObservedPower, Power, VmPhase
+from shared.model import AttemptState, NodeState, ObservedPower, Power, VmPhase
 from shared.parts.adoption import Adoption, AdoptionStage
+from shared.records.cluster import Cluster
 from tests.worlds.core.world import BORN, LEADER, USER, CoreWorld, no_check
 
 RUNNING, PAUSED = ObservedPower.RUNNING, ObservedPower.PAUSED

@@ -8,9 +8,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.identity.tenants import ChangeTenant
 from shared.journals.migration import MigrationClaim, MigrationStage
-from shared.model import DEFAULT_TENANT, Cluster
+from shared.model import DEFAULT_TENANT
 from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.quota_limits import Quota
+from shared.records.cluster import Cluster
 from shared.records.identity import Role
 from tests.worlds.api.tenant_world import make_user, token_of
 from tests.worlds.api.world import SYSTEM, new_vm

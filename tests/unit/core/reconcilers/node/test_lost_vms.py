@@ -14,8 +14,8 @@ from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.scheduler.request import SchedulerSettings
 from shared.errors import FieldError
 from shared.messages.queries import DestinationCheck, Query
-from shared.model import Cluster
 from shared.parts.node_power import NodeLossSettings
+from shared.records.cluster import Cluster
 from shared.runtime.codec import pack
 from shared.runtime.executor import inline
 from tests.worlds.core.loss_world import DATA, POOLS, LossWorld

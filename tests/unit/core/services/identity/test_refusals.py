@@ -13,7 +13,7 @@ from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.services.refusals import KINDS_MAX, OTHERS, Refusals, Sender
 from controlplane.tokens import Token
 from shared.errors import NovacronError, StoreFull, Unavailable
-from shared.model import Cluster
+from shared.records.cluster import Cluster
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import Role, Tenant, User
 from tests.worlds.api.world import BORN, SECRET, SYSTEM, World

@@ -15,7 +15,8 @@ from controlplane.services.node.fencing import held_nodes, hold_on
 from shared.derived.states import VmAction
 from shared.errors import UpgradeUnfinished
 from shared.journals.fencing import Hold
-from shared.model import Cluster, DiskSpec
+from shared.model import DiskSpec
+from shared.records.cluster import Cluster
 from tests.worlds.core.fence_world import FenceWorld
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.core.world import BORN, CELL, USER

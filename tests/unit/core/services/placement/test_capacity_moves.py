@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.services.placement.capacity_moves import PLANS_MAX
-from shared.model import DEFAULT_TENANT, Cluster
+from shared.model import DEFAULT_TENANT
 from shared.parts.inventory import MigrationFacts
+from shared.records.cluster import Cluster
 from shared.records.identity import Role
 from tests.worlds.api.summary import POOLS
 from tests.worlds.api.tenant_world import make_user, token_of

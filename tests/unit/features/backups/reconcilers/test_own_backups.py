@@ -14,8 +14,8 @@ from controlplane.cluster_backup.take import take
 from controlplane.features.backups.reconcilers.own_backups import BackUpControlPlane, OwnBackup
 from controlplane.store.applier import Applier
 from shared.messages.vault import KeepFile
-from shared.model import Cluster
 from shared.records.backups import BackupTarget
+from shared.records.cluster import Cluster
 from shared.runtime.executor import inline
 from tests.worlds.api.world import World
 from tests.worlds.core.term_parts import term_parts

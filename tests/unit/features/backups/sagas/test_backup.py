@@ -17,9 +17,10 @@ from controlplane.features.backups.commands.backup_index import ForgetBackup, So
 from controlplane.sagas.migrate import MIGRATION
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
-from shared.model import Cluster, ObservedPower, OperationState
+from shared.model import ObservedPower, OperationState
 from shared.parts.cluster.settings import BackupSlots
 from shared.records.backups import BackupMode, checkpoint_name
+from shared.records.cluster import Cluster
 from tests.worlds.core.world import BORN, CELL, USER
 from tests.worlds.features.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld
 
