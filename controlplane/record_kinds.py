@@ -34,6 +34,7 @@ from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
 from shared.records.node_hardware import NodeHardware
 from shared.records.placement_rules import PlacementRule
+from shared.records.policies import AdmissionRule, EventRule
 from shared.records.pools import Pool
 from shared.records.price_lists import PriceList
 from shared.records.public_certificate import PublicCertificate
@@ -115,6 +116,8 @@ REGISTERED: dict[type[Record], Registration] = {
     Pool: Registration("pool", _VIEWERS, _CELL_ADMINS),
     Cell: Registration("cell", _VIEWERS, _CELL_ADMINS),
     Cloud: Registration("cloud", _VIEWERS, _CELL_ADMINS),
+    AdmissionRule: Registration("admission-rule", _CELL_VIEWERS, _CELL_ADMINS),
+    EventRule: Registration("event-rule", _CELL_VIEWERS, _CELL_ADMINS),
 }
 RESOURCES: dict[type[Record], str] = {kind: known.word for kind, known in REGISTERED.items()}
 OTHERS: tuple[type[Record], ...] = (

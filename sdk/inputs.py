@@ -165,6 +165,10 @@ class EntryLogin(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     subject: str
 
 
+class EventRuleSettingsPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
+    cordoned_max: int | UnsetType | None = UNSET
+
+
 class ExpiryOrder(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     """The VM is shut down at ``until``, or ``for_s`` seconds after this request. It is deleted
     once it has been stopped for ``keep_s`` seconds; by default seven days. ``once`` makes it a

@@ -6,6 +6,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     NovacronError
     ├── MalformedRequest          400  the body does not have the route's format
     ├── ValidationFailed          422  every field error at once, with pointers
+    ├── RuleViolated              422  every admission rule that refuses the change
     ├── Unauthenticated           401
     │   ├── SecondFactorNeeded         the password is right, a one-time password is missing
     │   ├── WrongPassword              as a directory says
@@ -129,6 +130,14 @@ class ValidationFailed(FieldErrors):
 
     def __init__(self, errors: tuple[FieldError, ...]) -> None:
         super().__init__("the request is not valid", errors)
+
+
+class RuleViolated(FieldErrors):
+    code = "rule_violated"
+    http_status = 422
+
+    def __init__(self, errors: tuple[FieldError, ...]) -> None:
+        super().__init__("the VM would violate admission rules", errors)
 
 
 class Unauthenticated(NovacronError):

@@ -60,6 +60,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.services.schemas.price_views",
         "shared",
     ),
+    # Pure: whether N+1 needs a node.
+    "controlplane/features/policies": ("controlplane.scheduler", "shared"),
     # Health figures are made of the records.
     "controlplane/telemetry": (
         # Pure: which API keys end soon.
@@ -138,6 +140,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # What they have said of their nodes.
         "controlplane.power.answers",
         "controlplane.record_kinds",
+        # Pure: the expressions of admission rules.
+        *(f"controlplane.rules.{m}" for m in ("admission", "facts", "lint", "policy_facts")),
         # Pure: whether a VM waits for room, and whether a rebalancing's window is open.
         "controlplane.scheduler.reserved_capacity",
         "controlplane.state",

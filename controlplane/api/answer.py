@@ -15,6 +15,7 @@ from shared.text.units import KIB
 
 JSON = b"application/json"
 TEXT = "text/plain; charset=utf-8"
+CSV = "text/csv; charset=utf-8"
 BYTES = "application/octet-stream"
 PNG = "image/png"
 JSON_LINES = "application/x-ndjson"

@@ -352,7 +352,7 @@ class Endpoint:
         if request.is_dry_run:
             dry_run = DryRun(context.state, context.clock, self._expected(request))
             call = self._call(replace(context, execute=dry_run), request, body)
-            return json_answer(200, await request.route.handler(call))
+            return json_answer(200, dry_run.with_warnings(await request.route.handler(call)))
         result, replayed = await carry_out(
             context,
             principal,

@@ -14,7 +14,12 @@ from shared.errors import Forbidden
 # These use POST only because they need a body.
 COMPUTATIONS = frozenset(
     ("POST", f"{BASE}{path}")
-    for path in ("/placement-plans", "/capacity/fit", "/placement-rules/actions/check")
+    for path in (
+        "/placement-plans",
+        "/capacity/fit",
+        "/placement-rules/actions/check",
+        "/admission-rules/actions/check",
+    )
 )
 
 

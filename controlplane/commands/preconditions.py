@@ -1,4 +1,4 @@
-"""Checks idempotency keys, If-Match and quotas in the transaction of a client's write.
+"""Checks idempotency keys, If-Match, admission rules and quotas in a client's transaction.
 
 The record of a key is written in the transaction of its change, so neither exists without the
 other: a client that repeats a request after an unknown outcome gets the first one's result, also
@@ -12,6 +12,7 @@ from typing import Generic, TypeVar, cast
 
 from msgspec import Struct
 
+from controlplane.commands.admission_rules import check_admission
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.transaction import Command, Transaction
 from shared.errors import IdempotencyKeyReused, Overloaded, PreconditionFailed
@@ -62,8 +63,8 @@ class Conditional(Struct, Generic[Result], frozen=True, kw_only=True):
     With a key the result is the id of the object that the client's response shows. The precondition
     is checked only for a new change: a change that was made has moved the object on itself.
 
-    Raises IdempotencyKeyReused, PreconditionFailed, QuotaExceeded, Overloaded, and the command's
-    errors; a refused command leaves no record, and its key may be used again.
+    Raises IdempotencyKeyReused, PreconditionFailed, RuleViolated, QuotaExceeded, Overloaded, and
+    the command's errors; a refused command leaves no record, and its key may be used again.
     """
 
     command: Command[Result]
@@ -104,6 +105,7 @@ class Conditional(Struct, Generic[Result], frozen=True, kw_only=True):
                 )
         savepoint = transaction.savepoint()
         result = self.command.decide(transaction)
+        check_admission(transaction, self.command, savepoint)
         check_quotas(transaction, savepoint)
         transaction.describe_changes(savepoint)
         return result

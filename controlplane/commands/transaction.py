@@ -86,6 +86,8 @@ class Transaction(RecordView):
         self._ids = ids
         self.now = now
         self.term = term
+        # Those of admission rules, for the answer to a dry run.
+        self.warnings: list[str] = []
         # Set by the applier while traces are exported: completes each operation that is written.
         self.annotate: Callable[[Transaction, Operation], Operation] | None = None
 
@@ -205,6 +207,20 @@ class Transaction(RecordView):
             operation = self.annotate(self, operation)
         self.delete(Operation, operation.id)
         self._history.append(FinishedOperation(seq=0, operation=operation))
+
+    def add_notes(self, since: Savepoint, notes: tuple[str, ...]) -> None:
+        """Add notes to the operations that began after a savepoint, also if they have ended."""
+
+        def noted(operation: Operation) -> Operation:
+            return msgspec.structs.replace(operation, notes=(*operation.notes, *notes))
+
+        for before, after in list(self.changes_since(since)):
+            if before is None and isinstance(after, Operation):
+                self._changes[Operation, after.id] = noted(after)
+        for position in range(since.history_length, len(self._history)):
+            entry = self._history[position]
+            if isinstance(entry, FinishedOperation) and entry.operation.created_at == self.now:
+                self._history[position] = FinishedOperation(seq=0, operation=noted(entry.operation))
 
     def trim_history(self, seqs: list[int]) -> None:
         self._trimmed.extend(seqs)

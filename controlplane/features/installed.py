@@ -14,6 +14,7 @@ from controlplane.features.forecast.feature import FEATURE as FORECAST
 from controlplane.features.imports.feature import FEATURE as IMPORTS
 from controlplane.features.ledger.feature import FEATURE as LEDGER
 from controlplane.features.ovn.feature import FEATURE as OVN
+from controlplane.features.policies.feature import FEATURE as POLICIES
 from controlplane.features.rebalance.feature import FEATURE as REBALANCE
 from controlplane.features.recommendations.feature import FEATURE as RECOMMENDATIONS
 from controlplane.features.routers.feature import FEATURE as ROUTERS
@@ -49,4 +50,5 @@ FEATURES: tuple[Feature, ...] = (
     TRACES,
     FEDERATION,
     CLOUDS,
+    POLICIES,
 )

@@ -1,4 +1,4 @@
-"""Compiles and answers the expressions of placement rules, which are in CEL.
+"""Compiles and answers the expressions of rules, which are in CEL.
 
 This is the only module that knows the CEL library, and it loads it with the first rule. An answer
 holds Python's interpreter: so an expression cannot build texts or lists, match patterns, or nest
@@ -13,7 +13,17 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from controlplane.rules.facts import LOOPS, NODE_FACTS, TEXTS, VM_FACTS, Fact, Use, key_of
+from controlplane.rules.facts import (
+    LOOPS,
+    NODE_FACTS,
+    PLACEMENT,
+    TEXTS,
+    VM_FACTS,
+    Dialect,
+    Fact,
+    Use,
+    key_of,
+)
 from shared.errors import FieldError, ValidationFailed
 from shared.records.placement_rules import RULES_MAX
 
@@ -59,19 +69,20 @@ _KEYED = re.compile(
 class Expression:
     """A compiled expression, with the facts that it reads."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, dialect: Dialect = PLACEMENT) -> None:
         """Raises ValidationFailed with every fault and its column."""
-        if faults := tuple(_costly(text)):
+        if faults := tuple(_costly(text, dialect)):
             raise ValidationFailed(faults)
         try:
-            self._program = _environment().compile(text)
+            self._program = _environment(dialect).compile(text)
         except RuntimeError as error:
             raise ValidationFailed(tuple(_faults(str(error)))) from None
         if (kind := self._program.return_type().name()) != "BOOL":
             message = f"must be true or false, not of type {kind.lower()}"
             raise ValidationFailed((FieldError("/expression", "wrong_type", message),))
-        self.of_vm = tuple(_uses(text, VM_FACTS))
-        self.of_node = tuple(_uses(text, NODE_FACTS))
+        self.uses = tuple(_uses(text, dialect.facts))
+        self.of_vm = tuple(use for use in self.uses if use.name in VM_FACTS)
+        self.of_node = tuple(use for use in self.uses if use.name in NODE_FACTS)
         self._answers: dict[bytes, tuple[str | None]] = {}
 
     def fault(self, facts: Mapping[str, Any]) -> str | None:
@@ -85,10 +96,11 @@ class Expression:
         if answer is None:
             if len(self._answers) >= ANSWERS_MAX:
                 self._answers.clear()
-            answer = self._answers[key] = (self._evaluate(facts),)
+            answer = self._answers[key] = (self.evaluate(facts),)
         return answer[0]
 
-    def _evaluate(self, facts: Mapping[str, Any]) -> str | None:
+    def evaluate(self, facts: Mapping[str, Any]) -> str | None:
+        """Return the same as ``fault``, without the cache."""
         try:
             answer = self._program.eval(data=facts)
         except RuntimeError as error:
@@ -99,18 +111,18 @@ class Expression:
         return _KIND.sub("", str(answer.value())) or "it failed"
 
 
-@functools.lru_cache(maxsize=2 * RULES_MAX)
-def compiled(text: str) -> Expression:
+@functools.lru_cache(maxsize=6 * RULES_MAX)
+def compiled(text: str, dialect: Dialect = PLACEMENT) -> Expression:
     """Return the compiled expression; that takes some milliseconds. Raises ValidationFailed."""
-    return Expression(text)
+    return Expression(text, dialect)
 
 
 @functools.cache
-def _environment() -> Any:
+def _environment(dialect: Dialect) -> Any:
     # Without rules, nobody pays for the library.
     from cel_expr_python import cel
 
-    facts = (VM_FACTS | NODE_FACTS).items()
+    facts = dialect.facts.items()
     declared = "".join(f'- {{name: "{name}", type: "{fact.type}"}}\n' for name, fact in facts)
     return cel.NewEnv(config=cel.NewEnvConfigFromYaml(_LIMITS + declared))
 
@@ -122,9 +134,14 @@ def _faults(text: str) -> Iterator[FieldError]:
         yield FieldError("/expression", "bad_expression", f"column {column}: {cleaned}")
 
 
-def _costly(text: str) -> Iterator[FieldError]:
+def without_texts(text: str) -> str:
+    """Return an expression with blanks for its texts and comments, so that columns stay."""
+    return _QUOTED.sub(lambda found: " " * len(found[0]), text)
+
+
+def _costly(text: str, dialect: Dialect) -> Iterator[FieldError]:
     """Yield a fault for each call that could take long."""
-    code = _QUOTED.sub(lambda found: " " * len(found[0]), text)
+    code, loops = without_texts(text), [name for name in LOOPS if name in dialect.facts]
     # For each open bracket, whether it is that of a loop.
     inside: list[bool] = []
     for found in _BRACKETS.finditer(code):
@@ -134,11 +151,11 @@ def _costly(text: str) -> Iterator[FieldError]:
             continue
         why = ""
         if call in ("map", "filter", "matches"):
-            why = "is not available in placement rules"
+            why = f"is not available in {dialect.name}"
         elif call and any(inside):
             why = "cannot be used inside another all or exists"
         elif call and found["list"] not in LOOPS:
-            why = f"can be used with {', '.join(LOOPS)} only"
+            why = f"can be used with {', '.join(loops)} only"
         if why:
             message = f"column {found.start('call') + 1}: {call} {why}"
             yield FieldError("/expression", "bad_expression", message)

@@ -44,10 +44,18 @@ class RuledVm(NamedTuple):
 
 
 class Fact(NamedTuple):
-    """The type of a fact in CEL, and the function that reads it."""
+    """The type of a fact in CEL, the function that reads it, and the fields of a list's items."""
 
     type: str
     read: Callable[[Any], Any]
+    fields: tuple[str, ...] = ()
+
+
+class Dialect(Struct, frozen=True, eq=False):
+    """The facts that one kind of rule can read; ``name`` is that kind, for messages."""
+
+    name: str
+    facts: Mapping[str, Fact]
 
 
 class Use(Struct, frozen=True):
@@ -90,9 +98,11 @@ VM_FACTS: dict[str, Fact] = {
     "vm.spec.memory_mib": Fact("int", _of_vm(lambda vm: vm.spec.memory_mib)),
     "vm.spec.cpu": Fact("string", _of_vm(lambda vm: vm.spec.cpu or "")),
     "vm.spec.boot.firmware": Fact("string", _of_vm(lambda vm: vm.spec.boot.firmware.value)),
-    "vm.spec.disks": Fact(_OBJECTS, _of_vm(_disks)),
+    "vm.spec.disks": Fact(_OBJECTS, _of_vm(_disks), ("name", "size_gib", "pool", "source.image")),
     "vm.spec.nics": Fact(
-        _OBJECTS, _of_vm(lambda vm: [{"network": nic.network} for nic in vm.spec.nics])
+        _OBJECTS,
+        _of_vm(lambda vm: [{"network": nic.network} for nic in vm.spec.nics]),
+        ("network",),
     ),
     "vm.spec.devices": Fact(
         _OBJECTS,
@@ -101,6 +111,7 @@ VM_FACTS: dict[str, Fact] = {
                 {"name": device.name, "amount": device.amount} for device in vm.spec.devices
             ]
         ),
+        ("name", "amount"),
     ),
     "vm.spec.placement.node_labels": Fact(TEXTS, _of_vm(lambda vm: vm.spec.placement.node_labels)),
     "vm.spec.ha.restart": Fact("bool", _of_vm(lambda vm: vm.spec.ha.restart)),
@@ -126,12 +137,14 @@ NODE_FACTS: dict[str, Fact] = {
                 for pool in has.pools
             ]
         ),
+        ("name", "capacity_gib", "shared"),
     ),
     "node.inventory.devices": Fact(
         _OBJECTS,
         _reported(
             lambda has: [{"name": device.name, "count": device.count} for device in has.devices]
         ),
+        ("name", "count"),
     ),
     "node.inventory.networks": Fact("list<string>", _reported(lambda has: [*has.networks])),
     "node.inventory.virtualization": Fact("string", _reported(lambda has: has.virtualization)),
@@ -140,20 +153,23 @@ NODE_FACTS: dict[str, Fact] = {
     "node.inventory.versions.qemu": Fact("string", _reported(lambda has: has.versions.qemu)),
     "node.inventory.versions.kernel": Fact("string", _reported(lambda has: has.versions.kernel)),
 }
+PLACEMENT = Dialect("placement rules", VM_FACTS | NODE_FACTS)
 # The lists that an expression may go through item by item, and the most items of one.
 LOOPS = tuple(name for name, fact in (VM_FACTS | NODE_FACTS).items() if fact.type == _OBJECTS)
 LOOP_MAX = 32
 
 
-def read_facts(uses: Iterable[Use], thing: RuledVm | Node) -> dict[str, Any]:
-    """Return what an expression reads of a VM or of a node. Raises TooLong."""
+def read_facts(uses: Iterable[Use], thing: object) -> dict[str, Any]:
+    """Return what an expression reads, without the facts that are missing. Raises TooLong."""
     facts = {}
     for use in uses:
         value = use.fact.read(thing)
+        if value is None:
+            continue
         if use.keys is not None:
             value = {key: value[key] for key in use.keys if key in value}
         if _is_too_long(use.name, value):
-            raise TooLong(f"{use.name} is too long for placement rules")
+            raise TooLong(f"{use.name} is too long for rules")
         facts[use.name] = value
     return facts
 

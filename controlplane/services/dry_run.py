@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from msgspec.structs import replace
+
 from controlplane.commands.preconditions import Conditional, Expected
 from controlplane.commands.transaction import Command, Transaction
 from controlplane.services.context import Context, Result
@@ -21,17 +23,27 @@ from shared.runtime.clock import Clock
 class DryRun:
     """Replaces ``context.execute``: decides a command and writes nothing.
 
-    Raises what the command raises.
+    Raises what the command raises. ``warnings`` are those of admission rules.
     """
 
     def __init__(self, state: ClusterState, clock: Clock, expected: Expected | None = None) -> None:
         self._state = state
         self._clock = clock
         self._expected = expected
+        self.warnings: dict[str, None] = {}
 
     async def __call__(self, command: Command[Result]) -> Result:
         transaction = Transaction(self._state, _NoIds(), self._clock.now())
-        return Conditional(command=command, expected=self._expected).decide(transaction).result
+        decided = Conditional(command=command, expected=self._expected).decide(transaction)
+        self.warnings |= dict.fromkeys(transaction.warnings)
+        return decided.result
+
+    def with_warnings(self, plan: Any) -> Any:
+        """Return a plan with the warnings among its own, or else among its notes."""
+        field = next((name for name in ("warnings", "notes") if hasattr(plan, name)), None)
+        if field is None or not self.warnings:
+            return plan
+        return replace(plan, **{field: (*getattr(plan, field), *self.warnings)})
 
 
 async def dry_run(context: Context, command: Command[Result]) -> Result:

@@ -40,6 +40,7 @@ _NOUNS = {
     "tenant": "tenant",
     "cell": "cell",
     "cloud": "cloud",
+    "event-rule": "event rule",
     "api-key": "API key",
     "identity-provider": "identity provider",
 }

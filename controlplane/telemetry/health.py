@@ -161,6 +161,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("cloud",),
         "VMs whose deletion a cloud provider has not confirmed after an hour.",
     ),
+    "novacron_event_rule_disabled": (
+        ("event_rule",),
+        "1 if an event rule has disabled itself, because it has acted too often.",
+    ),
     "novacron_overlay_changes_wait": (
         (),
         "1 if there are overlay networks, and the leader does not serve their databases.",

@@ -6,6 +6,7 @@ Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
 from __future__ import annotations
 
 from ..calls import Calls
+from .admission_rules import AdmissionRulesResource
 from .admissions import AdmissionsResource
 from .alert_routes import AlertRoutesResource
 from .alerts import AlertsResource
@@ -23,6 +24,7 @@ from .clouds import CloudsResource
 from .cluster import ClusterResource
 from .costs import CostsResource
 from .enrolments import EnrolmentsResource
+from .event_rules import EventRulesResource
 from .event_sinks import EventSinksResource
 from .events import EventsResource
 from .federation import FederationResource
@@ -73,6 +75,7 @@ from .terminal_codes import TerminalCodesResource
 from .users import UsersResource
 from .vault_enrolments import VaultEnrolmentsResource
 from .vaults import VaultsResource
+from .violations import ViolationsResource
 from .vm_groups import VmGroupsResource
 from .vms import VmsResource
 from .volumes import VolumesResource
@@ -81,6 +84,10 @@ from .webhooks import WebhooksResource
 
 class Resources:
     _calls: Calls
+
+    @property
+    def admission_rules(self) -> AdmissionRulesResource:
+        return AdmissionRulesResource(self._calls)
 
     @property
     def admissions(self) -> AdmissionsResource:
@@ -149,6 +156,10 @@ class Resources:
     @property
     def enrolments(self) -> EnrolmentsResource:
         return EnrolmentsResource(self._calls)
+
+    @property
+    def event_rules(self) -> EventRulesResource:
+        return EventRulesResource(self._calls)
 
     @property
     def event_sinks(self) -> EventSinksResource:
@@ -349,6 +360,10 @@ class Resources:
     @property
     def vaults(self) -> VaultsResource:
         return VaultsResource(self._calls)
+
+    @property
+    def violations(self) -> ViolationsResource:
+        return ViolationsResource(self._calls)
 
     @property
     def vm_groups(self) -> VmGroupsResource:

@@ -48,6 +48,7 @@ class ClusterResource(Resource):
         ledger: inputs.LedgerPatch | UnsetType | None = UNSET,
         forecast: inputs.ForecastPatch | UnsetType | None = UNSET,
         webhooks: inputs.WebhookSettingsPatch | UnsetType | None = UNSET,
+        event_rules: inputs.EventRuleSettingsPatch | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> SettingsView:
         """Change the cluster's settings; running guests are not affected.
@@ -78,6 +79,7 @@ class ClusterResource(Resource):
                 "ledger": ledger,
                 "forecast": forecast,
                 "webhooks": webhooks,
+                "event_rules": event_rules,
             },
             **options,
         ).decode(SettingsView)

@@ -128,13 +128,15 @@ class ImportsResource(Resource):
         at_once: bool | UnsetType = UNSET,
         confirm_off: bool | UnsetType = UNSET,
         shutdown_timeout_s: int | UnsetType = UNSET,
+        labels: Mapping[str, str] | UnsetType = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Shut down the source VM, copy the remaining changes, and start the imported VM.
 
         ``at_once``: the guest starts from the vault, and its disks are copied while it runs.
         ``confirm_off``: confirms that the source VM is off, if NovaCron cannot check. The
-        source VM has ``shutdown_timeout_s`` to shut down, and is never forced off.
+        source VM has ``shutdown_timeout_s`` to shut down, and is never forced off. The new VM
+        gets ``labels``.
 
         ``POST /api/v1/imports/{import}/actions/start``
         """
@@ -146,6 +148,7 @@ class ImportsResource(Resource):
                 "at_once": at_once,
                 "confirm_off": confirm_off,
                 "shutdown_timeout_s": shutdown_timeout_s,
+                "labels": labels,
             },
             60,
             **options,
@@ -158,12 +161,14 @@ class ImportsResource(Resource):
         at_once: bool | UnsetType = UNSET,
         confirm_off: bool | UnsetType = UNSET,
         shutdown_timeout_s: int | UnsetType = UNSET,
+        labels: Mapping[str, str] | UnsetType = UNSET,
     ) -> ImportPlanView:
         """Return what ``start`` would do, and change nothing.
 
         ``at_once``: the guest starts from the vault, and its disks are copied while it runs.
         ``confirm_off``: confirms that the source VM is off, if NovaCron cannot check. The
-        source VM has ``shutdown_timeout_s`` to shut down, and is never forced off.
+        source VM has ``shutdown_timeout_s`` to shut down, and is never forced off. The new VM
+        gets ``labels``.
 
         ``POST /api/v1/imports/{import}/actions/start``
         """
@@ -175,6 +180,7 @@ class ImportsResource(Resource):
                 "at_once": at_once,
                 "confirm_off": confirm_off,
                 "shutdown_timeout_s": shutdown_timeout_s,
+                "labels": labels,
             },
             60,
         ).decode(ImportPlanView)

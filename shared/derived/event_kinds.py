@@ -49,12 +49,14 @@ TENANT_EVENTS = _kinds(
         standby_placed start_failed start_requested started_from_standby starting
         stop_requested stopped tpm_rejected tpm_reset unproven""",
     "vm: expired expiry_cancelled gone not_ready ready removal_cancelled removal_started",
-    "vm_group: changed created degraded delete_requested deleted recovered scaled",
+    "vm: rule_warned",
+    "vm_group: changed created degraded delete_requested deleted recovered rule_warned scaled",
     "volume: created deleted files_kept released restore_requested restored salvaged",
     "webhook: created deleted replayed secret_rotated tested",
 )
 # Events that only roles of the whole cluster see.
 CLUSTER_EVENTS = _kinds(
+    "admission_rule: changed created deleted",
     "alert: fired resolved",
     "alert_route: created deleted failing gave_up recovered",
     "api_key: admin_created",
@@ -67,6 +69,7 @@ CLUSTER_EVENTS = _kinds(
         backed_up leader_stepped_down made ovn_changed rebalance_planned rebalance_requested
         rebalanced recovered restored settings_changed store_repaired upgrade_finalized""",
     "cluster: certificate_failed certificate_issued certificate_removed certificate_set",
+    "event_rule: acted changed created deleted disabled skipped would_act",
     "event_sink: created deleted replayed tested",
     "flavor: created deleted shared",
     "identity_provider: changed created deleted role_granted role_revoked",
@@ -95,6 +98,7 @@ CLUSTER_EVENTS = _kinds(
 EVENTS = TENANT_EVENTS | CLUSTER_EVENTS
 AUDIT_ACTIONS = _kinds(
     "access: refused",
+    "admission_rule: change create delete exempt unexempt",
     "alert_route: create delete test",
     "api_key: create create_admin delete",
     "backup: delete verify",
@@ -107,6 +111,7 @@ AUDIT_ACTIONS = _kinds(
         backup change_settings finalize_upgrade rebalance repair_store restore selftest
         step_down""",
     "cluster: remove_certificate renew_certificate set_certificate",
+    "event_rule: change create delete",
     "event_sink: create delete replay test",
     "flavor: create delete share",
     "floating_ip: change create delete",

@@ -11,6 +11,7 @@ from shared.parts.cluster.rebalance_settings import RebalanceSettings
 from shared.parts.cluster.settings import (
     AuditSettings,
     BackupSlots,
+    EventRuleSettings,
     ForecastSettings,
     LedgerSettings,
     MigrationSlots,
@@ -56,3 +57,4 @@ class Cluster(Record, frozen=True, kw_only=True):
     webhooks: WebhookSettings = WebhookSettings()
     forecast: ForecastSettings = ForecastSettings()
     image_catalog: CatalogSettings = CatalogSettings()
+    event_rules: EventRuleSettings = EventRuleSettings()

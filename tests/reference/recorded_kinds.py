@@ -23,6 +23,7 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 # The values of expressions that do not lead to literals, by file name and source text.
 VALUES: dict[tuple[str, str], set[str]] = {
+    ("actions.py", "entry.outcome.value"): {"acted", "would_act", "skipped"},
     ("accounts.py", "word"): {"user", "service_account"},
     ("adoption.py", "report.power.value"): {
         *("absent", "running", "paused", "stopped", "shut_off", "crashed", "failed"),

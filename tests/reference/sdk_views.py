@@ -84,6 +84,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "schedule": ("ScheduleView", "SchedulePlan"),
     "pool": ("PoolView", "PoolPlan", "PoolContents"),
     "cloud": ("CloudView", "CloudPlan", "CloudResourceList"),
+    "policy": ("AdmissionRuleView", "ViolationList", "EventRuleView"),
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
     "cell": (
         *("CellView", "JoinPlan", "CellTokenView", "MembershipView"),

@@ -10,7 +10,13 @@ from msgspec.structs import asdict, replace
 from controlplane.commands.cluster.proxy import normalized, proxy_faults
 from controlplane.commands.cluster.webhook_hosts import normalized_webhooks, webhook_faults
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, require_level
+from controlplane.commands.upgrade import (
+    HARDWARE_LEVEL,
+    STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
+    KnowsCluster,
+    require_level,
+)
 from controlplane.commands.vm.cpu import changed_cpu
 from controlplane.commands.vm.migrations import MigrationLimits
 from shared.errors import FieldError, Unavailable, ValidationFailed
@@ -18,6 +24,7 @@ from shared.parts.cluster.rebalance_settings import RebalancePatch
 from shared.parts.cluster.settings import (
     AuditPatch,
     BackupSlotsPatch,
+    EventRuleSettingsPatch,
     ForecastPatch,
     LedgerPatch,
     LimitGroup,
@@ -36,8 +43,10 @@ from shared.records.spec_patch import merged
 
 # Settings have no id; this stands for them in an idempotency record.
 SETTINGS = "settings"
-# The parts of the cluster's record that the previous release would drop.
-_NEW = ("requests", "sign_on", "proxy", "rebalance", "ledger", "forecast", "webhooks")
+# The parts of the cluster's record that older releases would drop, with their schema levels.
+_NEW = dict.fromkeys(
+    ("requests", "sign_on", "proxy", "rebalance", "ledger", "forecast", "webhooks"), STORAGE_LEVEL
+) | {"event_rules": TOPOLOGY_LEVEL}
 # The parts of the cluster's record that a patch of the same name changes.
 _LIMITS = ("node_loss", "scheduler", "migrations", "audit", "backups", *_NEW)
 
@@ -64,6 +73,7 @@ class SettingsPatch(Struct, frozen=True, kw_only=True):
     ledger: LedgerPatch | UnsetType | None = UNSET
     forecast: ForecastPatch | UnsetType | None = UNSET
     webhooks: WebhookSettingsPatch | UnsetType | None = UNSET
+    event_rules: EventRuleSettingsPatch | UnsetType | None = UNSET
 
 
 class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
@@ -80,8 +90,7 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
         if cluster is None:
             raise Unavailable("the cluster's record does not exist yet: try again in a few seconds")
         require_level(transaction, HARDWARE_LEVEL, "changing cluster settings")
-        for part in new_parts(self.patch):
-            require_level(transaction, STORAGE_LEVEL, part)
+        check_new_parts(transaction, self.patch)
         cpu = changed_cpu(transaction, cluster.cpu, self.patch.cpu_model, self.patch.cpu_groups)
         changed = merged(replace(cluster, cpu=cpu), _limits_of(self.patch))
         faults = (
@@ -110,9 +119,11 @@ class ChangeSettings(Struct, frozen=True, kw_only=True, tag="change_settings"):
         return SETTINGS
 
 
-def new_parts(patch: SettingsPatch) -> list[str]:
-    """Return what a patch changes of the settings that the previous release lacks, in words."""
-    return [f"the settings {part}.…" for part in _NEW if getattr(patch, part) is not UNSET]
+def check_new_parts(records: KnowsCluster, patch: SettingsPatch) -> None:
+    """Raise UpgradeUnfinished if a patch changes settings that the previous release lacks."""
+    for part, level in _NEW.items():
+        if getattr(patch, part) is not UNSET:
+            require_level(records, level, f"the settings {part}.…")
 
 
 class _LimitsPatch(Struct, frozen=True, kw_only=True):
@@ -128,6 +139,7 @@ class _LimitsPatch(Struct, frozen=True, kw_only=True):
     ledger: LedgerPatch | UnsetType | None = UNSET
     forecast: ForecastPatch | UnsetType | None = UNSET
     webhooks: WebhookSettingsPatch | UnsetType | None = UNSET
+    event_rules: EventRuleSettingsPatch | UnsetType | None = UNSET
 
 
 def _limits_of(patch: SettingsPatch) -> _LimitsPatch:

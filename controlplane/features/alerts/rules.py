@@ -499,6 +499,15 @@ RULES: tuple[AlertRule, ...] = (
         summary="Cloud {cloud} has not confirmed the deletion of {value} VMs, which may still cost",
     ),
     AlertRule(
+        name="event_rule_disabled",
+        figure="novacron_event_rule_disabled",
+        by=("event_rule",),
+        above=0,
+        for_s=0,
+        severity=Severity.WARNING,
+        summary="Event rule {event_rule} has acted too often, and has disabled itself",
+    ),
+    AlertRule(
         name="old_guest_runs",
         figure="novacron_import_old_guest_runs",
         by=("import",),

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
+from controlplane.api.answer import CSV
 from controlplane.api.route import Route, get
 from controlplane.features.costs.services import reports
-
-CSV = "text/csv; charset=utf-8"
 
 ROUTES: tuple[Route, ...] = (
     get("/costs", reports.get_costs, "Get the costs and allocated resources of a month"),

@@ -13,7 +13,7 @@ from shared.errors import FieldError
 from shared.messages.source_vms import Loss, OldPower
 from shared.model import DISKS_MAX, VmSpec
 from shared.records.imports import Choices, SourceKind
-from shared.text.names import Name, Reference
+from shared.text.names import Labels, Name, Reference
 
 SourceUrl = Annotated[
     str,
@@ -126,12 +126,13 @@ class ImportStart(Struct, frozen=True, kw_only=True):
     """``at_once``: the guest starts from the vault, and its disks are copied while it runs.
 
     ``confirm_off``: confirms that the source VM is off, if NovaCron cannot check. The source VM has
-    ``shutdown_timeout_s`` to shut down, and is never forced off.
+    ``shutdown_timeout_s`` to shut down, and is never forced off. The new VM gets ``labels``.
     """
 
     at_once: bool = False
     confirm_off: bool = False
     shutdown_timeout_s: ShutdownSeconds = SHUTDOWN_S
+    labels: Labels = {}
 
 
 class ImportBack(Struct, frozen=True, kw_only=True):

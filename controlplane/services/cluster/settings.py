@@ -8,8 +8,8 @@ from typing import Any, get_args, get_type_hints
 from msgspec import Meta, Struct
 from msgspec.structs import asdict
 
-from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch, new_parts
-from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level, require_level
+from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch, check_new_parts
+from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_level
 from controlplane.commands.vm.cpu import model_here, node_cpu, ungrouped_cpus
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.revisions import cluster_revision
@@ -22,6 +22,7 @@ from shared.parts.cluster.rebalance_settings import RebalanceSettings
 from shared.parts.cluster.settings import (
     AuditSettings,
     BackupSlots,
+    EventRuleSettings,
     ForecastSettings,
     LedgerSettings,
     LimitGroup,
@@ -104,8 +105,7 @@ async def change_settings(
     Raises Forbidden, UpgradeUnfinished, ValidationFailed, Unavailable, what committing raises.
     """
     # A leader of the previous release would pass over these parts without a word.
-    for part in new_parts(patch):
-        require_level(context.state, STORAGE_LEVEL, part)
+    check_new_parts(context.state, patch)
     await context.execute(ChangeSettings(patch=patch, by=principal.author))
     return await _show(context, principal)
 
@@ -150,6 +150,7 @@ def _limits(context: Context, cluster: Cluster) -> tuple[LimitView, ...]:
         "rebalance": asdict(RebalanceSettings()),
         "ledger": asdict(LedgerSettings()),
         "forecast": asdict(ForecastSettings()),
+        "event_rules": asdict(EventRuleSettings()),
     }
     found = []
     for part, of_part in defaults.items():

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.network.gateways import drain_notes
 from controlplane.commands.node.drains import DRAIN, RequestDrain, draining_nodes
+from controlplane.commands.transaction import Author
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.drain import DRAINING, action_when_stopped
@@ -130,11 +131,14 @@ def _skipped(context: Context, principal: Principal, reference: str) -> str:
 
 
 def _request(context: Context, principal: Principal, node: Node, order: DrainOrder) -> RequestDrain:
+    skip = tuple(_skipped(context, principal, reference) for reference in order.skip)
+    return drain_command(node, principal.author, order.reason, skip)
+
+
+def drain_command(
+    node: Node, by: Author, reason: str = "", skip: tuple[str, ...] = ()
+) -> RequestDrain:
+    steps, no_return = DRAINING.names, DRAINING.no_return
     return RequestDrain(
-        node_id=node.id,
-        reason=order.reason,
-        skip=tuple(_skipped(context, principal, each) for each in order.skip),
-        steps=DRAINING.names,
-        no_return=DRAINING.no_return,
-        by=principal.author,
+        node_id=node.id, reason=reason, skip=skip, steps=steps, no_return=no_return, by=by
     )

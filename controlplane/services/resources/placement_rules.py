@@ -10,7 +10,8 @@ from msgspec import Meta, Struct
 
 from controlplane.commands.resources.placement_rules import AddPlacementRule, DeletePlacementRule
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, require_level
-from controlplane.rules.expression import compiled
+from controlplane.rules.facts import PLACEMENT
+from controlplane.rules.lint import expression_faults
 from controlplane.rules.masks import ruled_vm
 from controlplane.rules.rule import CompiledRule
 from controlplane.services.context import Context, Principal, write_permission
@@ -142,11 +143,7 @@ async def check_expression(
 
 
 async def _expression_faults(context: Context, text: str) -> tuple[FieldError, ...]:
-    try:
-        await context.offload(lambda: compiled(text))
-    except ValidationFailed as error:
-        return error.errors
-    return ()
+    return await context.offload(lambda: expression_faults(text, PLACEMENT, "/expression"))
 
 
 PLACEMENT_RULES = ResourceKind(

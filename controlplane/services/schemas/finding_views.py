@@ -148,6 +148,7 @@ class FindingCode(enum.StrEnum):
     CLOUD_LIMIT_USED = "cloud_limit_used"
     CLOUD_VM_FAULT = "cloud_vm_fault"
     CLOUD_DELETION_STUCK = "cloud_deletion_stuck"
+    EVENT_RULE_DISABLED = "event_rule_disabled"
     HUB_SILENT = "hub_silent"
     API_KEY_ENDS = "api_key_ends"
     API_KEY_ENDED = "api_key_ended"

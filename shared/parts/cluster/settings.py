@@ -258,6 +258,22 @@ class ForecastSettings(Struct, frozen=True, kw_only=True, gc=False):
     lead_days: LeadDays = 42
 
 
+CordonedByRules = Annotated[
+    int,
+    Meta(ge=0, le=1000, description="the most nodes that event rules keep cordoned or drained"),
+]
+
+
+class EventRuleSettings(Struct, frozen=True, kw_only=True, gc=False):
+    """A cordon adds load to the other nodes, which may make the same rule cordon the next one."""
+
+    cordoned_max: CordonedByRules = 1
+
+
+class EventRuleSettingsPatch(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    cordoned_max: CordonedByRules | UnsetType | None = UNSET
+
+
 class WebhookSettings(Struct, frozen=True, kw_only=True, gc=False):
     """``hosts``: the allowed hosts for tenants' webhooks, such as ``*.example.com``; by default
     none.

@@ -76,6 +76,8 @@ groups:
         expr: max by (cloud, tenant) (last_over_time(novacron_cloud_limit_used_percent[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:cloud_deletions_stuck
         expr: max by (cloud) (last_over_time(novacron_cloud_deletions_stuck[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:event_rule_disabled
+        expr: max by (event_rule) (last_over_time(novacron_event_rule_disabled[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:import_old_guest_runs
         expr: max by (import) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
@@ -382,6 +384,13 @@ groups:
         annotations:
           summary: "Cloud {{ $labels.cloud }} has not confirmed the deletion of {{ $value | printf `%.0f` }} VMs, which may still cost"
           runbook_url: docs/runbooks/cloud-deletion-stuck.md
+      - alert: NovaCronEventRuleDisabled
+        expr: novacron:event_rule_disabled > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Event rule {{ $labels.event_rule }} has acted too often, and has disabled itself"
+          runbook_url: docs/runbooks/event-rule-disabled.md
       - alert: NovaCronOldGuestRuns
         expr: novacron:import_old_guest_runs > 0
         labels:

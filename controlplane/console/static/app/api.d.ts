@@ -269,6 +269,16 @@ export interface Answers {
   "GET /clouds/{}": CloudView;
   "DELETE /clouds/{}": CloudView;
   "PATCH /clouds/{}": CloudView | CloudPlan;
+  "GET /admission-rules": AdmissionRuleList;
+  "POST /admission-rules": AdmissionRuleView;
+  "GET /admission-rules/{}": AdmissionRuleView;
+  "DELETE /admission-rules/{}": AdmissionRuleView;
+  "PATCH /admission-rules/{}": AdmissionRuleView;
+  "GET /event-rules": EventRuleList;
+  "POST /event-rules": EventRuleView;
+  "GET /event-rules/{}": EventRuleView;
+  "DELETE /event-rules/{}": EventRuleView;
+  "PATCH /event-rules/{}": EventRuleView;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
@@ -351,6 +361,12 @@ export interface Answers {
   "GET /clouds/{}/resources": CloudResourceList;
   "POST /clouds/{}/actions/adopt": OperationView;
   "GET /vms/{}/cloud-price": CloudPriceView;
+  "GET /violations": ViolationList;
+  "POST /admission-rules/actions/check": ViolationList;
+  "POST /admission-rules/{}/actions/exempt": AdmissionRuleView;
+  "DELETE /admission-rules/{}/exemptions/{}": AdmissionRuleView;
+  "POST /event-rules/{}/actions/enable": EventRuleView;
+  "POST /event-rules/{}/actions/disable": EventRuleView;
 }
 
 /** The bodies of requests, in the same way. */
@@ -452,6 +468,10 @@ export interface Bodies {
   "PATCH /cells/{}": CellPatchInput;
   "POST /clouds": NewCloudInput;
   "PATCH /clouds/{}": CloudPatchInput;
+  "POST /admission-rules": NewAdmissionRuleInput;
+  "PATCH /admission-rules/{}": AdmissionRulePatchInput;
+  "POST /event-rules": NewEventRuleInput;
+  "PATCH /event-rules/{}": EventRulePatchInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
@@ -484,6 +504,8 @@ export interface Bodies {
   "POST /federation/directory": DirectoryBatchInput;
   "POST /federation/vms": VmOrderInput;
   "POST /clouds/{}/actions/adopt": AdoptInstanceOrderInput;
+  "POST /admission-rules/actions/check": RuleCheckInput;
+  "POST /admission-rules/{}/actions/exempt": NewExemptionInput;
 }
 
 /**
@@ -538,6 +560,32 @@ export interface AdmissionList {
   items: AdmissionView[];
   next_cursor: string | null;
   revision: string;
+}
+
+export interface AdmissionRuleList {
+  items: AdmissionRuleView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+export interface AdmissionRulePatchInput {
+  expression?: string | null;
+  message?: string | null;
+  mode?: ModeInput | null;
+}
+
+/** `of_tenant` is a name; null for all tenants. `warnings` name probable mistakes. */
+export interface AdmissionRuleView {
+  id: string;
+  name: string;
+  created_at: string;
+  updated_at: string;
+  expression: string;
+  message: string;
+  mode: Mode;
+  of_tenant: string | null;
+  exemptions: ExemptionView[];
+  warnings: string[];
 }
 
 /**
@@ -1591,6 +1639,9 @@ export interface ClusterView {
   revision: string;
 }
 
+/** UNKNOWN: the rule cannot be evaluated for the VM. */
+export type Compliance = "exempt" | "unknown" | "violated";
+
 export interface Condition {
   type: string;
   status: boolean;
@@ -2029,6 +2080,36 @@ export interface EventList {
   revision: string;
 }
 
+export interface EventRuleList {
+  items: EventRuleView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+export interface EventRulePatchInput {
+  on?: string[] | null;
+  condition?: string | null;
+}
+
+export interface EventRuleSettingsPatchInput {
+  cordoned_max?: number | null;
+}
+
+/** `log` has the latest events that matched, newest last. `target` is a name. */
+export interface EventRuleView {
+  id: string;
+  name: string;
+  created_at: string;
+  updated_at: string;
+  on: string[];
+  condition: string;
+  action: RuleAction;
+  target: string | null;
+  state: RuleState;
+  log: RuleLogEntry[];
+  warnings: string[];
+}
+
 export interface EventSinkList {
   items: EventSinkView[];
   next_cursor: string | null;
@@ -2073,6 +2154,15 @@ export interface EventView {
   at: string;
   by: string;
   data: Record<string, unknown>;
+}
+
+export interface ExemptionView {
+  vm: string;
+  vm_name: string;
+  tenant_name: string;
+  until: string;
+  reason: string;
+  by: string;
 }
 
 /**
@@ -3051,12 +3141,13 @@ export interface ImportSourceView {
 /**
  * `at_once`: the guest starts from the vault, and its disks are copied while it runs.
  * `confirm_off`: confirms that the source VM is off, if NovaCron cannot check. The source VM has
- * `shutdown_timeout_s` to shut down, and is never forced off.
+ * `shutdown_timeout_s` to shut down, and is never forced off. The new VM gets `labels`.
  */
 export interface ImportStartInput {
   at_once?: boolean;
   confirm_off?: boolean;
   shutdown_timeout_s?: number;
+  labels?: Record<string, string>;
 }
 
 /**
@@ -3696,6 +3787,12 @@ export interface MigrationView {
   updated_at: string;
 }
 
+/** What a new violation causes besides its line in the report: nothing, a warning, a refusal. */
+export type Mode = "audit" | "deny" | "unknown" | "warn";
+
+/** What a new violation causes besides its line in the report: nothing, a warning, a refusal. */
+export type ModeInput = "audit" | "deny" | "warn";
+
 /**
  * What a VM costs in the whole of this `month`, if it is always `running` or `stopped`.
  * `unpriced` names its resources that have no price. Volumes are billed separately.
@@ -3796,6 +3893,19 @@ export interface NetworkView {
   nodes: string[];
   uplink: string | null;
   router: string | null;
+}
+
+/**
+ * `expression`, in CEL, must be true of every VM, or of those of the tenant `of_tenant`.
+ * `message` tells users what to do. `mode`: whether a request that makes a VM violate the rule
+ * only shows in the report, gets a warning, or is refused.
+ */
+export interface NewAdmissionRuleInput {
+  name: string;
+  expression: string;
+  message: string;
+  mode?: ModeInput;
+  of_tenant?: string | null;
 }
 
 /**
@@ -3953,6 +4063,19 @@ export interface NewDiskInput {
 }
 
 /**
+ * For each event of the kinds `on` for which `condition`, in CEL, is true, the rule takes
+ * `action` on the event's node or VM. Until it is enabled, it only logs that. `target` is the
+ * backup target; by default that of the VM's plan, or the only one.
+ */
+export interface NewEventRuleInput {
+  name: string;
+  on: string[];
+  condition?: string;
+  action: RuleActionInput;
+  target?: string | null;
+}
+
+/**
  * Receives the cluster's history from now on. `url` is `syslog://HOST:PORT` or
  * `nats://HOST:PORT`, both with TLS; `syslog+tcp` and `nats+tcp` are unencrypted, for loopback
  * only. A log server gets events and audit records, or `only` one of them; NATS gets events.
@@ -3972,6 +4095,13 @@ export interface NewEventSinkInput {
   stream?: string | null;
   max_bytes?: number | null;
   max_days?: number | null;
+}
+
+/** The VM, of the request's tenant, may violate the rule until a date. */
+export interface NewExemptionInput {
+  vm: string;
+  until: string;
+  reason: string;
 }
 
 /** A VM size to create; `root_gib` is the size of a VM's first disk. */
@@ -4738,7 +4868,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "alert" | "alert-route" | "backup-plan" | "backup-target" | "cell" | "cloud" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
+export type ObjectKindInput = "admission-rule" | "alert" | "alert-route" | "backup-plan" | "backup-target" | "cell" | "cloud" | "event-rule" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "placement-rule" | "pool" | "price-list" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -5861,6 +5991,34 @@ export interface RouterView {
   problem: string;
 }
 
+export type RuleAction = "backup" | "cordon" | "drain" | "snapshot" | "unknown";
+
+export type RuleActionInput = "backup" | "cordon" | "drain" | "snapshot";
+
+/** An expression to test against the VMs of all tenants, or of one. */
+export interface RuleCheckInput {
+  expression: string;
+  of_tenant?: string | null;
+  cursor?: string | null;
+  limit?: number;
+}
+
+/** What a rule did about an event of the kind `event`; `detail` says why it did nothing. */
+export interface RuleLogEntry {
+  at: string;
+  event: string;
+  object: string;
+  object_name: string;
+  outcome: RuleOutcome;
+  detail: string;
+  operation: string;
+}
+
+export type RuleOutcome = "acted" | "skipped" | "unknown" | "would_act";
+
+/** LOGGING: it only logs what it would do. DISABLED: it has passed its limit. */
+export type RuleState = "disabled" | "enabled" | "logging" | "unknown";
+
 /**
  * A volume was the disk `disk` of a VM until that started from a standby. `waits`: its node has
  * not returned yet. `vm_name` is null once the VM is deleted.
@@ -6231,6 +6389,7 @@ export interface SettingsPatchInput {
   ledger?: LedgerPatchInput | null;
   forecast?: ForecastPatchInput | null;
   webhooks?: WebhookSettingsPatchInput | null;
+  event_rules?: EventRuleSettingsPatchInput | null;
 }
 
 /**
@@ -7062,6 +7221,34 @@ export interface VersionView {
   has_cloud_init: boolean;
   ready: string;
   proven: boolean;
+}
+
+/**
+ * Violations by VM, oldest first. A page has all violations of its VMs, and may be empty
+ * although more follow. `checked` is the number of VMs that it covers.
+ */
+export interface ViolationList {
+  items: ViolationView[];
+  next_cursor: string | null;
+  revision: string;
+  checked: number;
+  warnings: string[];
+}
+
+/** A VM of which a rule is not true. `error` says why the rule cannot be evaluated. */
+export interface ViolationView {
+  rule: string;
+  rule_name: string;
+  mode: Mode;
+  message: string;
+  vm: string;
+  vm_name: string;
+  tenant: string;
+  tenant_name: string;
+  state: Compliance;
+  error: string;
+  exempt_until: string | null;
+  exempt_reason: string;
 }
 
 /**

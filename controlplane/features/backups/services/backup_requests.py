@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from controlplane.commands.transaction import Author
 from controlplane.features.backups.commands.backups import RequestBackup
 from controlplane.features.backups.sagas.backup import BACKING_UP
 from controlplane.features.backups.schemas import NewBackup
@@ -26,14 +27,19 @@ async def back_up_vm(
     committing raises.
     """
     vm = find_vm(context, principal, reference).record
-    command = RequestBackup(
+    command = backup_command(context.state, vm, order.target, principal.author)
+    return await start_operation(context, command)
+
+
+def backup_command(state: ClusterState, vm: Vm, target: str | None, by: Author) -> RequestBackup:
+    """Raises ValidationFailed if there is no such target, or no default one."""
+    return RequestBackup(
         vm_id=vm.id,
-        target_id=_target(context.state, vm, order.target),
+        target_id=_target(state, vm, target),
         steps=BACKING_UP.names,
         no_return=BACKING_UP.no_return,
-        by=principal.author,
+        by=by,
     )
-    return await start_operation(context, command)
 
 
 def _target(state: ClusterState, vm: Vm, reference: str | None) -> str:

@@ -30,11 +30,10 @@ from controlplane.features.costs.schemas import (
     UnusedRoomView,
 )
 from shared.records.ledger import moment_of
+from shared.text.spreadsheets import as_text
 
 # Enough to show one second of an hour.
 _DIGITS = 4
-# Spreadsheets take a cell that begins so for a formula.
-_FORMULAS = ("=", "+", "-", "@", "\t", "\r", "\n")
 _UNITS = {
     ItemKind.VCPU: "vCPU hours",
     ItemKind.MEMORY: "GiB hours",
@@ -113,7 +112,7 @@ def costs_csv(report: Report) -> bytes:
         names = (view.tenant_name, view.name, view.key if has_id else "")
         rows.writerow(
             (
-                *(report.month, *map(_plain, names), _yes_or_no(view.is_deleted)),
+                *(report.month, *map(as_text, names), _yes_or_no(view.is_deleted)),
                 *(f"{amount:.{_DIGITS}f}" for amount in astuple(view.held)),
                 *(view.cost, view.share, currency, "; ".join(view.without_price), *state),
             )
@@ -196,10 +195,6 @@ def _item_views(report: Report, items: Iterable[ItemCost]) -> tuple[CostItemView
         )
         for item, used, cents in items
     )
-
-
-def _plain(text: str) -> str:
-    return f"'{text}" if text.startswith(_FORMULAS) else text
 
 
 def _yes_or_no(holds: bool) -> str:

@@ -58,12 +58,15 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
     blueprint: Blueprint
     handover: Handover
     at_once: bool = False
+    labels: dict[str, str] = {}
     steps: tuple[str, ...]
     no_return: frozenset[str]
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, STORAGE_LEVEL, "imports")
+        if self.labels:
+            require_level(transaction, TOPOLOGY_LEVEL, "labels of an import")
         record = transaction.resource(Import, self.import_id)
         in_progress = transaction.find(Operation, record.operation)
         if in_progress is not None and in_progress.kind == START and not in_progress.undoing:
@@ -111,7 +114,11 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
     def _vm(self, transaction: Transaction, record: Import) -> Vm:
         blueprint = self.blueprint
         vm = CreateVm(
-            name=record.name, tenant=record.for_tenant, labels={}, spec=blueprint.spec, by=self.by
+            name=record.name,
+            tenant=record.for_tenant,
+            labels=self.labels,
+            spec=blueprint.spec,
+            by=self.by,
         ).make(transaction)
         return replace(
             vm,

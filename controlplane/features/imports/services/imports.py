@@ -204,6 +204,7 @@ async def _start(
         blueprint=blueprint,
         handover=handover,
         at_once=order.at_once,
+        labels=order.labels,
         steps=STARTING.names,
         no_return=STARTING.no_return,
         by=principal.author,

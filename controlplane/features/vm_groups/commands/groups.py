@@ -7,13 +7,15 @@ from collections.abc import Iterable, Iterator
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from controlplane.commands.admission_rules import admit
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.features.vm_groups.commands.plan import author_for
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
-from shared.parts.membership import ReadyCheck
+from shared.model import Vm
+from shared.parts.membership import Membership, ReadyCheck
 from shared.records.cloud_init import SealedSeed
 from shared.records.images import Image
 from shared.records.network.routers import LoadBalancer
@@ -40,7 +42,43 @@ class CreateVmGroup(Struct, frozen=True, kw_only=True, tag="create_vm_group"):
         _check_images(transaction, self.group)
         if self.seed is not None:
             transaction.put(self.seed)
-        return make_named(transaction, _confirmed(transaction, self.group), self.by)
+        group_id = make_named(transaction, _confirmed(transaction, self.group), self.by)
+        _admit_member(transaction, transaction.resource(VmGroup, group_id), self.by)
+        return group_id
+
+
+def _admit_member(transaction: Transaction, group: VmGroup, by: Author) -> None:
+    """Test a group's next member against the admission rules. Raises RuleViolated.
+
+    That is done when a user asks for more or other members, never when the group creates one.
+    """
+    version, now = group.current, transaction.now
+    member = Membership(
+        group=group.id,
+        group_name=group.name,
+        version=version.number,
+        check=version.ready,
+        since=now,
+    )
+    vm = Vm(
+        id="",
+        name=f"{group.name}-1",
+        tenant=group.tenant,
+        labels=version.labels,
+        created_at=now,
+        updated_at=now,
+        spec=version.spec,
+        domain_name="",
+        domain_uuid="",
+        flavor=version.flavor,
+        member=member,
+    )
+    for warning in admit(transaction, vm):
+        transaction.event("vm_group.rule_warned", group.id, by, tenant=group.tenant, detail=warning)
+
+
+def _size_max(group: VmGroup) -> int:
+    return group.count if group.scaling is None else group.scaling.max
 
 
 class ChangeVmGroup(Struct, frozen=True, kw_only=True, tag="change_vm_group"):
@@ -74,6 +112,8 @@ class ChangeVmGroup(Struct, frozen=True, kw_only=True, tag="change_vm_group"):
             _check_images(transaction, changed)
         if self.seed is not None:
             transaction.put(self.seed)
+        if changed.current.number != group.current.number or _size_max(changed) > _size_max(group):
+            _admit_member(transaction, changed, self.by)
         delete_seeds(transaction, group.versions, changed.versions)
         return change_named(transaction, "vm_group", changed, self.by)
 

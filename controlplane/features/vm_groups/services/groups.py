@@ -34,7 +34,7 @@ from controlplane.services.placement.plans import plan_create
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
 from controlplane.services.scope import needs
 from controlplane.services.spec.validation import name_faults
-from shared.errors import FieldError, QuotaExceeded, ValidationFailed
+from shared.errors import FieldError, QuotaExceeded, RuleViolated, ValidationFailed
 from shared.records.spec_patch import merged
 from shared.records.vm_groups import GroupTimes, Scaling, VmGroup
 
@@ -124,6 +124,8 @@ async def _obstacles(context: Context, principal: Principal, group: VmGroup) -> 
     except QuotaExceeded as error:
         yield str(error)
         return
+    except RuleViolated:
+        return  # The group's own command has decided that.
     for reason in plan.vms[0].reasons:
         yield f"one more member does not fit: {reason.message}"
 

@@ -36,6 +36,7 @@ RUNBOOKS = ROOT / "docs" / "runbooks"
 # The labels that name the objects of rules.
 NAMES = {
     "cloud": "amazon",
+    "event_rule": "failing",
     "kind": "disk",
     "part": "ZC1",
     "counter": "sectors",

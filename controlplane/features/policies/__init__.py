@@ -1,0 +1,1 @@
+"""Policies: admission rules with their compliance report, and rules that react to events."""

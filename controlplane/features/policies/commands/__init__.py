@@ -1,0 +1,1 @@
+"""Changes rules, and takes the actions of event rules."""

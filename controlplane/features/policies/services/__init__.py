@@ -1,0 +1,1 @@
+"""Serves rules and the compliance report."""
