@@ -9,6 +9,7 @@ from controlplane.commands.audit_chain import link_of
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.operations import CREATE, DELETE
 from controlplane.commands.vm.migrations import MIGRATE
+from controlplane.features.policies.commands.actions import CORDON
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib
 from shared.journals.backups import RestoreJournal
 from shared.model import Node, Operation, Vm
@@ -146,7 +147,8 @@ def changes_are_audited(before: Replay, event: SimEvent) -> Iterator[str]:
         (e.action, e.object) for e in event.history if isinstance(e, AuditRecord) and not e.refused
     )
     new = _new_operations(before, event)
-    asked = Counter((op.kind, op.target) for op in new if op.by != "leader")
+    actions = {CORDON: "node.cordoned"}
+    asked = Counter((actions.get(op.kind, op.kind), op.target) for op in new if op.by != "leader")
     for change in sorted(asked.keys() | audits.keys()):
         kind, target = change
         missing = audits[change] < asked[change]

@@ -216,6 +216,20 @@ RULES: dict[str, Needs] = {
     "GET /placement-rules/{placement_rule}": SEE_CELL,
     "DELETE /placement-rules/{placement_rule}": RULE_CELL,
     "POST /placement-rules/actions/check": RULE_CELL,
+    **{
+        f"{method} /{kind}-rules{item}": SEE_CELL if method == "GET" else RULE_CELL
+        for kind in ("admission", "event")
+        for method in ("GET", "POST", "PATCH", "DELETE")
+        for item in ("", f"/{{{kind}_rule}}")
+        if method == "GET" or (method == "POST") == (not item)
+    },
+    "POST /admission-rules/actions/check": RULE_CELL,
+    "POST /admission-rules/{admission_rule}/actions/exempt": RULE_CELL,
+    "DELETE /admission-rules/{admission_rule}/exemptions/{vm}": RULE_CELL,
+    "POST /event-rules/{event_rule}/actions/enable": RULE_CELL,
+    "POST /event-rules/{event_rule}/actions/disable": RULE_CELL,
+    "GET /violations": READ,
+    "GET /violations/export": READ,
     "GET /alerts": SEE_CELL,
     "GET /alerts/{alert}": SEE_CELL,
     "GET /silences": SEE_CELL,
@@ -441,6 +455,14 @@ BODIES: dict[str, dict[str, Any]] = {
     },
     "POST /placement-rules": {"name": "new", "expression": "true", "message": "no"},
     "POST /placement-rules/actions/check": {"expression": "true", "vm": "red-vm"},
+    "POST /admission-rules": {"name": "new", "expression": "true", "message": "no"},
+    "POST /admission-rules/actions/check": {"expression": "true"},
+    "POST /admission-rules/{admission_rule}/actions/exempt": {
+        "vm": "red-vm",
+        "until": "2999-01-01T00:00:00Z",
+        "reason": "old",
+    },
+    "POST /event-rules": {"name": "new", "on": ["alert.fired"], "action": "cordon"},
     "POST /silences": {"match": {"rule": "node_silent"}, "lifetime_s": 60},
     "POST /alert-routes": {"name": "new", "mail": ["ada@example.com"]},
     "POST /event-sinks": {"name": "new", "url": "syslog://logs.example.com"},

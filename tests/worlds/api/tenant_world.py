@@ -84,6 +84,7 @@ from tests.worlds.api.world import BORN, SECRET, SYSTEM, World
 from tests.worlds.core.archived import TARGET, VAULT, archive
 from tests.worlds.features.clouds import add_cloud
 from tests.worlds.features.import_world import add_import
+from tests.worlds.features.policies import add_rules
 from tests.worlds.features.routing import OVN, add_routing
 from tests.worlds.features.schedules import add_schedule
 from tests.worlds.features.vm_groups import add_vm_group
@@ -354,6 +355,7 @@ class Cluster:
         rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
         return {
             **add_cloud(world),
+            **add_rules(world, self.ids["red"]["vm"]),
             "cell": "rome",
             "rebalance": world.apply(rebalance),
             "selftest": world.apply(_selftest()),

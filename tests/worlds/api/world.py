@@ -240,6 +240,18 @@ class World:
         transport = httpx2.ASGITransport(app=self.app())
         return httpx2.AsyncClient(transport=transport, base_url="https://api", headers=headers)
 
+    async def call(self, request: str, body: Any = None, status: int = 0, **headers: str) -> Any:
+        """Send a request such as ``POST vms``, and return the body of the expected answer."""
+        method, path = request.split()
+        async with self.client() as client:
+            answer = await client.request(method, f"/api/v1/{path}", json=body, headers=headers)
+        assert answer.status_code == status or (answer.is_success and not status), answer.text
+        return answer.json() if answer.content else None
+
+    async def errors(self, request: str, body: Any) -> dict[str, str]:
+        refused = await self.call(request, body, 422)
+        return {error["pointer"]: error["code"] for error in refused["errors"]}
+
     def limit_requests(self, limits: RequestLimits = HIGHEST_LIMITS) -> None:
         """Set the limits on requests; by default so that a test of many requests never waits."""
         (stored,) = self.state.all_of(Cluster)

@@ -19,6 +19,7 @@ from shared.parts.cluster.rebalance_settings import RebalanceMode, RebalanceSett
 from shared.parts.cluster.settings import (
     AuditSettings,
     BackupSlots,
+    EventRuleSettings,
     ForecastSettings,
     LedgerSettings,
     LimitGroup,
@@ -532,6 +533,7 @@ CLUSTER = Cluster(
     created_at=AT,
     restored=Restored(backup_at=AT, at=AT, recovering=False),
     cpu=CpuSettings(model="x86-64-v3"),
+    event_rules=EventRuleSettings(cordoned_max=2),
     image_catalog=CatalogSettings(
         mirror=CatalogMirror(url="http://mirror.invalid", internal=True), entries=(CATALOG_ENTRY,)
     ),

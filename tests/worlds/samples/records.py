@@ -56,6 +56,7 @@ from tests.worlds.samples.library import (
     PROBLEM,
     TRACE,
 )
+from tests.worlds.samples.policies import POLICIES
 from tests.worlds.samples.restores import SURVEY
 from tests.worlds.samples.spec import SPEC
 from tests.worlds.samples.vm import DESIRED, DISKS, REPORT, TERM, VM
@@ -131,6 +132,7 @@ PROGRESS = ProgressFrame(
 
 SAMPLES: tuple[Struct, ...] = (
     VM,
+    *POLICIES,
     model.Node(
         id="node-k3f9q2000000000000000000bb",
         name="kvm1",

@@ -19,6 +19,7 @@ from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Author, Command, Transaction
 from shared.errors import Conflict, FieldErrors, NotFound, StateConflict
 from shared.model import Node, NodeState, Operation, OperationState
+from shared.records.alerts import Alert
 from shared.records.history_entries import Event
 from shared.records.policies import (
     ACTIONS_PER_HOUR,
@@ -83,6 +84,8 @@ class React(Struct, frozen=True, kw_only=True):
             raise StateConflict("the nodes have changed since the spare capacity was checked")
         recent, by, operation_id = _recent(rule, now), author_of(rule, self.event), ""
         why = obstacle_of(transaction, rule, reaction.object, now) or reaction.obstacle
+        if not why and _is_over(transaction, self.event):
+            why = "the alert has been resolved since"
         if not why:
             savepoint = transaction.savepoint()
             try:
@@ -154,6 +157,13 @@ class React(Struct, frozen=True, kw_only=True):
                 f"event_rule.{entry.outcome.value}", rule.id, by, name=rule.name, detail=detail
             )
         return (*log, entry)[-LOG_MAX:]
+
+
+def _is_over(records: RecordView, event: Event) -> bool:
+    if event.kind != "alert.fired":
+        return False
+    alert = records.find(Alert, event.object)
+    return alert is None or alert.resolved_at is not None
 
 
 def _recent(rule: EventRule, now: datetime) -> dict[str, datetime]:

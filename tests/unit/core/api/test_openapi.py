@@ -25,6 +25,7 @@ from tests.worlds.api.tenant_world import ALERT
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
 from tests.worlds.features.clouds import add_cloud
+from tests.worlds.features.policies import add_rules
 from tests.worlds.features.routing import OVN, add_routing
 from tests.worlds.features.schedules import add_schedule
 from tests.worlds.features.vm_groups import add_vm_group
@@ -212,6 +213,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             **add_vm_group(world, "web", "default"),
             **add_schedule(world, "web", "default"),
             **add_cloud(world),
+            **add_rules(world),
         }
         await client.post("/api/v1/clouds/amazon/actions/adopt", json={"instance": f"i-{1:017}"})
         for route in ROUTES:

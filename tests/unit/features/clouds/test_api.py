@@ -48,17 +48,6 @@ NEW = {"name": "second", "url": "aws://eu-west-1", "key": KEY}
 class CloudWorld(World):
     """It is noon on the first of a month of 30 days."""
 
-    async def call(self, request: str, body: Any = None, status: int = 0, **headers: str) -> Any:
-        method, path = request.split()
-        async with self.client() as client:
-            answer = await client.request(method, f"/api/v1/{path}", json=body, headers=headers)
-        assert answer.status_code == status or (answer.is_success and not status), answer.text
-        return answer.json()
-
-    async def errors(self, request: str, body: Any) -> dict[str, str]:
-        refused = await self.call(request, body, 422)
-        return {error["pointer"]: error["code"] for error in refused["errors"]}
-
     async def create(self, name: str, status: int = 0, **fields: Any) -> Any:
         return await self.call("POST vms", {**ORDER, "name": name, **fields}, status)
 

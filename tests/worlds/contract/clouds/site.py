@@ -78,7 +78,8 @@ async def processes(settings: CloudSettings, **options: float) -> AsyncIterator[
 
 
 async def eventually(read: Callable[[], Awaitable[T]], holds: Callable[[T], object]) -> T:
-    async with asyncio.timeout(60):
+    # A deletion whose answer was lost is confirmed only after a minute.
+    async with asyncio.timeout(150):
         while not holds(value := await read()):  # noqa: ASYNC110 - a provider sends no events
             await asyncio.sleep(0.05)
     return value

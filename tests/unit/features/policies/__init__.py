@@ -1,0 +1,1 @@
+"""Tests of admission rules and the compliance report."""
