@@ -34,6 +34,7 @@ SECTIONS = (
     *("login", "overview", "vms", "nodes", "balance", "backups", "standbys", "imports"),
     *("activity", "library", "cluster", "access", "forecast", "recommendations", "costs"),
     *("webhooks", "storage", "networks", "placement-rules", "automation", "cells", "clouds"),
+    "policies",
 )
 READS = ("GET", "HEAD")
 

@@ -76,6 +76,13 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
         "placement_rule",
         "Restrict which nodes can run which VMs.",
     ),
+    "admission-rule": (
+        "policies.admission_rule",
+        "admission_rule",
+        "Set conditions that VMs must meet.",
+    ),
+    "violations": ("policies.violations", "violations", "List VMs that violate admission rules."),
+    "event-rule": ("policies.event_rule", "event_rule", "React to events automatically."),
     "forecast": ("forecast.commands", "forecast", "Show when the cluster will be full."),
     "recommendation": (
         "recommendations.commands",

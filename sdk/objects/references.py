@@ -15,6 +15,7 @@ _KIND_BY_FIELD = {
     "image": "image",
     "network": "network",
     "networks": "network",
+    "of_tenant": "tenant",
     "outside": "network",
     "pool": "pool",
     "provider": "identity-provider",

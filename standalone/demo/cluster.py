@@ -17,6 +17,7 @@ from standalone.demo.topics import (
     networks,
     nodes,
     notifications,
+    policies,
     replication,
     schedules,
     storage,
@@ -51,6 +52,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *imports.STEPS,
         *notifications.STEPS,
         *schedules.STEPS,
+        *policies.STEPS,
     )
 
     async def populate(cluster: SimulatedCluster) -> None:

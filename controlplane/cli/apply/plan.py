@@ -30,6 +30,7 @@ from sdk.transport import Transport
 
 # Operations that an interrupted run may have left open.
 _CREATIONS = frozenset({"vm.create", "image.import"})
+_RULE_WARNING = "warning from admission rule "
 _DRY_RUN = (("dry_run", "true"),)
 # A tenant, a kind and a name; the tenant is empty for an object of the whole cluster.
 _Key = tuple[str, str, str]
@@ -255,6 +256,8 @@ class Planner:
             reasons = "; ".join(reason["message"] for vm in plan["vms"] for reason in vm["reasons"])
             step.warnings.append(f"no node can run it now: {reasons}")
         step.warnings += map(item.masked, plan.get("warnings", ()))
+        notes = (note for note in plan.get("notes", ()) if note.startswith(_RULE_WARNING))
+        step.warnings += (note.removeprefix("warning from ") for note in notes)
         return True
 
     def _note_rejection(self, step: Step, error: ApiError) -> bool:

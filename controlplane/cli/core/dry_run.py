@@ -10,7 +10,7 @@ import msgspec
 from controlplane.cli.core.client import Query, Response
 from controlplane.cli.core.errors import Unschedulable
 from controlplane.cli.core.invocation import Invocation, for_each
-from controlplane.cli.core.output import NOTHING, Format, Output, Table
+from controlplane.cli.core.output import NOTHING, Format, Output, Table, printable
 from sdk.views.plan import PlannedVm, PlanView
 
 DRY_RUN: Query = (("dry_run", "true"),)
@@ -64,7 +64,7 @@ def _print(output: Output, answers: Sequence[Response], *, single: bool) -> None
         output.table(_table(vms))
     notes = [f"{vm.vm_name}: {note}" for vm in vms for note in vm.notes]
     for note in notes + [note for answer in answers for note in answer.decode(PlanView).notes]:
-        output.line(note)
+        output.line(printable(note))
 
 
 def _table(vms: Sequence[PlannedVm]) -> Table:

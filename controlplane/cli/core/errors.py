@@ -15,7 +15,7 @@ import msgspec
 
 from sdk import errors as sdk_errors
 from sdk.errors import Problem
-from shared.errors import NovacronError
+from shared.errors import NovacronError, RuleViolated
 
 
 class Exit(enum.IntEnum):
@@ -140,7 +140,9 @@ class ProblemError(CliError):
         lines = [f"error: {reason or 'the request failed'}"]
         for error in problem.errors:
             place = self.places.get(error.pointer) or place_of(error.pointer)
-            lines.append(f"  {place}: {error.message} ({error.code})")
+            line = f"{place}: {error.message} ({error.code})"
+            # A violated rule is about the whole VM, not about a field.
+            lines.append(f"  {error.message if problem.code == RuleViolated.code else line}")
         if reason == _INVALID and len(problem.errors) == 1:
             lines = [f"error: {lines[1].lstrip()}"]
         facts = {"operation": self.about, "code": problem.code}

@@ -16,6 +16,23 @@ EXAMPLES = {
         "Compare the price at a cloud": "web-9 --template web --cloud amazon --dry-run",
         "Queue a batch job": "job-1 --template render --once --no-wait",
     },
+    "admission-rule create": {
+        "Report VMs without an owner": "owner \"'owner' in vm.labels\" --message 'Name an owner'",
+    },
+    "admission-rule check": {"List VMs without a backup plan": "'size(vm.backup.plans) > 0'"},
+    "admission-rule set": {"Refuse new violations": "owner --mode deny"},
+    "admission-rule exempt": {
+        "Exempt a VM": "owner web-1 --until 2027-03-01 --reason 'is being retired'"
+    },
+    "violations": {
+        "Fail a CI job if a VM of any tenant violates a rule": "--all-tenants --fail",
+        "Export one rule's report": "--rule owner --csv",
+    },
+    "event-rule create": {
+        "Drain a node whose hardware is failing": (
+            "failing --on alert.fired --if \"event.data.rule == 'hardware_failing'\" --do drain"
+        ),
+    },
     "cloud create": {
         "Test the credentials of an AWS account": (
             "amazon aws://eu-central-1 --key-file keys.csv --dry-run"

@@ -32,6 +32,7 @@ SECTIONS = {
         "Protect": "backup standby",
         "Monitor": "status top doctor alert events op",
         "Plan": "capacity placement-rule forecast recommendation cost price-list",
+        "Policies": "admission-rule violations event-rule",
         "Manage": "cluster cell cloud import webhook sink apply api",
         "Set up": "demo up init terraform completion version",
         "Your login": "login logout web whoami context me",

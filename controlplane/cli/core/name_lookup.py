@@ -38,7 +38,7 @@ LISTED = _BY_ID | {
     *("vault", "backup-target", "backup-plan", "standby", "import", "import-source"),
     *("alert-route", "silence", "webhook", "event-sink", "price-list"),
     *("security-group", "router", "floating-ip", "load-balancer", "pool", "vm-group"),
-    *("schedule", "cloud"),
+    *("schedule", "cloud", "admission-rule", "event-rule"),
 }
 KINDS = LISTED | {"context", "disk", "snapshot"}
 

@@ -10,7 +10,9 @@ from controlplane.cli.core.client import path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.invocation import (
     Invocation,
+    KeyValue,
     Whole,
+    once_each,
     output_option,
     pass_invocation,
     wait_options,
@@ -47,6 +49,14 @@ _WORDS = {
     type=_SECONDS,
     help="Fail if the source VM has not shut down after this time.  [default: 5m]",
 )
+@click.option(
+    "--label",
+    "labels",
+    type=KeyValue(),
+    multiple=True,
+    callback=once_each,
+    help="Label of the new VM, such as one that an admission rule requires; repeatable.",
+)
 @dry_run_option
 @output_option
 @wait_options
@@ -58,6 +68,7 @@ def start(
     at_once: bool,
     confirm_off: bool,
     shutdown_timeout: int | None,
+    labels: tuple[tuple[str, str], ...],
     **options: Any,
 ) -> None:
     """Cut over from the source VM to the imported VM. Shuts down and locks the source VM, copies
@@ -67,6 +78,7 @@ def start(
     is allowed to run, the source VM is restarted.
     """
     body = given(at_once=at_once, confirm_off=confirm_off, shutdown_timeout_s=shutdown_timeout)
+    body |= given(labels=dict(labels) or None)
     _hand_over(invocation, name, "start", body, **options)
 
 

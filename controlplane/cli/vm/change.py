@@ -18,6 +18,7 @@ from controlplane.cli.core.invocation import (
     yes_option,
 )
 from controlplane.cli.core.output import Format
+from controlplane.cli.policies.violations import warn_of_violations
 from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER, expiry_options, expiry_words, pop_expiry
 from controlplane.cli.vm.explain import at_odds
 from controlplane.cli.vm.hardware import HardwareOption
@@ -188,6 +189,7 @@ def set_fields(
         output.line(f"{seen.name} gets {size_words(seen.next_size)} at its next start")
     else:
         output.line(f"{seen.name} {expiry_words(seen) if 'expiry' in body else 'changed'}")
+    warn_of_violations(invocation, seen.id)
     if "placement" in spec and seen.status.node is not None:
         _warn_of_violated_rules(invocation, seen)
 

@@ -31,6 +31,7 @@ from controlplane.cli.core.listing import (
 )
 from controlplane.cli.core.output import Table
 from controlplane.cli.core.protection import add_protection
+from controlplane.cli.policies.violations import violation_fields
 from controlplane.cli.vm.actions import ACTIONS, remove
 from controlplane.cli.vm.adoption import manage_vms, release_vms
 from controlplane.cli.vm.change import set_fields
@@ -185,6 +186,7 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         *([("Description", seen.description)] if seen.description else []),
     ]
     tail = [
+        *violation_fields(invocation, seen.id),
         ("Error", _fault(seen)),
         ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),
         ("Changed", f"{out.stamp(seen.updated_at)} ({out.age(seen.updated_at, now)} ago)"),

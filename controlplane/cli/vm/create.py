@@ -179,6 +179,8 @@ def _plan(invocation: Invocation, output: Output, name: str, body: Document) -> 
     answer = invocation.client.post(f"{BASE}/vms", body, DRY_RUN)
     (planned,) = answer.decode(PlanView).vms or (PlannedVm(),)
     plan = planned.placement
+    for note in answer.decode(PlanView).notes:
+        invocation.terminal.tell(printable(f"{name}: {note}"))
     if any(offer.chosen for offer in planned.clouds):
         _plan_at_cloud(output, answer, name, planned)
         return

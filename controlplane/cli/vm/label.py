@@ -16,6 +16,7 @@ from controlplane.cli.core.invocation import (
     pass_invocation,
 )
 from controlplane.cli.core.output import Format
+from controlplane.cli.policies.violations import warn_of_violations
 from controlplane.cli.vm.actions import distinct
 from controlplane.cli.vm.batch import submit_together
 from sdk.views.vm import VmView
@@ -46,6 +47,7 @@ def label(invocation: Invocation, words: tuple[str, ...], form: str | None) -> N
             output.names([seen.name])
         elif output.form is Format.TABLE:
             output.line(f"{seen.name}: {out.labels(seen.labels)}")
+        warn_of_violations(invocation, seen.id)
 
     try:
         for_each(names, show)

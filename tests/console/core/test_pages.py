@@ -46,6 +46,7 @@ PAGES = (
     "/library",
     "/cells",
     "/clouds",
+    "/policies",
     "/cluster",
     "/access",
 )

@@ -46,6 +46,8 @@ user: [{name: ada, password: {from: env PASSWORD}, disabled: true, roles: [{role
 service-account: [{name: deploy, tenant: shop, roles: [{role: viewer, tenant: shop}]}]
 api-key: [{name: ci, tenant: shop, service_account: deploy, addresses: [10.0.0.0/8]}]
 placement-rule: [{name: any, expression: "true", message: Never shown}]
+admission-rule: [{name: small, expression: vm.spec.vcpus <= 8, message: Use fewer vCPUs, of_tenant: shop}]
+event-rule: [{name: rescue, on: [vm.io_failed, vm.crashed], action: backup, target: main}]
 pool: [{name: fast, directory: /tank/vms/, overcommit: 2}]
 silence: [{name: works, match: {severity: warning}, lifetime_s: 3600}]
 alert-route:

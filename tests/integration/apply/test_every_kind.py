@@ -30,6 +30,8 @@ CHANGES = (
     *("{vmbr0: lan}", "{vmbr1: lan}"),
     *("client_id: novacron", "client_id: novacron, scopes: [email]"),
     *("shutdown: 19:00", "shutdown: null"),
+    *("of_tenant: shop", "of_tenant: shop, mode: deny"),
+    *("vm.io_failed, vm.crashed", "vm.crashed"),
 )
 
 
@@ -82,7 +84,7 @@ def test_fields_change_in_place(applied):
 
     output = applied.apply()
 
-    assert "0 to create, 14 to update, 0 to replace" in output
+    assert "0 to create, 16 to update, 0 to replace" in output
     assert (
         '    labels: {"tier": "base", "role": "db"} -> {"tier": "base", "owner": "ada"}' in output
     )

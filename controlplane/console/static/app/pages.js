@@ -40,6 +40,7 @@ export const PAGES = [
     load: () => import("./pages/recommendations.js"),
     section: "/recommendations",
   },
+  { path: /^\/policies$/, load: () => import("./pages/policies.js"), section: "/policies" },
   { path: /^\/costs$/, load: () => import("./pages/costs.js"), section: "/costs" },
   { path: /^\/backups$/, load: () => import("./pages/backups.js"), section: "/backups" },
   { path: /^\/standbys$/, load: () => import("./pages/standbys.js"), section: "/standbys" },
@@ -71,6 +72,7 @@ const GROUPS = {
   Protect: [
     ["/backups", "Backups", "archive", "b", "vms:read", "backup"],
     ["/standbys", "Replication", "copy", "s", "standbys:read", "standbys"],
+    ["/policies", "Policies", "check", "k", "vms:read", "policies"],
   ],
   Plan: [
     ["/balance", "Load balancing", "move", "r", "nodes:read", "balance"],

@@ -23,6 +23,7 @@ export function CreatePlan({ answer, order, names }) {
     "aside",
     { class: `create-plan ${isOld ? "old" : ""}`, "aria-label": "Plan" },
     h("h3", null, "Placement preview"),
+    answer.plan?.notes.map((note) => h(Band, { look: "warn" }, sentence(note))),
     planned && !isAtCloud && h(Whereabouts, { planned, names }),
     isAtCloud && planned?.notes.map((note) => h("p", null, sentence(note))),
     !planned && answer.problem && h("p", { class: "quiet" }, "Correct the form first."),

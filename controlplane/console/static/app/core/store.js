@@ -13,7 +13,7 @@ import { may } from "./session.js";
 /** @typedef {import("./api.js").Answers} Answers */
 /** @typedef {"image" | "volume" | "network" | "flavor" | "template" | "ssh-key"} LibraryKind */
 /** @typedef {"security-group" | "router" | "floating-ip" | "load-balancer"} NetworkKind */
-/** @typedef {"vm-group" | "schedule"} AutomationKind */
+/** @typedef {"vm-group" | "schedule" | "admission-rule" | "event-rule"} AutomationKind */
 /**
  * Kinds whose names are those of their lists and permissions.
  * @typedef {LibraryKind | "tenant" | "user" | "service-account" | "vault" | "backup-target"
@@ -281,6 +281,8 @@ export const tables = {
   import: plain("import", true),
   "identity-provider": plain("identity-provider", true),
   "placement-rule": plain("placement-rule", true),
+  "admission-rule": plain("admission-rule", true),
+  "event-rule": plain("event-rule", true),
   "alert-route": plain("alert-route", true),
   "security-group": plain("security-group", true),
   router: plain("router", true),

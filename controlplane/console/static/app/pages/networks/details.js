@@ -15,7 +15,7 @@ import { NAME } from "../library/kind.js";
 /** @import { Children } from "../../../vendor/ui.js" */
 /** @template Row @typedef {import("../library/kind.js").Kind<Row>} Kind */
 /** @template Row @typedef {import("../../parts/grid.js").Column<Row>} Column */
-/** @typedef {{id: string, name: string, tenant: string}} Owned */
+/** @typedef {{id: string, name: string, tenant?: string}} Owned */
 
 /** A narrower list has cards, with room for one line of facts. */
 export const WIDE_PX = 560;
@@ -48,7 +48,9 @@ export function editable(kind) {
   /** @param {Row} row */
   const cell = (row) => [
     h("button", { type: "button", class: "link", onClick: () => show(row) }, row.name),
-    tenant.value === "*" && h("span", { class: "quiet" }, ` ${tenantOf(row)}`),
+    tenant.value === "*" &&
+      row.tenant &&
+      h("span", { class: "quiet" }, ` ${tenantOf({ tenant: row.tenant })}`),
     kind.warnings(row).length > 0 && [
       " ",
       h(

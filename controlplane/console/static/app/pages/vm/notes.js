@@ -4,7 +4,8 @@ import { h, useState } from "../../../vendor/ui.js";
 import { FAULTS, inWords } from "../../core/advice.js";
 import { newKey, send } from "../../core/api.js";
 import { slowNow } from "../../core/clock.js";
-import { bytes, duration, sentence } from "../../core/format.js";
+import { bytes, duration, fullTime, sentence } from "../../core/format.js";
+import { useRead } from "../../core/read.js";
 import { vmPath } from "../../core/router.js";
 import { forbidden } from "../../core/session.js";
 import { tables } from "../../core/store.js";
@@ -49,9 +50,22 @@ export function Notes({ row, vm }) {
     row.waits && h(Waits, { key: "waits", row, waits: row.waits, fault: vm?.status.fault }),
     row.phase === "Crashed" && !row.waits && h(Crashed, { key: "crashed", row, vm }),
     vm && h(Unconnected, { key: "unconnected", vm }),
+    vm && h(Violations, { key: "violations", vm }),
     ...open.map((operation) => h(Work, { key: operation.id, operation })),
     isNews && last && h(Failure, { key: last.id, operation: last, row }),
   ];
+}
+
+/** @param {{vm: VmView}} props */
+function Violations({ vm }) {
+  const { data } = useRead("/violations", [vm.updated_at], { query: { vm: vm.id } });
+  return data?.items.map(({ rule, rule_name, message, error, exempt_until, exempt_reason }) => {
+    const name = `admission rule ${rule_name}`;
+    let text = error ? `The ${name} cannot be evaluated: ${error}` : `Violates ${name}: ${message}`;
+    if (exempt_until)
+      text = `Exempt from ${name} until ${fullTime(exempt_until)}: ${exempt_reason}`;
+    return h(Band, { key: rule, look: exempt_until ? "info" : "warn" }, text);
+  });
 }
 
 /**

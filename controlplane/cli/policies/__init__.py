@@ -1,0 +1,1 @@
+"""Commands about admission rules, their violations, and event rules."""
