@@ -107,10 +107,10 @@ def check_admission(transaction: Transaction, command: object, since: Savepoint)
                 )
 
 
-def admit(transaction: Transaction, vm: Vm) -> tuple[str, ...]:
+def admit(transaction: Transaction, vm: Vm, before: Vm | None = None) -> tuple[str, ...]:
     """Return the warnings for a VM that is to be created later. Raises RuleViolated."""
     rules = enforced(transaction.all_of(AdmissionRule))
-    return _admit(transaction, rules, None, vm) if rules else ()
+    return _admit(transaction, rules, before, vm) if rules else ()
 
 
 def _vm_changes(
@@ -129,6 +129,10 @@ def _admit(
     if not (failures := judge.failures(expressions, after)):
         return ()
     earlier = {} if before is None else judge.failures(expressions, before)
+    if before is not None and (intended := _as_intended(before)) != before:
+        # A violation that only waits for the next start excuses no other one.
+        waits = _as_intended(after).spec == intended.spec
+        earlier = earlier if waits else expression_set(expressions).failures(judge.seen(before))
     refusals, warnings = [], []
     for rule in sorted(rules, key=lambda rule: rule.name):
         error = failures.get(rule.expression)

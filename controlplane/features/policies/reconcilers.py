@@ -18,6 +18,7 @@ from controlplane.features.policies.commands.actions import (
     React,
     Reaction,
     author_of,
+    cordon_reason,
     is_due,
     obstacle_of,
     usable_nodes,
@@ -170,7 +171,8 @@ class EventRules:
 
     async def _on_node(self, rule: EventRule, event: Event, node: Node, of: Reaction) -> Reaction:
         context, drains = self._context(), rule.action is RuleAction.DRAIN
-        command = drain_command(node, author_of(rule, event)) if drains else None
+        by = author_of(rule, event)
+        command = drain_command(node, by, cordon_reason(by)) if drains else None
         if why := obstacle_of(self._records, rule, node.id, self._term.clock.now()):
             return replace(of, obstacle=why)  # The check below takes 0.3 s for 50,000 VMs.
         usable, nodes = usable_nodes(self._records), list(self._records.nodes())

@@ -44,6 +44,10 @@ def author_of(rule: EventRule, event: Event) -> Author:
     return Author(AUTHOR + rule.name, cause=f"event {event.kind} {subject}".rstrip())
 
 
+def cordon_reason(by: Author) -> str:
+    return f"{by.principal}: {by.cause}"
+
+
 def usable_nodes(records: RecordView) -> frozenset[str]:
     nodes = records.nodes()
     return frozenset(n.id for n in nodes if n.state is NodeState.READY and not n.cordoned)
@@ -112,7 +116,7 @@ class React(Struct, frozen=True, kw_only=True):
         command, target = self.reaction.command, self.reaction.object
         if rule.action.is_on_node and not (node := transaction.node(target)).cordoned:
             # Also for a drain, which would cordon later: the next event must count this node.
-            put_cordon(transaction, node, by, cordoned=True, reason=f"{by.principal}: {by.cause}")
+            put_cordon(transaction, node, by, cordoned=True, reason=cordon_reason(by))
             transaction.audit("node.cordoned", node.id, by)
         if command is not None:
             return command.decide(transaction)

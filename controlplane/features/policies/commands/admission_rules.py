@@ -31,6 +31,9 @@ def mode_faults(expression: str, mode: Mode) -> tuple[FieldError, ...]:
     if mode is not Mode.AUDIT and reads(expression, "vm.backup"):
         message = "must be audit for a rule that reads vm.backup, which changes without a request"
         return (FieldError("/mode", "not_allowed", message),)
+    if mode is Mode.DENY and reads(expression, "vm.protected"):
+        message = "cannot be deny for a rule that reads vm.protected, which would block deletions"
+        return (FieldError("/mode", "not_allowed", message),)
     return ()
 
 

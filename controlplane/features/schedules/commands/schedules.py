@@ -14,7 +14,12 @@ from controlplane.commands.schedule_marks import CLOCK_STEP_MAX
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.features.schedules.commands.times import last_time
-from controlplane.features.vm_groups.commands.groups import SetPeak, peak_schedules
+from controlplane.features.vm_groups.commands.groups import (
+    SetPeak,
+    admit_member,
+    peak_schedules,
+    size_max,
+)
 from shared.errors import StateConflict
 from shared.model import Vm
 from shared.records.vm_groups import VmGroup
@@ -48,6 +53,7 @@ class CreateSchedule(Struct, frozen=True, kw_only=True, tag="create_schedule"):
                     f"{group.name!r} has {PEAKS_MAX} schedules, the maximum: delete one"
                 )
         schedule = _from_now(replace(self.schedule, after=transaction.now), transaction.now)
+        _admit_peak(transaction, schedule, 0, self.by)
         schedule_id = make_named(transaction, schedule, self.by)
         _update_peak(transaction, schedule)
         return schedule_id
@@ -69,6 +75,7 @@ class ChangeSchedule(Struct, frozen=True, kw_only=True, tag="change_schedule"):
         progress: dict[str, Any] = {"after": stored.after, "run": stored.run, "skips": stored.skips}
         changed = replace(self.changed, **progress)
         if changed != stored:
+            _admit_peak(transaction, changed, _peak_size(stored), self.by)
             change_named(transaction, "schedule", _from_now(changed, transaction.now), self.by)
             _update_peak(transaction, changed)
         return stored.id
@@ -151,6 +158,17 @@ def _from_now(schedule: VmSchedule, now: datetime) -> VmSchedule:
         return schedule
     due = last_time(schedule, schedule.after)
     return replace(schedule, run=due and ScheduleRun(action=due.action, at=due.at, swept=True))
+
+
+def _peak_size(schedule: VmSchedule) -> int:
+    return schedule.peak_min or 0
+
+
+def _admit_peak(transaction: Transaction, schedule: VmSchedule, before: int, by: Author) -> None:
+    """Apply the admission rules to a group that may now have more members."""
+    group = transaction.find(VmGroup, schedule.vm_group or "")
+    if group is not None and _peak_size(schedule) > max(before, size_max(group)):
+        admit_member(transaction, group, by)
 
 
 def _update_peak(transaction: Transaction, changed: VmSchedule) -> None:

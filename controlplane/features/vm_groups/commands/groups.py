@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from datetime import datetime
 
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
@@ -43,16 +44,25 @@ class CreateVmGroup(Struct, frozen=True, kw_only=True, tag="create_vm_group"):
         if self.seed is not None:
             transaction.put(self.seed)
         group_id = make_named(transaction, _confirmed(transaction, self.group), self.by)
-        _admit_member(transaction, transaction.resource(VmGroup, group_id), self.by)
+        admit_member(transaction, transaction.resource(VmGroup, group_id), self.by)
         return group_id
 
 
-def _admit_member(transaction: Transaction, group: VmGroup, by: Author) -> None:
+def admit_member(
+    transaction: Transaction, group: VmGroup, by: Author, before: VmGroup | None = None
+) -> None:
     """Test a group's next member against the admission rules. Raises RuleViolated.
 
     That is done when a user asks for more or other members, never when the group creates one.
+    Rules that the members of ``before`` violate do not count.
     """
-    version, now = group.current, transaction.now
+    earlier = None if before is None else _next_member(before, transaction.now)
+    for warning in admit(transaction, _next_member(group, transaction.now), earlier):
+        transaction.event("vm_group.rule_warned", group.id, by, tenant=group.tenant, detail=warning)
+
+
+def _next_member(group: VmGroup, now: datetime) -> Vm:
+    version = group.current
     member = Membership(
         group=group.id,
         group_name=group.name,
@@ -60,7 +70,7 @@ def _admit_member(transaction: Transaction, group: VmGroup, by: Author) -> None:
         check=version.ready,
         since=now,
     )
-    vm = Vm(
+    return Vm(
         id="",
         name=f"{group.name}-1",
         tenant=group.tenant,
@@ -73,11 +83,9 @@ def _admit_member(transaction: Transaction, group: VmGroup, by: Author) -> None:
         flavor=version.flavor,
         member=member,
     )
-    for warning in admit(transaction, vm):
-        transaction.event("vm_group.rule_warned", group.id, by, tenant=group.tenant, detail=warning)
 
 
-def _size_max(group: VmGroup) -> int:
+def size_max(group: VmGroup) -> int:
     return group.count if group.scaling is None else group.scaling.max
 
 
@@ -112,8 +120,10 @@ class ChangeVmGroup(Struct, frozen=True, kw_only=True, tag="change_vm_group"):
             _check_images(transaction, changed)
         if self.seed is not None:
             transaction.put(self.seed)
-        if changed.current.number != group.current.number or _size_max(changed) > _size_max(group):
-            _admit_member(transaction, changed, self.by)
+        if size_max(changed) > size_max(group):
+            admit_member(transaction, changed, self.by)
+        elif changed.current.number != group.current.number:
+            admit_member(transaction, changed, self.by, group)
         delete_seeds(transaction, group.versions, changed.versions)
         return change_named(transaction, "vm_group", changed, self.by)
 

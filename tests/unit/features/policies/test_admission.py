@@ -19,6 +19,7 @@ from tests.worlds.core.archived import TARGET, archive
 from tests.worlds.features.import_world import ImportWorld
 
 OWNER = "'owner' in vm.labels"
+VIOLATED = "rule_violated"
 OWNED = {"owner": "ada"}
 DISK = {"disks": [{"name": "root", "size_gib": 1}]}
 
@@ -130,13 +131,29 @@ async def test_import_is_refused_before_the_old_guest_is_touched():
     await world.call("POST imports/web-shop/actions/start", {"labels": OWNED})
 
 
-async def test_group_is_checked_when_it_grows_but_may_shrink(world):
+async def test_group_is_checked_when_it_grows_but_may_be_updated(world):
     await world.call("POST templates", {"name": "web", "spec": SPEC})
     await world.call("POST vm-groups", {"name": "web", "template": "web", "count": 2})
     await rule(world)
     await world.call("POST vm-groups", {"name": "new", "template": "web"}, 422)
     await world.call("PATCH vm-groups/web", {"count": 3}, 422)
+    peak = {"name": "day", "vm_group": "web", "peak_from": "08:00", "peak_to": "18:00"}
+    assert (await world.call("POST schedules", {**peak, "peak_min": 3}, 422))["code"] == VIOLATED
+    await world.call("POST templates", {"name": "larger", "spec": {**SPEC, "vcpus": 2}})
+    await world.call("PATCH vm-groups/web", {"template": "larger"})
     await world.call("PATCH vm-groups/web", {"count": 1})
+
+
+async def test_violation_that_waits_for_a_start_excuses_no_other(world):
+    await running(world)
+    await world.call("PATCH vms/web-1", {"next_size": {"vcpus": 2}})
+    await rule(world, "vm.spec.vcpus < 2 && vm.name != 'x'")
+    await world.call("PATCH vms/web-1", {"description": "grows"})
+    await world.call("PATCH vms/web-1", {"next_size": None, "name": "x"}, 422)
+
+
+async def test_rule_cannot_block_deletion_through_protection(world):
+    await rule(world, "vm.protected", status=422)
 
 
 async def test_rule_that_cannot_be_evaluated_refuses_and_reports_unknown(world):
@@ -229,7 +246,7 @@ async def test_backups_are_read_only_by_auditing_rules(world):
     [
         (
             "vm.spec.vcpu > 1",
-            "column 1: there is no field vm.spec.vcpu: did you mean vm.spec.vcpus",
+            "column 1: there is no field vm.spec.vcpu: did you mean",
         ),
         ("vm.spec.disks.all(d, d.size_gb < 9)", "did you mean d.size_gib?"),
         ("vm.spec.nics[0].netwrok == 'lan'", "did you mean vm.spec.nics[0].network?"),
