@@ -43,6 +43,7 @@ from tests.bench import (
 )
 from tests.bench.cells import bench_cells
 from tests.bench.clouds import bench_clouds
+from tests.bench.policies import bench_rules
 from tests.bench.result import BenchResult
 
 BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
@@ -53,6 +54,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "limits": bench_limits.run,
     "cells": bench_cells.run,
     "clouds": bench_clouds.run,
+    "rules": bench_rules.run,
     "console": bench_console.run,
     "applier": bench_applier.run,
     "placement": bench_placement.run,

@@ -200,3 +200,17 @@ resource "novacron_event_sink" "it" {
   only  = "events"
   kinds = ["node.removed"]
 }
+
+resource "novacron_admission_rule" "it" {
+  name       = "small"
+  expression = "vm.spec.vcpus <= 8"
+  message    = "Use fewer vCPUs"
+  of_tenant  = novacron_tenant.it.name
+}
+
+resource "novacron_event_rule" "it" {
+  name   = "rescue"
+  on     = ["vm.io_failed", "vm.crashed"]
+  action = "backup"
+  target = novacron_backup_target.it.name
+}

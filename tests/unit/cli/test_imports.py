@@ -297,7 +297,9 @@ def test_failing_start_shows_steps_notes_and_error(cli: Cli, api: RealApi) -> No
         a_start("running", phase="stop", error=GAVE_UP, notes=[by_hand]),
         a_start("failed", error=GAVE_UP, notes=["the old guest was started again"]),
     ]
-    assert cli.run("import", "start", "web-shop", "--shutdown-timeout", "2m") == 4
+    options = ("--shutdown-timeout", "2m", "--label", "owner=ada")
+    assert cli.run("import", "start", "web-shop", *options) == 4
+    assert api.sent("POST")[0].json()["labels"] == {"owner": "ada"}
     assert api.sent("POST")[0].json()["shutdown_timeout_s"] == 120
     told = (
         "shutting down the source VM",

@@ -42,7 +42,7 @@ from shared.text.spreadsheets import as_text
 
 # A page covers at most this many VMs, so that it is answered in seconds on a busy replica.
 PAGE_VMS_MAX = 5000
-SLICE_S = 0.0002
+SLICE_S = 0.0001
 # After a slice during which other work was waiting.
 PAUSE_S = 0.001
 _COLUMNS = (
