@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping
+from datetime import date, datetime, time
 from typing import Any, TypeVar
 
 import click
@@ -189,6 +190,23 @@ class Whole(Duration):
         if rest or not number:
             self.fail(f"{value!r} is not a whole number of {self._unit}", param, ctx)
         return int(number)
+
+
+class DateOption(click.ParamType[str]):
+    """An ISO 8601 date, in local time unless it has an offset. A day alone means its end."""
+
+    name = "date"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        try:
+            try:
+                at = datetime.combine(date.fromisoformat(value), time(23, 59, 59))
+            except ValueError:
+                at = datetime.fromisoformat(value)
+            return at.astimezone().isoformat()
+        except (ValueError, OverflowError):
+            examples = "2030-01-31, '2030-01-31 18:00' or 2030-01-31T17:00Z"
+            self.fail(f"{value!r} is not a date; write {examples}", param, ctx)
 
 
 class KeyValue(click.ParamType[tuple[str, str]]):

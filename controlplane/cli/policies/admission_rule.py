@@ -10,12 +10,11 @@ import click
 from controlplane.cli.core import output as out
 from controlplane.cli.core.changes import given, naming_fields, patch_object, show_changed, warn
 from controlplane.cli.core.client import path_of
-from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.invocation import DateOption, Invocation, output_option, pass_invocation
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
 from controlplane.cli.policies.violations import PAGE_ITEMS, show_report, whole_report
-from controlplane.cli.vm.expiry import DateOption
 from sdk.views.policy import AdmissionRuleView, ViolationList
 
 _RULES = "admission-rules"

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from datetime import date, datetime, time
 from typing import Any
 
 import click
 
 from controlplane.cli.core import output as out
-from controlplane.cli.core.invocation import Function, Whole
+from controlplane.cli.core.invocation import DateOption, Function, Whole
 from sdk.views.vm import VmView
 
 EXPIRY_OF_POINTER = {
@@ -16,25 +15,7 @@ EXPIRY_OF_POINTER = {
     "/expiry/for_s": "--for",
     "/expiry/keep_s": "--keep-for",
 }
-_END_OF_DAY = time(23, 59, 59)
 _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
-
-
-class DateOption(click.ParamType[str]):
-    """An ISO 8601 date, in local time unless it has an offset. A day alone means its end."""
-
-    name = "date"
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        try:
-            try:
-                at = datetime.combine(date.fromisoformat(value), _END_OF_DAY)
-            except ValueError:
-                at = datetime.fromisoformat(value)
-            return at.astimezone().isoformat()
-        except (ValueError, OverflowError):
-            examples = "2030-01-31, '2030-01-31 18:00' or 2030-01-31T17:00Z"
-            self.fail(f"{value!r} is not a date; write {examples}", param, ctx)
 
 
 _OPTIONS = (
