@@ -62,8 +62,13 @@ async def put_seed(hypervisor: Hypervisor, desired: Desired) -> None:
             "the control plane cannot decrypt this VM's cloud-init data: see its log, and "
             "[sealing] in its configuration"
         )
-    ports = ports_of(desired.vm_id, desired.spec, desired.ports)
-    image = seed_image(desired.seed, desired.vm_id, ports)
+    if desired.spec.container is None:
+        ports = ports_of(desired.vm_id, desired.spec, desired.ports)
+        image = seed_image(desired.seed, desired.vm_id, ports)
+    else:
+        from agent.containers.seed import container_seed
+
+        image = container_seed(desired, desired.spec.container, desired.seed)
     await hypervisor.put_seed(desired.domain_name, image)
 
 

@@ -393,6 +393,7 @@ class ControlPlane:
             peers=self._agent_addresses,
             unreadable=self.informer.unreadable,
             copied_seq=lambda: self._copy.copied_seq,
+            encryptor=self._ports.encryptor,
         )
 
     def _agent_addresses(self) -> dict[str, str]:

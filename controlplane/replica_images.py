@@ -6,12 +6,14 @@ from collections.abc import Callable, Mapping
 
 from msgspec import Struct
 
+from controlplane.encryption import Encryptor
 from controlplane.images.contents import ImageContents
 from controlplane.images.files import ImageFiles
 from controlplane.images.settings import ImageSettings
 from controlplane.images.sources import Fetch, ImageSources
 from controlplane.reconcilers.resources.image_imports import ImageImports
 from controlplane.reconcilers.resources.image_sync import SyncImages
+from controlplane.seeds import values_in
 from controlplane.services.context import Execute
 from controlplane.sessions.image_streams import ImageStreams
 from controlplane.sessions.leader_link import PeerCall
@@ -54,6 +56,7 @@ class ImageDependencies(Struct, frozen=True):
     peers: Callable[[], Mapping[str, str]]
     unreadable: set[str]
     copied_seq: Callable[[], int]
+    encryptor: Encryptor | None
 
 
 class ReplicaImages:
@@ -76,6 +79,7 @@ class ReplicaImages:
                 dependencies.clock,
                 settings.import_limit_s,
                 self._note_progress,
+                lambda image: values_in(dependencies.state, dependencies.encryptor, image.login),
             ),
             PeerImages(dependencies.peers, dependencies.call),
             dependencies.execute,

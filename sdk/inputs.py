@@ -100,6 +100,18 @@ class CloudInit(Secret, frozen=True, kw_only=True, repr_omit_defaults=True):
     network_config: str | UnsetType = UNSET
 
 
+class ContainerPatch(Secret, frozen=True, kw_only=True, repr_omit_defaults=True):
+    """In ``env``, null removes a variable, and ``(secret)`` keeps its value."""
+
+    entrypoint: Sequence[str] | UnsetType | None = UNSET
+    args: Sequence[str] | UnsetType | None = UNSET
+    env: Mapping[str, str | None] | UnsetType | None = UNSET
+    user: str | UnsetType | None = UNSET
+    workdir: str | UnsetType | None = UNSET
+    stop_signal: str | UnsetType | None = UNSET
+    mounts: Sequence[Mount] | UnsetType | None = UNSET
+
+
 class CpuGroup(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     """The model for VMs on nodes that have all of ``node_labels``."""
 
@@ -232,11 +244,16 @@ class HardwarePatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     tpm: bool | UnsetType | None = UNSET
 
 
-class ImageSource(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
-    """The URL of an image to import, and the expected SHA-256 of its content."""
+class ImageSource(Secret, frozen=True, kw_only=True, repr_omit_defaults=True):
+    """The URL of an image to import, and the expected SHA-256 of its content. A container image
+    is ``oci://REGISTRY/REPOSITORY:TAG``. The registry's ``user`` and ``password`` are stored
+    encrypted until the pull has ended.
+    """
 
     url: str
     sha256: str | UnsetType | None = UNSET
+    user: str | UnsetType | None = UNSET
+    password: str | UnsetType | None = UNSET
 
 
 class IoLimits(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
@@ -295,6 +312,13 @@ class MigrationSlotsPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=
     cluster: int | UnsetType | None = UNSET
     out_of_node: int | UnsetType | None = UNSET
     into_node: int | UnsetType | None = UNSET
+
+
+class Mount(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
+    """A disk or volume of the VM, by its name there, and where the program sees it."""
+
+    disk: str
+    path: str
 
 
 class NewCephSource(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
@@ -524,10 +548,13 @@ class SpecParts(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     hugepages_mib: Literal[0, 2, 1024] | UnsetType | None = UNSET
     hardware: HardwarePatch | UnsetType | None = UNSET
     sockets: int | UnsetType | None = UNSET
+    container: ContainerPatch | UnsetType | None = UNSET
 
 
 class SpecPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
-    """``vcpus``, ``sockets``, ``memory_mib``, ``hardware`` and ``boot`` need a stopped VM."""
+    """``vcpus``, ``sockets``, ``memory_mib``, ``hardware`` and ``boot`` need a stopped VM.
+    ``container`` applies at the next start.
+    """
 
     vcpus: int | UnsetType = UNSET
     memory_mib: int | UnsetType = UNSET
@@ -539,6 +566,7 @@ class SpecPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     hardware: HardwarePatch | UnsetType | None = UNSET
     sockets: int | UnsetType | None = UNSET
     boot: BootChange | UnsetType = UNSET
+    container: ContainerPatch | UnsetType = UNSET
 
 
 class TimesPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):

@@ -26,6 +26,7 @@ from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import DiskOrigin, DiskState, Port
 from shared.parts.cloud_instance import CloudInstance
+from shared.parts.containers import ContainerSpec, NextImage, ProgramStatus
 from shared.parts.cpu_models import CpuModel
 from shared.parts.expiry import Expiry
 from shared.parts.failed_starts import FailedStarts
@@ -242,7 +243,8 @@ class VmSpec(Struct, frozen=True, kw_only=True, gc=False):
     from the next start on; by default the cluster's. ``cdroms``: the guest boots from the first one
     while its first disk is empty. ``devices``: passthrough devices. ``hugepages_mib``: the size of
     the huge pages that its memory consists of. ``sockets``: the vCPUs are the cores of this many
-    CPU sockets; null makes each vCPU a socket. New VMs get 1.
+    CPU sockets; null makes each vCPU a socket. New VMs get 1. ``container`` is set if the first
+    disk has a container image.
     """
 
     vcpus: Vcpus
@@ -263,6 +265,7 @@ class VmSpec(Struct, frozen=True, kw_only=True, gc=False):
     hugepages_mib: HugePages = 0
     hardware: HardwareSpec = HardwareSpec()
     sockets: Sockets | None = None
+    container: ContainerSpec | None = None
 
     @property
     def socket_count(self) -> int:
@@ -365,6 +368,7 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     earlier_sizes: tuple[EarlierSize, ...] = ()
     # With this, a missing record of its TPM is a loss, and no first start.
     had_tpm: bool = False
+    program: ProgramStatus | None = None
 
 
 class Vm(Record, frozen=True, kw_only=True):
@@ -394,6 +398,7 @@ class Vm(Record, frozen=True, kw_only=True):
     seed: str | None = None
     flavor: str | None = None
     next_size: NextSize | None = None
+    next_image: NextImage | None = None
     disks: DiskState = DiskState()
     disks_before: DisksBefore | None = None
     protected: bool = False

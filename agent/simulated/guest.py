@@ -10,6 +10,7 @@ self-test also behaves as that test's guest (``selftest_guest.py``).
 
 from __future__ import annotations
 
+from shared.parts.containers import INIT_PREFIX, STARTING
 import asyncio
 import enum
 import re
@@ -401,6 +402,7 @@ class SimulatedDomain:
             self._booted = True
             lines.append(f"boot {BOOT_S:.2f}\r\nStartup finished\r\n")
             lines += [READY.decode()] if self.is_selftest else []
+            lines += [f"{INIT_PREFIX}{STARTING}\r\n"] if self.spec and self.spec.container else []
         total = int((guest_s - BOOT_S) / COUNT_PERIOD_S) + 1
         first = max(self._counted + 1, total - _LINES_MAX + 1)
         lines += [f"count {number}\r\n" for number in range(first, total + 1)]

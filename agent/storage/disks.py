@@ -23,7 +23,13 @@ from agent.storage.disk_moves import DiskMoves
 from agent.storage.image_cache import ImageCopies
 from agent.storage.stopped_merges import StoppedMerges
 from shared.derived.states import RUNNING_POWERS
-from shared.derived.vm_properties import files_of, first_file, own_files, volume_name
+from shared.derived.vm_properties import (
+    files_of,
+    first_file,
+    is_container_root,
+    own_files,
+    volume_name,
+)
 from shared.errors import (
     DiskMissing,
     HypervisorError,
@@ -174,13 +180,17 @@ class Disks:
         copied: list[ImageDisk] = []
         made_of = {file.disk: file for file in _files(desired)}
         for origin, spec in _disks_from_images(desired):
-            facts = await self._pool.disk(spec.pool, made_of[spec.name].files[0])
-            if desired.has_run or (facts is not None and not facts.unfinished):
+            files = made_of[spec.name].files
+            facts = await self._pool.disk(spec.pool, files[0])
+            holds_no_data = is_container_root(desired.spec, spec.name) and len(files) == 1
+            is_made = facts is not None and not facts.unfinished
+            if is_made or (desired.has_run and not holds_no_data):
                 if facts is not None and facts.over is not None:
                     needed[facts.over] = orders.get(facts.over)
                 continue
             disk = _image_disk(desired, spec, orders.get(origin.image), origin.image)
-            disk = replace(disk, copied=origin.copied)
+            volume = files[0] if holds_no_data else disk.volume
+            disk = replace(disk, volume=volume, copied=origin.copied)
             if await self._pool.overlay_base_image(disk):
                 continue
             needed[origin.image] = orders[origin.image]

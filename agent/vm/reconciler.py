@@ -72,6 +72,7 @@ from shared.runtime.spans import Parent, below
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 if TYPE_CHECKING:
+    from agent.containers.programs import Programs
     from agent.vm.firewalls import FirewallSync
 
 log = logging.getLogger(__name__)
@@ -132,13 +133,14 @@ class VmReconciler:
             self._restarts,
             self._io_pauses,
             self._reports,
-            lambda outgoing: report(self._with_firewall_fault(tpms.add_to(outgoing))),
+            lambda outgoing: report(self._completed(tpms.add_to(outgoing))),
         )
         self._actions = VmActions(
             hypervisor, fence, disks, self._starts, self._power_requests, self._reporter, tpms
         )
         self._queue = queue
         self._firewalls: FirewallSync | None = None
+        self._programs: Programs | None = None
         health.bridges_changed = self._queue_filtered_vms
         self._vm_of_domain: dict[str, str] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
@@ -346,7 +348,23 @@ class VmReconciler:
             if desired.firewalls:
                 self._queue.add(vm_id)
 
-    def _with_firewall_fault(self, report: VmReport) -> VmReport:
+    async def _follow_program(
+        self, desired: Desired, domain: DomainInfo | None, action: Action
+    ) -> None:
+        if desired.spec.container is None:
+            return
+        if self._programs is None:
+            from agent.containers.programs import Programs
+
+            self._programs = Programs(self._hypervisor, self._queue)
+        if action is Action.START:
+            await self._programs.before_start(desired)
+        else:
+            await self._programs.observe(desired, domain)
+
+    def _completed(self, report: VmReport) -> VmReport:
+        if self._programs is not None:
+            report = self._programs.add_to(report)
         if self._firewalls is None:
             return report
         return replace(report, firewall_fault=self._firewalls.fault(report.vm_id))
@@ -379,6 +397,7 @@ class VmReconciler:
             action = await self._next_action(desired, domain)
             if action is None:
                 return
+            await self._follow_program(desired, domain, action)
             changes_cd = action is Action.SETTLED and desired.disks_change
             if action is not Action.START and not changes_cd:
                 self._disks.stop_waiting(desired.vm_id)
@@ -518,8 +537,9 @@ class VmReconciler:
         self._actions.forget(vm_id)
         self._io_pauses.forget(vm_id)
         self._tpms.forget(vm_id)
-        if self._firewalls is not None:
-            self._firewalls.forget(vm_id)
+        for optional in (self._firewalls, self._programs):
+            if optional is not None:
+                optional.forget(vm_id)
         for known in (self._starts.faults, self._reporter.powers, self._operations, self._parents):
             known.pop(vm_id, None)
         self._adoption_reports.forget(vm_id)

@@ -21,7 +21,13 @@ from controlplane.commands.stop_proof import while_idle
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.problems import problem
 from shared.derived.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
-from shared.derived.vm_properties import attempt_generation, is_deleted, is_job, reverts_disks
+from shared.derived.vm_properties import (
+    attempt_generation,
+    is_deleted,
+    is_job,
+    program_of,
+    reverts_disks,
+)
 from shared.errors import DiskElsewhere, StateConflict, TpmStateMissing
 from shared.journals.backups import RestoreJournal
 from shared.journals.clones import CloneJournal
@@ -90,7 +96,28 @@ def _has_run(vm: Vm, operation: Operation) -> bool:
     attempt = vm.status.attempt
     if attempt is None or attempt.generation <= operation.generation_floor:
         return False
-    return attempt.state is AttemptState.RUNNING or vm.status.power_seen is ObservedPower.SHUT_OFF
+    if vm.status.power_seen is ObservedPower.SHUT_OFF:
+        return _early_exit(vm, operation) is None
+    if vm.spec.container is not None and vm.spec.power is not Power.PAUSED:
+        return (program := program_of(vm)) is not None and program.started
+    return attempt.state is AttemptState.RUNNING
+
+
+def _early_exit(vm: Vm, operation: Operation) -> Problem | None:
+    """Return the failure of a start whose program has ended at once.
+
+    Status 0 fails only a creation, and not that of a job.
+    """
+    program = program_of(vm)
+    if program is None or program.started or program.generation <= operation.generation_floor:
+        return None
+    if program.exit_status == 0 and (operation.kind != CREATE or is_job(vm)):
+        return None
+    has_run = not program.end.startswith("cannot start")
+    what = (
+        f"the program has ended at once: {program.end}" if has_run else f"the program {program.end}"
+    )
+    return problem("program_exited", "\n".join((what, *program.last_lines)))
 
 
 def _is_running(vm: Vm, _: Operation) -> bool:
@@ -425,6 +452,8 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
         return vm.status.fault or problem(
             "not_released", "its node cannot release it: see the agent's log there"
         )
+    if operation.kind in STARTS and (ended := _early_exit(vm, operation)):
+        return ended
     if operation.kind in STARTS and vm.status.crashes >= _start_failures_max(vm):
         return vm.status.fault or problem(
             "start_failed", "the VM stops right after starting: see its console (novacron vm logs)"

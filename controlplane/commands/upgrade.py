@@ -212,6 +212,8 @@ def check_spec(records: KnowsCluster, spec: VmSpec) -> None:
         require_level(records, STORAGE_LEVEL, "spec.hardware, or a slot of a NIC")
     if not spec.migration.rebalance:
         require_level(records, STORAGE_LEVEL, "spec.migration.rebalance")
+    if spec.container is not None:
+        require_level(records, TOPOLOGY_LEVEL, "container images")
     if spec.sockets is not None:
         require_level(records, TOPOLOGY_LEVEL, "spec.sockets")
     if spec.hardware.boot_all_disks:

@@ -5,6 +5,7 @@ Only one task works on a content at a time: it receives, copies or deletes it.
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import hashlib
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
@@ -38,6 +39,7 @@ class ImageContents:
         self._intakes: dict[str, Intake] = {}
         self._in_hand: set[str] = set()
         self._held: dict[str, str] = {}
+        self._converting = asyncio.Lock()
 
     @property
     def held(self) -> Mapping[str, str]:
@@ -122,7 +124,9 @@ class ImageContents:
                 )
             if intake is None or start == 0:
                 await self._drop_draft(image_id)
-                intake = Intake(image_id, self._files, self._on_disk, self._settings)
+                intake = Intake(
+                    image_id, self._files, self._on_disk, self._settings, self._converting
+                )
             self._intakes[image_id] = intake
             try:
                 yield intake

@@ -7,7 +7,8 @@ one that passed. So neither a redirect nor a name that changes a moment later le
 from __future__ import annotations
 
 import ssl
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Protocol
 
@@ -58,15 +59,23 @@ class Download:
         return self._version != ""
 
     async def pieces(self, start: int) -> AsyncGenerator[bytes]:
+        headers = {"Range": f"bytes={start}-", "If-Range": self._version} if start else {}
+        async with self.request(headers) as (_, response):
+            self._accept_head(response, start)
+            async for part in response.body():
+                yield part
+
+    @asynccontextmanager
+    async def request(
+        self, headers: Mapping[str, str]
+    ) -> AsyncIterator[tuple[SourceUrl, HttpResponse]]:
+        """Yield the response to a GET, and the URL to which redirects have led."""
         url = self._url
         for _ in range(REDIRECTS_MAX + 1):
-            connection = await self._connect(url)
-            headers = self._headers(url, start)
-            async with exchange(connection, "GET", url.target, headers) as response:
+            connection, sent = await self._connect(url), {**_headers(url), **headers}
+            async with exchange(connection, "GET", url.target, sent) as response:
                 if response.status not in _REDIRECTS:
-                    self._accept_head(response, start)
-                    async for part in response.body():
-                        yield part
+                    yield url, response
                     return
                 location = response.headers.get("location", "")
             url = url.followed(location, self._settings)
@@ -94,19 +103,6 @@ class Download:
         tag = response.headers.get("etag", "")
         has_ranges = start > 0 or response.headers.get("accept-ranges") == "bytes"
         self._version = tag if tag.startswith('"') and has_ranges else ""
-
-    def _headers(self, url: SourceUrl, start: int) -> dict[str, str]:
-        headers = {
-            "Host": url.origin,
-            "User-Agent": "novacron",
-            "Accept": "*/*",
-            "Accept-Encoding": "identity",
-        }
-        if url.secret:
-            headers["Authorization"] = url.secret
-        if start:
-            headers |= {"Range": f"bytes={start}-", "If-Range": self._version}
-        return headers
 
     async def _connect(self, url: SourceUrl) -> Connection:
         addresses = await self._addresses(url)
@@ -137,6 +133,16 @@ class Download:
                 "or add the server to the image catalog with --internal"
             )
         return public
+
+
+def _headers(url: SourceUrl) -> dict[str, str]:
+    headers = {
+        "Host": url.origin,
+        "User-Agent": "novacron",
+        "Accept": "*/*",
+        "Accept-Encoding": "identity",
+    }
+    return {**headers, "Authorization": url.secret} if url.secret else headers
 
 
 def fetcher(settings: ImageSettings) -> Callable[[SourceUrl], Download]:

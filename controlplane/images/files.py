@@ -9,10 +9,11 @@ from __future__ import annotations
 
 import os
 import shutil
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Protocol
+from typing import BinaryIO, Protocol
 
 from shared.errors import NotFound
 from shared.runtime.durable_files import replace, sync_directory
@@ -53,6 +54,14 @@ class ImageFiles(Protocol):
         ...
 
     def drop_draft(self, image_id: str) -> None: ...
+
+    def take_draft(self, image_id: str) -> BinaryIO:
+        """Return a draft as a file without a name; the image then has no draft."""
+        ...
+
+    def temporary(self) -> BinaryIO:
+        """Return a new file without a name, on the same disk."""
+        ...
 
     def remove(self, image_id: str) -> None:
         """Delete all files of an image, if there are any."""
@@ -117,6 +126,15 @@ class ImageFolder:
 
     def drop_draft(self, image_id: str) -> None:
         self._path(image_id, _DRAFT).unlink(missing_ok=True)
+
+    def take_draft(self, image_id: str) -> BinaryIO:
+        file = self._path(image_id, _DRAFT).open("rb")
+        self.drop_draft(image_id)
+        return file
+
+    def temporary(self) -> BinaryIO:
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        return tempfile.TemporaryFile(dir=self._directory)
 
     def remove(self, image_id: str) -> None:
         # The content first: digests alone do not count as a content.

@@ -7,6 +7,7 @@ however many entries point at it, so that time and memory are bounded by the fil
 
 from __future__ import annotations
 
+import re
 import struct
 import sys
 from array import array
@@ -49,6 +50,9 @@ _PACKED: tuple[tuple[int, bytes, str, str], ...] = (
     (0, b"\x3a\xff\x26\xed", "an Android sparse image", "simg2img FILE disk.raw"),
     (0, b"\0" + b"\xff" * 10 + b"\0", "a CD with raw sectors", "iat FILE cd.iso"),
     (257, b"ustar", "tar", "tar -xf FILE"),
+)
+_CONTAINER_MEMBER = re.compile(
+    rb"\./?\0|(\./)?(blobs|oci-layout|index\.json|manifest\.json|repositories|(sha256:)?[0-9a-f]{64})"
 )
 _CONVERT = "qemu-img convert -O qcow2 FILE disk.qcow2"
 _LUKS = b"LUKS\xba\xbe"
@@ -95,6 +99,11 @@ def inspect(read: Read, size_bytes: int, virtual_bytes_max: int) -> Disk:
             f"{virtual_bytes_max / GIB:g} GiB"
         )
     return disk
+
+
+def is_container_archive(head: bytes) -> bool:
+    """Return whether a file is a tar archive that begins like one of a container image."""
+    return head.startswith(b"ustar", 257) and _CONTAINER_MEMBER.match(head) is not None
 
 
 def refuse_foreign(head: bytes) -> None:

@@ -6,22 +6,39 @@ would be unknown whether the disk has all of it.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from typing import TYPE_CHECKING, BinaryIO
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.images.files import ImageFiles
-from controlplane.images.header import HEAD_BYTES, inspect, refuse_foreign
+from controlplane.images.header import (
+    HEAD_BYTES,
+    Disk,
+    inspect,
+    is_container_archive,
+    refuse_foreign,
+)
 from controlplane.images.settings import ImageSettings
 from shared.errors import ChecksumMismatch, Disconnected, DiskFull, PayloadTooLarge
+from shared.parts.containers import ContainerImage
 from shared.records.images import SEGMENT_BYTES, ImageFormat
 from shared.runtime.executor import Offload
 from shared.text.units import GIB, MIB
 
+if TYPE_CHECKING:
+    from controlplane.images.oci.job import Blobs
+    from controlplane.images.oci.registry import Registry
+
 # Data hashed and written at once: large enough to be worth passing to a thread.
 STEP_BYTES = 4 * MIB
 _SHA512_DIGITS = 128
+# The least space for the writes of a container, behind its image on the root disk.
+_WRITABLE_BYTES_MIN = 64 * MIB
 
 
 class Content(Struct, frozen=True, kw_only=True):
@@ -32,6 +49,7 @@ class Content(Struct, frozen=True, kw_only=True):
     virtual_bytes: int
     sha256: str
     segments_sha256: str
+    container: ContainerImage | None = None
 
 
 class Digests:
@@ -65,16 +83,26 @@ class Digests:
 
 
 class Intake:
-    """One upload or download; ``content`` is set once it is finished."""
+    """One upload or download; ``content`` is set once it is finished.
+
+    ``converting`` admits the replica's conversions of container images.
+    """
 
     def __init__(
-        self, image_id: str, files: ImageFiles, offload: Offload, settings: ImageSettings
+        self,
+        image_id: str,
+        files: ImageFiles,
+        offload: Offload,
+        settings: ImageSettings,
+        converting: asyncio.Lock,
     ) -> None:
         self._image_id = image_id
         self._files = files
         self._offload = offload
         self._settings = settings
         self._digests = Digests()
+        self._converting = converting
+        self.is_archive = False
         self.content: Content | None = None
 
     @property
@@ -112,8 +140,59 @@ class Intake:
         ``checksum`` is the expected SHA-256 or SHA-512; empty if unknown. Raises ChecksumMismatch,
         ImageUnfit, DiskFull.
         """
-        self.content = await self._offload(lambda: self._finish(checksum))
+        await self._offload(lambda: self._verify(checksum))
+        if not self.is_archive:
+            self.content = await self._offload(self._inspect)
+            return self.content
+        sha256 = self._digests.whole()
+        with await self._offload(lambda: self._files.take_draft(self._image_id)) as archive:
+            self.content = replace(await self._convert(archive, None), sha256=sha256)
         return self.content
+
+    async def pull(self, registry: Registry, report: Callable[[int, int], None]) -> Content:
+        """Make a registry's image the content. Raises as ``Registry`` and ``finish`` do.
+
+        ``report`` gets the received and the total size.
+        """
+        with await self._offload(self._files.temporary) as layers:
+            step, received = bytearray(), 0
+
+            def store() -> None:
+                check_capacity(self._files, self._settings, len(step))
+                layers.write(step)
+                layers.flush()
+                step.clear()
+
+            async def write(piece: bytes) -> None:
+                nonlocal received
+                self.check_size(registry.size_bytes)
+                step.extend(piece)
+                received += len(piece)
+                if len(step) >= STEP_BYTES:
+                    await self._offload(store)
+                    report(received, registry.size_bytes)
+
+            blobs = await registry.pull(write)
+            await self._offload(store)
+            self.content = await self._convert(layers, blobs)
+        return self.content
+
+    async def _convert(self, source: BinaryIO, blobs: Blobs | None) -> Content:
+        from controlplane.images.oci.job import convert
+
+        bytes_max = int(self._settings.size_gib_max * GIB)
+        keep_free = int(self._settings.keep_free_gib * GIB)
+        with await self._offload(self._files.temporary) as disk:
+            async with self._converting:
+                with await self._offload(self._files.temporary) as spool:
+                    container = await convert(
+                        source, spool, disk, blobs, bytes_max=bytes_max, keep_free_bytes=keep_free
+                    )
+            self._digests = Digests()
+            while data := await self._offload(partial(disk.read, STEP_BYTES)):
+                await self._offload(partial(self._write, data))
+        made = Disk(ImageFormat.CONTAINER, self.received_bytes + _WRITABLE_BYTES_MIN)
+        return replace(await self._offload(lambda: self._place(made)), container=container)
 
     async def _consume(self, step: bytearray) -> None:
         if step:
@@ -123,6 +202,8 @@ class Intake:
         start = self.received_bytes
         self.check_size(start + len(data))
         if start == 0:
+            self.is_archive = is_container_archive(data)
+        if start == 0 and not self.is_archive:
             refuse_foreign(data[:HEAD_BYTES])
         check_capacity(self._files, self._settings, len(data))
         self._files.write_draft(self._image_id, start, data)
@@ -134,19 +215,25 @@ class Intake:
             digest.update(self._files.read_draft(self._image_id, offset, STEP_BYTES))
         return digest.hexdigest()
 
-    def _finish(self, checksum: str) -> Content:
-        whole, segments = self._digests.whole(), self._digests.segments()
+    def _verify(self, checksum: str) -> None:
+        whole = self._digests.whole()
         bits, found = (512, self._sha512()) if len(checksum) == _SHA512_DIGITS else (256, whole)
         if checksum and checksum != found:
             raise ChecksumMismatch(
                 f"the image's SHA-{bits} is {found}, not {checksum} as expected: check the file "
                 "and the expected value"
             )
+
+    def _inspect(self) -> Content:
         disk = inspect(
             lambda offset, length: self._files.read_draft(self._image_id, offset, length),
             self.received_bytes,
             int(self._settings.disk_gib_max * GIB),
         )
+        return self._place(disk)
+
+    def _place(self, disk: Disk) -> Content:
+        whole, segments = self._digests.whole(), self._digests.segments()
         self._files.place(self._image_id, segments)
         return Content(
             format=disk.format,

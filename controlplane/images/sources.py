@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import partial
+from typing import TYPE_CHECKING, cast
 
 from controlplane.images.checksums import fetch_checksum
-from controlplane.images.download import Source
+from controlplane.images.download import Download, Source
+from controlplane.images.oci.reference import SCHEME, parse_reference
 from controlplane.images.settings import ImageSettings
 from controlplane.images.source_url import HIDDEN, SourceUrl, parse_source
 from shared.errors import SourceRefused
 from shared.parts.cluster.image_catalog import CatalogEntry
 from shared.records.images import Image
+
+if TYPE_CHECKING:
+    from controlplane.images.oci.registry import Registry
 
 # Far more than are imported at a time; beyond this the oldest are forgotten.
 REMEMBERED_MAX = 1_000
@@ -29,6 +35,9 @@ class ImageSources:
 
         Raises SourceRefused.
         """
+        if url.startswith(SCHEME):
+            parse_source(f"https://{parse_reference(url).registry}", self._settings)
+            return url
         source = parse_source(url, self._settings)
         self._urls[image_id] = source
         if len(self._urls) > REMEMBERED_MAX:
@@ -45,6 +54,14 @@ class ImageSources:
             )
         internal = image.catalog is not None and image.catalog.internal
         return self._fetch(known or self.parse(image.source, internal))
+
+    def registry(self, image: Image, login: Mapping[str, str]) -> Registry:
+        """Return the registry from which a container image is pulled. Raises SourceRefused."""
+        from controlplane.images.oci.registry import Registry
+
+        parse = partial(parse_source, settings=self._settings)
+        fetch = cast("Callable[[SourceUrl], Download]", self._fetch)
+        return Registry(parse_reference(image.source), login, parse, fetch)
 
     def parse(self, url: str, internal: bool) -> SourceUrl:
         """Parse a URL under this replica's settings. Raises SourceRefused."""

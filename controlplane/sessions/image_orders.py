@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-from shared.derived.vm_properties import cd_images, may_have_run, moves_by_file
+from shared.derived.vm_properties import cd_images, is_container_root, may_have_run, moves_by_file
 from shared.model import Vm
 from shared.records.images import Image, ImageOrder, image_order
 
@@ -36,5 +36,9 @@ def _needed(vm: Vm, node_id: str) -> tuple[str, ...]:
         return ()
     # A disk that the guest has written to is never created again from its image.
     made = may_have_run(vm)
-    needed = (origin.image for origin in vm.origins if not (made and origin.copied))
+    needed = (
+        origin.image
+        for origin in vm.origins
+        if not (made and origin.copied) or is_container_root(vm.spec, origin.disk)
+    )
     return tuple(dict.fromkeys(needed))

@@ -56,7 +56,7 @@ class TemplatesResource(Resource):
     ) -> TemplateView:
         """Create a template: defaults for new VMs.
 
-        Defaults for new VMs: any part of a VM's description except secrets.
+        Defaults for new VMs: any part of a VM's description except cloud-init data.
 
         ``POST /api/v1/templates``
         """

@@ -205,6 +205,7 @@ class VmsResource(Resource):
         protected: bool | UnsetType | None = UNSET,
         spec: inputs.SpecPatch | UnsetType = UNSET,
         next_size: inputs.NextSizePatch | UnsetType | None = UNSET,
+        next_image: str | UnsetType | None = UNSET,
         expiry: inputs.ExpiryPatch | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> VmView:
@@ -213,7 +214,8 @@ class VmsResource(Resource):
         Changes to a VM; a label with the value null is removed. A protected VM cannot be
         deleted. ``next_size`` applies at the VM's next start, and may be set while it runs.
         Null cancels it, and so does a size in ``spec``. Null for ``expiry`` cancels the
-        shutdown and the deletion.
+        shutdown and the deletion. ``next_image`` is the image that a container VM gets at its
+        next start; null cancels that.
 
         ``PATCH /api/v1/vms/{vm}``
         """
@@ -228,6 +230,7 @@ class VmsResource(Resource):
                 "protected": protected,
                 "spec": spec,
                 "next_size": next_size,
+                "next_image": next_image,
                 "expiry": expiry,
             },
             **options,
@@ -243,6 +246,7 @@ class VmsResource(Resource):
         protected: bool | UnsetType | None = UNSET,
         spec: inputs.SpecPatch | UnsetType = UNSET,
         next_size: inputs.NextSizePatch | UnsetType | None = UNSET,
+        next_image: str | UnsetType | None = UNSET,
         expiry: inputs.ExpiryPatch | UnsetType | None = UNSET,
     ) -> PlanView:
         """Return what ``update`` would do, and change nothing.
@@ -250,7 +254,8 @@ class VmsResource(Resource):
         Changes to a VM; a label with the value null is removed. A protected VM cannot be
         deleted. ``next_size`` applies at the VM's next start, and may be set while it runs.
         Null cancels it, and so does a size in ``spec``. Null for ``expiry`` cancels the
-        shutdown and the deletion.
+        shutdown and the deletion. ``next_image`` is the image that a container VM gets at its
+        next start; null cancels that.
 
         ``PATCH /api/v1/vms/{vm}``
         """
@@ -265,6 +270,7 @@ class VmsResource(Resource):
                 "protected": protected,
                 "spec": spec,
                 "next_size": next_size,
+                "next_image": next_image,
                 "expiry": expiry,
             },
         ).decode(PlanView)

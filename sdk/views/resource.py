@@ -33,6 +33,14 @@ class CatalogEntry(Struct, frozen=True):
     internal: bool = False
 
 
+class ContainerImage(Struct, frozen=True):
+    id: str = ""
+    command: tuple[str, ...] = ()
+    user: str = ""
+    volumes: tuple[str, ...] = ()
+    ports: tuple[str, ...] = ()
+
+
 class ImageView(Struct, frozen=True):
     id: str = ""
     name: str = ""
@@ -53,6 +61,7 @@ class ImageView(Struct, frozen=True):
     fault: Problem | None = None
     catalog: CatalogEntry | None = None
     superseded: bool = False
+    container: ContainerImage | None = None
 
 
 class NetworkView(Struct, frozen=True):

@@ -159,6 +159,21 @@ class HardwareSpec(Struct, frozen=True):
     tpm: bool = False
 
 
+class Mount(Struct, frozen=True):
+    disk: str = ""
+    path: str = ""
+
+
+class ContainerSpec(Struct, frozen=True):
+    entrypoint: tuple[str, ...] | None = None
+    args: tuple[str, ...] | None = None
+    env: dict[str, str] = {}
+    user: str | None = None
+    workdir: str | None = None
+    stop_signal: str | None = None
+    mounts: tuple[Mount, ...] = ()
+
+
 class VmSpec(Struct, frozen=True):
     vcpus: int = 0
     memory_mib: int = 0
@@ -178,6 +193,7 @@ class VmSpec(Struct, frozen=True):
     hugepages_mib: int = 0
     hardware: HardwareSpec = HardwareSpec()
     sockets: int | None = None
+    container: ContainerSpec | None = None
 
 
 class NicStatusView(Struct, frozen=True):
@@ -213,6 +229,14 @@ class SalvagedOn(Struct, frozen=True):
     node: str = ""
 
 
+class ProgramStatus(Struct, frozen=True):
+    generation: int = 0
+    started: bool = False
+    end: str = ""
+    exit_status: int | None = None
+    last_lines: tuple[str, ...] = ()
+
+
 class VmStatusView(Struct, frozen=True):
     phase: str = ""
     node: str | None = None
@@ -234,6 +258,7 @@ class VmStatusView(Struct, frozen=True):
     standby_start: StandbyStart | None = None
     salvaged: tuple[SalvagedOn, ...] = ()
     secure_boot: str = ""
+    program: ProgramStatus | None = None
 
 
 class VmView(Struct, frozen=True):
@@ -250,6 +275,7 @@ class VmView(Struct, frozen=True):
     domain_name: str = ""
     flavor: str | None = None
     next_size: NextSize | None = None
+    next_image: str | None = None
     expiry: ExpiryView | None = None
     vm_group: str | None = None
     cloud: VmCloudView | None = None

@@ -10,6 +10,7 @@ from shared.journals.migration import Leftover, MigrationStage
 from shared.model import AttemptState, Condition, DiskSpec, NicSpec, Power, Vm, VmSpec
 from shared.parts.adoption import AdoptionStage
 from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile, Port, bare_address
+from shared.parts.containers import ProgramStatus
 from shared.parts.next_size import NextSize
 from shared.runtime.ids import looks_like_id, mac_address
 
@@ -279,8 +280,21 @@ def present_origins(vm: Vm) -> tuple[DiskOrigin, ...]:
 
 
 def images_of(vm: Vm) -> tuple[str, ...]:
-    """Return the ids of the images of a VM's disks and CD drives."""
-    return tuple(dict.fromkeys((*(origin.image for origin in vm.origins), *cd_images(vm.spec))))
+    """Return the ids of the images of a VM's disks and CD drives, and of its next image."""
+    coming = () if vm.next_image is None else (vm.next_image.id,)
+    of_disks = (origin.image for origin in vm.origins)
+    return tuple(dict.fromkeys((*of_disks, *cd_images(vm.spec), *coming)))
+
+
+def is_container_root(spec: VmSpec, disk: str) -> bool:
+    """Return whether a disk holds nothing but a container image and temporary files."""
+    return spec.container is not None and disk == spec.disks[0].name
+
+
+def program_of(vm: Vm) -> ProgramStatus | None:
+    """Return the program of a container VM's latest attempt, once its node has reported it."""
+    program = vm.status.program
+    return program if program and program.generation == attempt_generation(vm) else None
 
 
 def nodes_of(vm: Vm) -> tuple[str, ...]:

@@ -17,6 +17,7 @@ from shared.messages.pools import DesiredPools
 from shared.messages.queries import Answer, Query
 from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.parts.attachments import DiskOrigin, DiskState, PoolFile, Port
+from shared.parts.containers import ProgramStatus
 from shared.parts.disk_moves import DiskMove
 from shared.parts.firewall import NicFirewall
 from shared.parts.guest_requests import GuestRequest
@@ -229,6 +230,7 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     firewall_fault: str | None = None
     # Of ``Desired.probe`` for this guest; None until it was made, and if it could not be.
     probe: ProbeResult | None = None
+    program: ProgramStatus | None = None
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):

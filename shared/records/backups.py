@@ -105,12 +105,14 @@ class ArchivedVm(Struct, frozen=True, kw_only=True):
     """A VM as a backup contains it, in JSON: its record, and the name of its tenant.
 
     Its status is that of the moment of the backup, and of no use for a restore. ``tpm_state`` is
-    swtpm's file; only the archive is encrypted, so that its passphrase is all that a restore needs.
+    swtpm's file, and ``env`` a container's environment; only the archive is encrypted, so that its
+    passphrase is all that a restore needs.
     """
 
     vm: Vm
     tenant_name: str = ""
     tpm_state: bytes = b""
+    env: dict[str, str] = {}
 
     def __repr__(self) -> str:
         return f"ArchivedVm(vm={self.vm.id!r}, …)"

@@ -27,7 +27,8 @@ class SshKey(Record, frozen=True, kw_only=True):
 class Seed(Struct, frozen=True, kw_only=True, gc=False):
     """The cloud-init data that does not follow from the VM's record.
 
-    Each text is unchanged user input; empty if there is none.
+    Each text is unchanged user input; empty if there is none. ``env`` is a container's environment,
+    or other secret values by name.
     """
 
     hostname: str
@@ -35,6 +36,7 @@ class Seed(Struct, frozen=True, kw_only=True, gc=False):
     user_data: str = ""
     vendor_data: str = ""
     network_config: str = ""
+    env: dict[str, str] = {}
 
     def __repr__(self) -> str:
         return f"Seed(hostname={self.hostname!r}, …)"  # the rest stays out of logs

@@ -14,6 +14,7 @@ from msgspec import Struct
 
 from shared.model import DEFAULT_TENANT, Problem, Record
 from shared.parts.cluster.image_catalog import CatalogEntry
+from shared.parts.containers import ContainerImage
 from shared.text.open_enum import OpenEnum
 from shared.text.units import MIB
 
@@ -28,12 +29,14 @@ PIECE_BYTES = MIB
 class ImageFormat(OpenEnum):
     """The format of the content; once recorded it is never detected again.
 
-    ISO: a CD or DVD. Releases before 0.5 do not know it, and took ISOs for RAW.
+    ISO: a CD or DVD. Releases before 0.5 do not know it, and took ISOs for RAW. CONTAINER: a raw
+    disk that a replica has made of a container image.
     """
 
     QCOW2 = "qcow2"
     RAW = "raw"
     ISO = "iso"
+    CONTAINER = "container"
     UNKNOWN = "unknown"
 
 
@@ -51,6 +54,7 @@ class Image(Record, frozen=True, kw_only=True):
     """``size_bytes`` is the file's, ``virtual_bytes`` that of the disk that a guest sees.
 
     ``sha256`` is of the whole content, in hex, or its required value before the content is here;
+    for a container image from an archive, it is the archive's;
     ``segments_sha256`` is of its segments' digests, one after the other, and empty before that.
     ``replicas`` are the names of those that have the content. ``source`` is the URL that it is
     imported from, without parts that might be secret, and ``importer`` the replica that fetches it.
@@ -81,6 +85,9 @@ class Image(Record, frozen=True, kw_only=True):
     replaces: str = ""
     superseded: bool = False
     first_build: str = ""
+    container: ContainerImage | None = None
+    # The id of the seed with the registry's user and password, until the pull has ended.
+    login: str = ""
 
 
 class ImageOrder(Struct, frozen=True, kw_only=True, gc=False):
@@ -129,7 +136,7 @@ def image_order(image: Image, addresses: Mapping[str, str]) -> ImageOrder:
     """Return where nodes get an image; ``addresses`` are those of the replicas, by name."""
     return ImageOrder(
         id=image.id,
-        format=image.format,
+        format=ImageFormat.RAW if image.container else image.format,
         size_bytes=image.size_bytes,
         virtual_bytes=image.virtual_bytes,
         segments_sha256=image.segments_sha256,

@@ -12,6 +12,7 @@ from msgspec import NODEFAULT, UNSET, Meta, Struct, UnsetType
 from msgspec.structs import fields, replace
 
 from shared.model import NicSpec, Power
+from shared.parts.containers import ContainerPatch, ContainerSpec
 from shared.parts.cpu_models import CpuModel
 from shared.parts.hardware import DiskBus, NicModel
 from shared.parts.node_power import NodeLoss
@@ -113,6 +114,7 @@ class SpecParts(Struct, frozen=True, kw_only=True, gc=False):
     hugepages_mib: HugePages | UnsetType | None = UNSET
     hardware: HardwarePatch | UnsetType | None = UNSET
     sockets: Sockets | UnsetType | None = UNSET
+    container: ContainerPatch | UnsetType | None = UNSET
 
 
 def merged(current: S, patch: Struct) -> S:
@@ -130,6 +132,8 @@ def merged(current: S, patch: Struct) -> S:
         elif isinstance(wanted, dict):
             values = {**there, **wanted}
             changes[name] = {key: value for key, value in values.items() if value is not None}
+        elif isinstance(wanted, ContainerPatch):
+            changes[name] = merged(there or ContainerSpec(), wanted)
         elif isinstance(wanted, Struct):
             changes[name] = merged(there, wanted)
         else:

@@ -23,3 +23,5 @@ class Template(Record, frozen=True, kw_only=True):
     labels: Labels
     flavor: str | None = None
     spec: SpecParts = SpecParts()
+    # The id of the encrypted values of a container's environment.
+    seed: str | None = None

@@ -36,6 +36,8 @@ from shared.model import (
     Vm,
 )
 from shared.parts.cluster.image_catalog import CatalogEntry
+from shared.parts.containers import ContainerImage
+from shared.records.cloud_init import SealedSeed
 from shared.records.identity import Share
 from shared.records.images import Image, ImageFormat, ImageState
 from shared.records.vm_groups import VmGroup
@@ -69,6 +71,7 @@ class RegisterImage(Struct, frozen=True, kw_only=True, tag="register_image"):
     importer: str
     sha256: str
     catalog: CatalogEntry | None = None
+    login: SealedSeed | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -99,8 +102,11 @@ class RegisterImage(Struct, frozen=True, kw_only=True, tag="register_image"):
             importer=self.importer,
             sha256=self.sha256,
             catalog=self.catalog,
+            login="" if self.login is None else self.login.id,
         )
         transaction.put(image)
+        if self.login is not None:
+            transaction.put(self.login)
         transaction.event("image.created", image.id, self.by, tenant=image.tenant, name=image.name)
         return _open(transaction, IMPORT if self.source else UPLOAD, image, self.by).id
 
@@ -219,6 +225,7 @@ class StoreContent(Struct, frozen=True, kw_only=True, tag="store_content"):
     sha256: str
     segments_sha256: str
     checksum: str = ""
+    container: ContainerImage | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -230,9 +237,17 @@ class StoreContent(Struct, frozen=True, kw_only=True, tag="store_content"):
             )
         if has_content(image) and image.state is not ImageState.FAILED:
             raise StateConflict(f"{image.name!r} already has its content")
+        if self.container is not None:
+            require_level(transaction, TOPOLOGY_LEVEL, "container images")
+        if has_content(image) and image.segments_sha256 != self.segments_sha256:
+            raise ChecksumMismatch(
+                f"the archive converts to another disk than {image.name!r} had: upload it under a "
+                "new name"
+            )
         transaction.put(
             replace(
-                image,
+                _without_login(transaction, image),
+                container=self.container,
                 updated_at=transaction.now,
                 state=ImageState.IMPORTING,
                 importer="",
@@ -253,6 +268,12 @@ class StoreContent(Struct, frozen=True, kw_only=True, tag="store_content"):
             replace(operation, steps=(received, copying), phase=COPY, updated_at=transaction.now)
         )
         return operation.id
+
+
+def _without_login(transaction: Transaction, image: Image) -> Image:
+    if transaction.find(SealedSeed, image.login) is not None:
+        transaction.delete(SealedSeed, image.login)
+    return replace(image, login="")
 
 
 def _known_format(transaction: Transaction, found: ImageFormat) -> ImageFormat:
@@ -430,6 +451,7 @@ def give_up(transaction: Transaction, image: Image, fault: Problem) -> None:
 
     A failed update or download from the catalog leaves no image: its operation has the reason.
     """
+    image = _without_login(transaction, image)
     transaction.put(
         replace(
             image, state=ImageState.FAILED, importer="", fault=fault, updated_at=transaction.now
@@ -455,7 +477,7 @@ def _remove(transaction: Transaction, image: Image, by: Author) -> None:
     if operation is not None:
         fault = problem("superseded", "the image was deleted")
         end_operation(transaction, operation, OperationEvent.CANCELLED, fault)
-    transaction.delete(Image, image.id)
+    transaction.delete(Image, _without_login(transaction, image).id)
     forget_share(transaction, image.id)
     transaction.event("image.deleted", image.id, by, tenant=image.tenant, name=image.name)
 

@@ -7,6 +7,7 @@ from msgspec import Struct
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
+from shared.records.cloud_init import SealedSeed
 from shared.records.templates import Template
 
 
@@ -17,10 +18,13 @@ class CreateTemplate(Struct, frozen=True, kw_only=True, tag="create_template"):
     """
 
     template: Template
+    seed: SealedSeed | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, IMAGES_LEVEL, "templates")
+        if self.seed is not None:
+            transaction.put(self.seed)
         return make_named(transaction, self.template, self.by)
 
 
@@ -32,4 +36,6 @@ class DeleteTemplate(Struct, frozen=True, kw_only=True, tag="delete_template"):
 
     def decide(self, transaction: Transaction) -> str:
         template = transaction.resource(Template, self.template_id)
+        if template.seed is not None:
+            transaction.delete(SealedSeed, template.seed)
         return delete_named(transaction, template, self.by)

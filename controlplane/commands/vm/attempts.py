@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
+from controlplane.commands.containers import with_next_image
 from controlplane.commands.member_health import for_new_guest
 from controlplane.commands.operations import (
     put_vm,
@@ -116,6 +117,7 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         check_recovered(transaction, vm)
         node = transaction.node(vm.status.node)
         vm = sized_for_start(transaction, vm, self.check, self.by)
+        vm = with_next_image(transaction, vm, self.by)
         settle_model(transaction, self.by)
         generation = vm.status.generation + 1
         status = replace(

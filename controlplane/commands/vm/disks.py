@@ -282,6 +282,12 @@ def change_disks(
 
     ``firmware`` belongs to these disks; the VM keeps the parts that it lacks.
     """
+    for mount in () if vm.spec.container is None else vm.spec.container.mounts:
+        if all(disk.name != mount.disk for disk in disks):
+            raise StateConflict(
+                f"{vm.name!r} mounts {mount.disk!r} at {mount.path}: remove that mount first "
+                f"(novacron vm set {vm.name} --unmount {mount.disk})"
+            )
     number = vm.disks.change + 1
     spec = replace(vm.spec, disks=disks, cdroms=vm.spec.cdroms if cdroms is None else cdroms)
     changed = replace(vm, spec=spec, disks=replace(state, change=number))

@@ -224,6 +224,9 @@ def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> 
     if attempt is None or report.generation != attempt.generation:
         return replace(vm, status=status)
     status = _with_run(status, report)
+    if (program := report.program) is not None and program.generation == attempt.generation:
+        # Until a restarted program has lasted, the end of the last one is what users need.
+        status = replace(status, program=program) if program.started or program.end else status
     if report.power in RUNNING_POWERS:
         vm = with_size_of_guest(transaction, replace(vm, status=status), by)
         return _observe_running(transaction, vm, report, by)

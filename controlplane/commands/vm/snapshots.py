@@ -27,6 +27,7 @@ from controlplane.commands.vm.disks import (
 )
 from shared.derived.vm_properties import (
     files_of,
+    is_container_root,
     may_have_run,
     next_file,
 )
@@ -123,7 +124,9 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
             )
         now = files_of(vm.id, vm.spec, vm.disks)
         saved, present = ({file.disk for file in files} for files in (snapshot.files, now))
-        if saved != present and not (snapshot.replaced and saved < present):
+        # An update of a container has taken the old root disk out of its snapshots.
+        needed = {disk for disk in present if disk in saved or not is_container_root(vm.spec, disk)}
+        if saved != needed and not (snapshot.replaced and saved < present):
             raise StateConflict(
                 f"{vm.name!r} has different disks than when {snapshot.name!r} was taken: attach "
                 "or detach volumes until they match"

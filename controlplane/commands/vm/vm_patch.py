@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
+from controlplane.commands.container_checks import container_faults, with_pending_image
 from controlplane.commands.expiry import ExpiryPatch, with_changed_expiry
 from controlplane.commands.operations import put_vm
 from controlplane.commands.shared_objects import Records, usable
@@ -34,6 +35,7 @@ from shared.derived.vm_properties import may_run_elsewhere, unknown_node
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.firmware.variable_store import secure_boot_is_on
 from shared.model import Vm, VmPhase, VmSpec
+from shared.parts.containers import ContainerPatch
 from shared.parts.cpu_models import CpuModel
 from shared.parts.spec_parts import (
     BootOrder,
@@ -43,6 +45,7 @@ from shared.parts.spec_parts import (
     Sockets,
     Vcpus,
 )
+from shared.records.cloud_init import SealedSeed
 from shared.records.flavors import Flavor
 from shared.records.spec_patch import (
     HaPatch,
@@ -52,10 +55,10 @@ from shared.records.spec_patch import (
     PlacementPatch,
     merged,
 )
-from shared.text.names import LABELS_MAX, Labels, Name, OneLine
+from shared.text.names import LABELS_MAX, Labels, Name, OneLine, Reference
 
 # Fields of a VM that are no part of its spec.
-_OWN_FIELDS = ("name", "description", "labels", "protected", "next_size", "expiry")
+_OWN_FIELDS = ("name", "description", "labels", "protected", "next_size", "next_image", "expiry")
 
 
 class BootChange(Struct, frozen=True, kw_only=True):
@@ -66,7 +69,10 @@ class BootChange(Struct, frozen=True, kw_only=True):
 
 
 class SpecPatch(Struct, frozen=True, kw_only=True):
-    """``vcpus``, ``sockets``, ``memory_mib``, ``hardware`` and ``boot`` need a stopped VM."""
+    """``vcpus``, ``sockets``, ``memory_mib``, ``hardware`` and ``boot`` need a stopped VM.
+
+    ``container`` applies at the next start.
+    """
 
     vcpus: Vcpus | UnsetType = UNSET
     memory_mib: MemoryMib | UnsetType = UNSET
@@ -78,6 +84,7 @@ class SpecPatch(Struct, frozen=True, kw_only=True):
     hardware: HardwarePatch | UnsetType | None = UNSET
     sockets: Sockets | UnsetType | None = UNSET
     boot: BootChange | UnsetType = UNSET
+    container: ContainerPatch | UnsetType = UNSET
 
 
 class VmPatch(Struct, frozen=True, kw_only=True):
@@ -85,6 +92,7 @@ class VmPatch(Struct, frozen=True, kw_only=True):
 
     ``next_size`` applies at the VM's next start, and may be set while it runs. Null cancels it, and
     so does a size in ``spec``. Null for ``expiry`` cancels the shutdown and the deletion.
+    ``next_image`` is the image that a container VM gets at its next start; null cancels that.
     """
 
     name: Name | UnsetType = UNSET
@@ -93,6 +101,7 @@ class VmPatch(Struct, frozen=True, kw_only=True):
     protected: bool | UnsetType | None = UNSET
     spec: SpecPatch | UnsetType = UNSET
     next_size: NextSizePatch | UnsetType | None = UNSET
+    next_image: Reference | UnsetType | None = UNSET
     expiry: ExpiryPatch | UnsetType | None = UNSET
 
 
@@ -102,10 +111,14 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
     Raises NotFound, NameTaken, UpgradeUnfinished, ValidationFailed; StateConflict while it is being
     deleted, for a new size or other hardware unless it is stopped, for a next size of an adopted
     VM, and for migration settings during a migration: both nodes use them, except ``rebalance``.
+
+    ``seed`` has a container's new environment, and was derived from the seed ``base``.
     """
 
     vm_id: str
     patch: VmPatch
+    seed: SealedSeed | None = None
+    base: str | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -125,6 +138,8 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
             require_level(transaction, TOPOLOGY_LEVEL, "Secure Boot")
             check_redefinable(transaction, vm, "boot settings")
             changed = switch_secure_boot(transaction, changed)
+        if self.seed is not None:
+            changed = self._with_seed(transaction, changed, self.seed)
         if changed == vm:
             return vm.id
         if changed.name != vm.name:
@@ -161,10 +176,23 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         put_vm(transaction, changed)
         return vm.id
 
+    def _with_seed(self, transaction: Transaction, vm: Vm, seed: SealedSeed) -> Vm:
+        if vm.seed != self.base:
+            raise StateConflict(f"{vm.name!r} has just got another environment: repeat the request")
+        if vm.seed is not None:
+            transaction.delete(SealedSeed, vm.seed)
+        transaction.put(seed)
+        return replace(vm, seed=seed.id)
+
 
 def check_local_patch(vm: Vm, patch: VmPatch) -> None:
     """Raise UnsupportedAtCloud if a patch changes more of a VM at a cloud than its description."""
-    if patch.spec not in (UNSET, SpecPatch()) or patch.next_size or patch.expiry:
+    if (
+        patch.spec not in (UNSET, SpecPatch())
+        or patch.next_size
+        or patch.expiry
+        or patch.next_image
+    ):
         check_local(vm, "a change of its size, settings or expiry")
 
 
@@ -173,13 +201,21 @@ def patched(records: Records, vm: Vm, patch: VmPatch) -> tuple[Vm, tuple[FieldEr
 
     A new expiry is left out, since it depends on the date.
     """
-    plain = replace(patch, next_size=UNSET, expiry=None if patch.expiry is None else UNSET)
+    expiry = None if patch.expiry is None else UNSET
+    plain = replace(patch, next_size=UNSET, next_image=UNSET, expiry=expiry)
     changed, spec, wanted = merged(vm, plain), patch.spec, patch.next_size
     if is_resized(vm, changed):
         changed = replace(changed, flavor=None)  # It no longer has the size that its flavor names.
     if wanted is None or (spec and (spec.vcpus or spec.memory_mib)):
         changed = replace(changed, next_size=None)
     faults = list(_merge_faults(changed))
+    if vm.spec.container is None and changed.spec.container is not None:
+        faults.append(FieldError("/spec/container", "not_allowed", "the VM has no container image"))
+    elif spec:
+        faults += container_faults(changed.spec)
+    if patch.next_image is not UNSET:
+        changed, unfit = with_pending_image(records, changed, patch.next_image)
+        faults += unfit
     if spec and spec.hardware is None and vm.spec.hardware.tpm:
         message = "null would also remove the TPM and its keys: reset the fields one by one"
         faults.append(FieldError("/spec/hardware", "not_allowed", message))
@@ -301,6 +337,8 @@ def _parts(before: Vm, after: Vm) -> list[str]:
     for name in SpecPatch.__struct_fields__:
         if getattr(before.spec, name) != getattr(after.spec, name):
             parts.append(f"spec.{name}")
+    if before.seed != after.seed and "spec.container" not in parts:
+        parts.append("spec.container")
     if before.uefi_variables != after.uefi_variables and "spec.boot" not in parts:
         parts.append("spec.boot")
     if before.flavor != after.flavor and not is_resized(before, after):

@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
+from controlplane.commands.container_checks import root_image, unmounted_volumes
 from controlplane.commands.expiry import ExpiryOrder, check_expiry_level, new_expiry
 from controlplane.commands.generation_ids import first_generation_id
 from controlplane.commands.member_health import after_power_request
@@ -90,12 +91,16 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
     expiry: ExpiryOrder | None = None
 
     def decide(self, transaction: Transaction) -> str:
-        vm = self.make(transaction)
+        since, vm = transaction.savepoint(), self.make(transaction)
         # A VM that is to stay stopped has nothing to wait for.
         stopped = self.spec.power is Power.STOPPED
         operation_id = (record_done if stopped else open_operation)(
             transaction, CREATE, vm, self.by
         )
+        if vm.spec.container is not None:
+            warnings = unmounted_volumes(root_image(transaction, vm.tenant, vm.spec), vm.spec)
+            transaction.add_notes(since, warnings)
+            transaction.warnings += warnings
         transaction.audit("vm.create", vm.id, self.by, self.tenant)
         transaction.event("vm.created", vm.id, self.by, tenant=self.tenant, name=self.name)
         put_vm(transaction, vm)

@@ -118,6 +118,7 @@ def _unsupported(spec: VmSpec) -> Iterator[FieldError]:
     """Yield what a guest would miss at a cloud. Settings that only concern nodes are ignored."""
     used = {
         "/spec/power": spec.power is not Power.RUNNING,
+        "/spec/container": spec.container is not None,
         "/spec/boot/kernel": spec.boot.kernel is not None,
         "/spec/boot/secure_boot": spec.boot.secure_boot,
         "/spec/hardware/tpm": spec.hardware.tpm,

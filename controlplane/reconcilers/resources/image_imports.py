@@ -8,15 +8,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 from datetime import timedelta
+from functools import partial
 
 from controlplane.commands.resources.images import FailImage, SkipUpdate, StoreContent
 from controlplane.commands.transaction import Author
 from controlplane.images.contents import ImageContents
 from controlplane.images.download import Source
 from controlplane.images.intake import Content, Intake
+from controlplane.images.oci.reference import SCHEME
 from controlplane.images.sources import ImageSources
 from controlplane.services.context import Execute
 from shared.derived.problems import problem, problem_of
@@ -28,6 +30,7 @@ from shared.errors import (
     NovacronError,
     SourceFailed,
     Unavailable,
+    UpgradeUnfinished,
 )
 from shared.model import Problem
 from shared.parts.cluster.image_catalog import CatalogEntry
@@ -55,7 +58,9 @@ class ImageImports:
         clock: Clock,
         limit_s: float,
         report_progress: ReportProgress,
+        login_of: Callable[[Image], Mapping[str, str]] = lambda image: {},
     ) -> None:
+        self._login_of = login_of
         self._replica = replica
         self._contents = contents
         self._published = sources
@@ -81,6 +86,9 @@ class ImageImports:
         outcome, checksum = self._outcomes[image.id], self._checksums.get(image.id, "")
         try:
             await self._execute(_command(image, self._replica, outcome, checksum))
+        except (UpgradeUnfinished, ChecksumMismatch) as refusal:
+            self._outcomes[image.id] = problem_of(refusal)
+            return
         except (NotFound, Conflict) as late:
             log.info("the import of %s is no longer needed: %s", image.id, late)
         self.forget(image.id)
@@ -97,6 +105,8 @@ class ImageImports:
             async with asyncio.timeout(left.total_seconds()):
                 if image.catalog is not None:
                     return await self._fetch_build(image, image.catalog)
+                if image.source.startswith(SCHEME):
+                    return await self._pull(image)
                 return await self._fetch(image, image.sha256)
         except TimeoutError:
             return problem(
@@ -139,6 +149,11 @@ class ImageImports:
                 f"{entry.url} does not match its checksum in {entry.checksum_url}, also after a "
                 "retry: try again later, since the server may be in the middle of an update"
             ) from error
+
+    async def _pull(self, image: Image) -> Content:
+        registry = self._published.registry(image, self._login_of(image))
+        async with self._contents.intake(image.id) as intake:
+            return await intake.pull(registry, partial(self._report_progress, image.id))
 
     async def _fetch(self, image: Image, checksum: str) -> Content:
         source = self._sources.get(image.id)
@@ -184,5 +199,6 @@ def _command(
         sha256=outcome.sha256,
         segments_sha256=outcome.segments_sha256,
         checksum=checksum,
+        container=outcome.container,
         by=by,
     )

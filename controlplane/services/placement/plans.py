@@ -8,7 +8,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch, at_next_start, is_resized, patched
+from controlplane.commands.container_checks import unmounted_volumes
+from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, is_resized, patched
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.encryption import available
 from controlplane.scheduler.moves import copied_disks, loss_blocker
@@ -29,12 +30,13 @@ from controlplane.services.schemas.plan_views import (
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.scope import find_any_vm, needs
 from controlplane.services.spec.validation import check_new_vm, new_vm_faults
-from controlplane.services.spec.vm_changes import check_change
+from controlplane.services.spec.vm_changes import change_command, check_change
 from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.standby_rules import same_node_notes, usable_copies
 from shared.derived.states import VmAction
 from shared.derived.unpinned_vms import is_stopped
 from shared.model import Node, Power, Vm
+from shared.records.images import Image
 
 # The action for a VM that is migrated live.
 MOVE = "migrate"
@@ -132,7 +134,7 @@ async def plan_change(
     vm = find_any_vm(context, principal, reference).record
     revision = cluster_revision(context.state)
     check_change(context, principal, vm, patch)
-    await dry_run(context, ChangeVm(vm_id=vm.id, patch=patch, by=principal.author))
+    await dry_run(context, change_command(context, principal, vm, patch))
     changed, _ = patched(context.state, vm, patch)
     notes = []
     if is_resized(vm, changed):
@@ -141,6 +143,9 @@ async def plan_change(
         notes.append(f"it is resized to {_size_of(at_next_start(changed))} at its next start")
     elif vm.next_size is not None:
         notes.append(f"its pending resize to {_size_of(at_next_start(vm))} is cancelled")
+    if changed.next_image is not None:
+        notes.append(f"it gets the image {changed.next_image.name} at its next start")
+        notes += unmounted_volumes(context.state.find(Image, changed.next_image.id), changed.spec)
     planned_one = replace(planned_vm(context, vm, "change", None), notes=tuple(notes))
     return plan_view("vm.change", (planned_one,), revision)
 

@@ -12,6 +12,8 @@ from controlplane.commands.resources.images import (
     UpdateImage,
     has_content,
 )
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.images.oci.reference import SCHEME
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.resources.image_catalog import find_entry
@@ -22,12 +24,20 @@ from controlplane.services.resources.named_resources import (
     own_vms,
 )
 from controlplane.services.schemas.image_views import ImageList, ImageView, image_view
-from controlplane.services.schemas.requests import ImagePatch, NewImage, Upload, UploadQuery
+from controlplane.services.schemas.requests import (
+    ImagePatch,
+    ImageSource,
+    NewImage,
+    Upload,
+    UploadQuery,
+)
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import needs
+from controlplane.services.spec.cloud_init import seal
 from controlplane.services.spec.validation import check_name
 from controlplane.state import Versioned
 from shared.errors import FieldError, StateConflict, ValidationFailed
+from shared.records.cloud_init import SealedSeed, Seed
 from shared.records.images import Image, ImageState
 
 
@@ -42,8 +52,9 @@ async def make_image(context: Context, principal: Principal, new: NewImage) -> O
     if new.catalog is not None and new.source is not None:
         message = "cannot be combined with source: the catalog's entry has the URL"
         raise ValidationFailed((FieldError("/catalog", "not_allowed", message),))
-    check_capacity(context)
     image_id, source = context.new_id("image"), new.source
+    login = None if source is None else _login(context, principal, source)
+    check_capacity(context)
     command = RegisterImage(
         id=image_id,
         name=new.name,
@@ -51,12 +62,34 @@ async def make_image(context: Context, principal: Principal, new: NewImage) -> O
         source="" if source is None else context.sources.accept(image_id, source.url),
         importer="" if source is None else context.replica,
         sha256="" if source is None or source.sha256 is None else source.sha256,
+        login=login,
         by=principal.author,
     )
     if new.catalog is not None:
         entry = find_entry(context, new.catalog)
         command = replace(command, source=entry.url, importer=context.replica, catalog=entry)
     return await start_operation(context, command)
+
+
+def _login(context: Context, principal: Principal, source: ImageSource) -> SealedSeed | None:
+    """Return a registry's encrypted login. Raises ValidationFailed, UpgradeUnfinished."""
+    is_registry, faults = source.url.startswith(SCHEME), []
+    if is_registry:
+        require_level(context.state, TOPOLOGY_LEVEL, "container images")
+    if is_registry and source.sha256 is not None:
+        message = "is for files: name an image in a registry as REPOSITORY@sha256:DIGEST"
+        faults.append(FieldError("/source/sha256", "not_allowed", message))
+    if not is_registry and (source.user or source.password):
+        message = "is for oci:// only: put the login of a web server into its URL"
+        faults.append(FieldError("/source/user", "not_allowed", message))
+    elif bool(source.user) != bool(source.password):
+        faults.append(FieldError("/source", "missing", "needs both user and password, or neither"))
+    if faults:
+        raise ValidationFailed(tuple(faults))
+    if not (source.user and source.password):
+        return None
+    login = Seed(hostname="", env={"user": source.user, "password": source.password})
+    return seal(context, principal.scope.tenant, login)
 
 
 @needs(write_permission(Image))
@@ -105,6 +138,8 @@ async def fill_image(
     async with context.images.intake(image.id, query.offset) as intake:
         intake.check_size(query.offset + upload.size_bytes)
         await intake.add(upload.pieces)
+        if intake.is_archive:
+            require_level(context.state, TOPOLOGY_LEVEL, "container images")
         content = await intake.finish(query.sha256 or image.sha256)
         command = StoreContent(
             image_id=image.id,
@@ -114,6 +149,7 @@ async def fill_image(
             virtual_bytes=content.virtual_bytes,
             sha256=content.sha256,
             segments_sha256=content.segments_sha256,
+            container=content.container,
             by=principal.author,
         )
         return await start_operation(context, command)

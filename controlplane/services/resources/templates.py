@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import datetime
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.resources.templates import CreateTemplate, DeleteTemplate
 from controlplane.commands.shared_objects import usable
@@ -13,17 +14,21 @@ from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.resources.named_resources import ResourceKind, item_after
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs
+from controlplane.services.spec.cloud_init import seal, whole_env
+from controlplane.services.spec.containers import given_env, without_env_values
 from controlplane.services.spec.os_presets import for_windows
 from controlplane.services.spec.vm_defaults import check_template
+from shared.parts.containers import ContainerSpec
 from shared.parts.spec_parts import OsPreset
+from shared.records.cloud_init import Seed
 from shared.records.flavors import Flavor
-from shared.records.spec_patch import SpecParts
+from shared.records.spec_patch import SpecParts, merged
 from shared.records.templates import Template
 from shared.text.names import Labels, Name, OneLine, Reference
 
 
 class NewTemplate(Struct, frozen=True, kw_only=True):
-    """Defaults for new VMs: any part of a VM's description except secrets."""
+    """Defaults for new VMs: any part of a VM's description except cloud-init data."""
 
     name: Name
     description: OneLine = ""
@@ -69,11 +74,16 @@ async def create_template(context: Context, principal: Principal, new: NewTempla
         description=new.description,
         labels=new.labels,
         flavor=new.flavor,
-        spec=for_windows(new.spec, SpecParts(), flavor) if new.os else new.spec,
+        spec=without_env_values(for_windows(new.spec, SpecParts(), flavor) if new.os else new.spec),
     )
     check_template(context.state, template)
-    template_id = await context.execute(CreateTemplate(template=template, by=principal.author))
-    return item_after(context, TEMPLATES, template_id)
+    command = CreateTemplate(template=template, by=principal.author)
+    if new.spec.container:
+        container = merged(ContainerSpec(), new.spec.container)
+        if env := whole_env(context, container, given_env(new.spec), None):
+            seed = seal(context, tenant, Seed(hostname="", env=env))
+            command = replace(command, template=replace(template, seed=seed.id), seed=seed)
+    return item_after(context, TEMPLATES, await context.execute(command))
 
 
 TEMPLATES = ResourceKind(

@@ -11,6 +11,7 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.state import ClusterState, Versioned
 from shared.model import Problem
 from shared.parts.cluster.image_catalog import CatalogEntry
+from shared.parts.containers import ContainerImage
 from shared.records.images import Image, ImageFormat, ImageState
 
 
@@ -39,6 +40,7 @@ class ImageView(Struct, frozen=True, kw_only=True):
     fault: Problem | None
     catalog: CatalogEntry | None
     superseded: bool
+    container: ContainerImage | None
 
 
 class ImageList(Struct, frozen=True, kw_only=True):

@@ -107,7 +107,10 @@ class VmOrder(Struct, frozen=True, kw_only=True):
 
 
 class NewVm(Struct, frozen=True, kw_only=True):
-    """A complete new VM, as ``spec/vm_defaults.py`` builds it, with its flavor and template."""
+    """A complete new VM, as ``spec/vm_defaults.py`` builds it, with its flavor and template.
+
+    ``env`` has the values of a container's environment, except those that its template has.
+    """
 
     name: Name
     description: str = ""
@@ -118,6 +121,7 @@ class NewVm(Struct, frozen=True, kw_only=True):
     template: Template | None = None
     expiry: ExpiryOrder | None = None
     cloud: str | None = None
+    env: dict[str, str] = {}
 
 
 class LimitOrder(Struct, frozen=True, kw_only=True):
@@ -315,10 +319,21 @@ Sha256 = Annotated[
 
 
 class ImageSource(Struct, frozen=True, kw_only=True):
-    """The URL of an image to import, and the expected SHA-256 of its content."""
+    """The URL of an image to import, and the expected SHA-256 of its content.
 
-    url: Annotated[str, Meta(max_length=2048, pattern=r"^[Hh][Tt][Tt][Pp][Ss]?://[\x21-\x7e]+$")]
+    A container image is ``oci://REGISTRY/REPOSITORY:TAG``. The registry's ``user`` and ``password``
+    are stored encrypted until the pull has ended.
+    """
+
+    url: Annotated[
+        str, Meta(max_length=2048, pattern=r"^([Hh][Tt][Tt][Pp][Ss]?|oci)://[\x21-\x7e]+$")
+    ]
     sha256: Sha256 | None = None
+    user: Annotated[str, Meta(max_length=256, pattern=r"^[^:\x00-\x1f]+$")] | None = None
+    password: Annotated[str, Meta(min_length=1, max_length=8192)] | None = None
+
+    def __repr__(self) -> str:
+        return "ImageSource(…)"
 
 
 class NewImage(Struct, frozen=True, kw_only=True):

@@ -39,6 +39,7 @@ from shared.model import (
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import Port, bare_address
 from shared.parts.cloud_instance import CloudDisk, CloudInstance, InstanceState
+from shared.parts.containers import ProgramStatus
 from shared.parts.expiry import Expiry
 from shared.parts.failed_starts import FailedStarts
 from shared.parts.next_size import NextSize
@@ -66,7 +67,8 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     nodes that have failed to start it since it last ran. ``standby_start`` is its last start from a
     copy, and ``salvaged`` are the volumes with the disks that it has left behind by such starts.
     ``secure_boot`` is ``on``, ``off`` or ``unknown``, judged by its UEFI variables; empty unless
-    its spec has Secure Boot.
+    its spec has Secure Boot. ``program`` is that of a container VM; during a restart, the last
+    one that has ended.
     """
 
     phase: VmPhase
@@ -89,6 +91,7 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     standby_start: StandbyStart | None
     salvaged: tuple[SalvagedOn, ...]
     secure_boot: str
+    program: ProgramStatus | None
 
 
 class ExpiryView(Struct, frozen=True, kw_only=True):
@@ -124,7 +127,8 @@ class VmCloudView(Struct, frozen=True, kw_only=True):
 class VmView(Struct, frozen=True, kw_only=True):
     """A VM. ``flavor`` is the name of its flavor, ``domain_name`` that of its libvirt domain.
 
-    ``next_size`` is the size that it gets at its next start, if a resize is pending. ``vm_group``
+    ``next_size`` is the size that it gets at its next start, if a resize is pending, and
+    ``next_image`` the name of the container image that it gets then. ``vm_group``
     is the name of the VM group that it is a member of. Of the spec of a VM at a ``cloud``, only the
     size and the power apply, both as the provider reports them.
     """
@@ -142,6 +146,7 @@ class VmView(Struct, frozen=True, kw_only=True):
     domain_name: str
     flavor: str | None
     next_size: NextSize | None
+    next_image: str | None
     expiry: ExpiryView | None
     vm_group: str | None
     cloud: VmCloudView | None
@@ -266,6 +271,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
         domain_name=vm.domain_name,
         flavor=vm.flavor,
         next_size=vm.next_size,
+        next_image=None if vm.next_image is None else vm.next_image.name,
         expiry=None if vm.expiry is None else _expiry(vm.expiry),
         vm_group=None if vm.member is None else vm.member.group_name,
         cloud=None if vm.cloud is None else _cloud(vm.cloud),
@@ -291,6 +297,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
             standby_start=status.standby_start,
             salvaged=status.salvaged,
             secure_boot=secure_boot_state(vm),
+            program=status.program,
         ),
     )
 

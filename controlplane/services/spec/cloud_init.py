@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
-from controlplane.encryption import available
+from collections.abc import Mapping
+
+from msgspec.structs import replace
+
+from controlplane.seeds import sealed, values_in
 from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.requests import CloudInit, NewVm
+from controlplane.services.spec.containers import env_faults
 from controlplane.state import ClusterState
-from shared.records.cloud_init import SealedSeed, Seed, SshKey, owner_of
-from shared.runtime.codec import pack
+from shared.errors import ValidationFailed
+from shared.parts.containers import ContainerSpec
+from shared.records.cloud_init import SealedSeed, Seed, SshKey
 
 
 def encrypted_seed(context: Context, principal: Principal, new: NewVm) -> SealedSeed | None:
@@ -18,10 +24,14 @@ def encrypted_seed(context: Context, principal: Principal, new: NewVm) -> Sealed
     spec = new.spec
     has_image = any(disk.source is not None for disk in spec.disks)
     has_content = new.cloud_init is not None or spec.guest.hostname or spec.guest.ssh_keys
-    if not (has_image or has_content):
+    if not (has_image or has_content or spec.container):
         return None
     tenant = principal.scope.tenant
-    return seal(context, tenant, seed_of(context.state, tenant, new))
+    seed = seed_of(context.state, tenant, new)
+    if spec.container is not None:
+        earlier = None if new.template is None else new.template.seed
+        seed = replace(seed, env=whole_env(context, spec.container, new.env, earlier))
+    return seal(context, tenant, seed)
 
 
 def seed_of(state: ClusterState, tenant: str, new: NewVm) -> Seed:
@@ -38,14 +48,22 @@ def seed_of(state: ClusterState, tenant: str, new: NewVm) -> Seed:
 
 def seal(context: Context, tenant: str, seed: Seed) -> SealedSeed:
     """Return the new record of a tenant's cloud-init data. Raises Unavailable."""
-    seed_id = context.new_id("seed")
-    encrypted = available(context.encryptor, "cloud-init data").encrypt(
-        pack(seed), owner_of(seed_id, tenant)
-    )
-    return SealedSeed(
-        id=seed_id,
-        tenant=tenant,
-        key_id=encrypted.key_id,
-        sealed=encrypted.data,
-        created_at=context.clock.now(),
-    )
+    return sealed(context.encryptor, context.new_id("seed"), tenant, seed, context.clock.now())
+
+
+def whole_env(
+    context: Context, container: ContainerSpec, given: Mapping[str, str], seed_id: str | None
+) -> dict[str, str]:
+    """Return a container's environment; values that are not ``given`` come from an earlier seed.
+
+    Raises ValidationFailed, Unavailable, RecordUnreadable.
+    """
+    is_complete = container.env.keys() <= given.keys()
+    values = {
+        **values_in(context.state, context.encryptor, None if is_complete else seed_id),
+        **given,
+    }
+    values = {name: value for name, value in values.items() if name in container.env}
+    if faults := tuple(env_faults(container, values)):
+        raise ValidationFailed(faults)
+    return values

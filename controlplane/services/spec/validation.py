@@ -19,6 +19,7 @@ from controlplane.commands.vm.placement_errors import placement_faults
 from controlplane.commands.vm.vm_allocation import parts_of, unknown_network
 from controlplane.commands.vm.vm_patch import partial_hugepages, too_many_labels, uneven_sockets
 from controlplane.services.schemas.requests import CloudInit, NewVm
+from controlplane.services.spec.containers import check_has_root, new_container_faults
 from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.image_cpu import cpu_level_faults
 from controlplane.services.spec.user_data import cloud_init_faults
@@ -26,6 +27,7 @@ from controlplane.state import ClusterState
 from shared.derived.pools import is_managed
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Power, VmSpec
+from shared.parts.containers import KERNEL
 from shared.parts.spec_parts import DEVICE, MEMORY_MIB_MIN, BootDevice, Firmware
 from shared.records.networks import Network
 from shared.records.pools import Pool
@@ -60,6 +62,7 @@ def check_new_vm(state: ClusterState, tenant: str, new: NewVm) -> None:
         check_expiry_level(state)
     if faults := new_vm_faults(state, tenant, new):
         raise ValidationFailed(faults)
+    check_has_root(new.spec)
 
 
 def new_vm_faults(state: ClusterState, tenant: str, new: NewVm) -> tuple[FieldError, ...]:
@@ -77,6 +80,7 @@ def part_faults(state: ClusterState, tenant: str, new: NewVm) -> tuple[FieldErro
         *_duplicates(new.spec),
         *_parts_of_devices(new.spec),
         *hardware_faults(new.spec),
+        *new_container_faults(state, tenant, new),
         *uneven_sockets(new.spec),
         *too_many_labels(new.labels, new.spec.placement),
         *placement_faults(new.spec.placement),
@@ -159,8 +163,11 @@ def _known_to_a_node(state: ClusterState, tenant: str, spec: VmSpec) -> Iterator
         yield from () if fault is None else (fault,)
     for part in ("kernel", "initrd"):
         artefact: str | None = getattr(spec.boot, part)
-        if artefact is not None:
+        if artefact is not None and spec.container is None:
             yield from _missing(f"/spec/boot/{part}", artefact, offered.artefacts, "artefact")
+    if spec.container is not None and KERNEL not in offered.artefacts:
+        message = "no node has the kernel for container images: see Container images in the manual"
+        yield FieldError("/spec/container", "not_found", message)
     if spec.hugepages_mib and spec.hugepages_mib not in offered.hugepages:
         message = f"no node has huge pages of {spec.hugepages_mib} MiB"
         yield FieldError("/spec/hugepages_mib", "not_found", message)

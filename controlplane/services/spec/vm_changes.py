@@ -5,20 +5,35 @@ The leader checks again what must hold in its transaction: see ``ChangeVm``.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 
+from msgspec import UNSET
+from msgspec.structs import replace
+
 from controlplane.commands.expiry import check_expiry_level, expiry_faults
-from controlplane.commands.upgrade import check_spec
-from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, check_local_patch, patched
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, check_spec, require_level
+from controlplane.commands.vm.vm_patch import (
+    ChangeVm,
+    VmPatch,
+    at_next_start,
+    check_local_patch,
+    patched,
+)
 from controlplane.encryption import available
 from controlplane.scheduler.request import is_uefi, memory_needed_mib
 from controlplane.scheduler.snapshot import build_snapshot
+from controlplane.seeds import values_in
 from controlplane.services.context import Context, Principal
+from controlplane.services.spec.cloud_init import seal, whole_env
+from controlplane.services.spec.containers import given_env, without_env_values
 from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.validation import name_faults
 from shared.derived.states import vm_phase
-from shared.errors import FieldError, ValidationFailed
+from shared.errors import FieldError, RecordUnreadable, Unavailable, ValidationFailed
 from shared.model import Vm, VmPhase
+from shared.records.cloud_init import Seed
+from shared.records.spec_patch import merged
 
 
 def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch) -> None:
@@ -44,6 +59,26 @@ def check_change(context: Context, principal: Principal, vm: Vm, patch: VmPatch)
         faults += name_faults(changed.name)
     if faults:
         raise ValidationFailed((*faults, *_state_faults(vm, changed)))
+
+
+def change_command(context: Context, principal: Principal, vm: Vm, patch: VmPatch) -> ChangeVm:
+    """Return the command for a checked change, with a container's environment encrypted.
+
+    Raises ValidationFailed, Unavailable.
+    """
+    command = ChangeVm(vm_id=vm.id, patch=patch, by=principal.author)
+    if patch.next_image is not UNSET or (patch.spec and patch.spec.container):
+        require_level(context.state, TOPOLOGY_LEVEL, "container images")
+    if not (patch.spec and patch.spec.container and vm.spec.container):
+        return command
+    container = merged(vm.spec.container, patch.spec.container)
+    env = whole_env(context, container, given_env(patch.spec), vm.seed)
+    command = replace(command, patch=replace(patch, spec=without_env_values(patch.spec)))
+    seed = Seed(hostname=vm.spec.guest.hostname or vm.name.partition(".")[0], env=env)
+    with contextlib.suppress(Unavailable, RecordUnreadable):  # Such values can be replaced.
+        if values_in(context.state, context.encryptor, vm.seed) == env:
+            return command
+    return replace(command, seed=seal(context, vm.tenant, seed), base=vm.seed)
 
 
 def _state_faults(vm: Vm, changed: Vm) -> Iterator[FieldError]:

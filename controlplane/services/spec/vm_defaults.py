@@ -19,6 +19,7 @@ from controlplane.commands.upgrade import TOPOLOGY_LEVEL, check_spec, has_level
 from controlplane.services.clouds import CloudVms
 from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.requests import NewVm, VmOrder
+from controlplane.services.spec.containers import as_container, given_env
 from controlplane.services.spec.image_cpu import windows_cpu_faults
 from controlplane.services.spec.os_presets import for_windows, has_windows_preset, setup_nics
 from controlplane.services.spec.user_data import as_guest_reads
@@ -97,13 +98,14 @@ def whole_vm(state: ClusterState, tenant: str, order: VmOrder) -> ResolvedVm:
     new = NewVm(
         name=order.name,
         description=order.description,
-        spec=_spec(beginning, own, flavor, missing),
+        spec=as_container(state, tenant, _spec(beginning, own, flavor, missing)),
         labels=_labels({} if template is None else template.labels, order),
         cloud_init=None if order.cloud_init is None else as_guest_reads(order.cloud_init),
         flavor=flavor,
         template=template,
         expiry=order.expiry,
         cloud=order.cloud,
+        env=given_env(own),
     )
     unknown: list[FieldError] = []
     if order.template is not None and template is None:

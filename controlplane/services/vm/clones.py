@@ -19,6 +19,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.snapshots import snapshot_of
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.sagas.clone import CLONING
+from controlplane.seeds import values_in
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
@@ -113,6 +114,10 @@ async def clone_vm(
         )
     # Its user data has run long ago; a new instance gets its own name, keys and addresses.
     seeded = replace(clone.new, cloud_init=CloudInit())
+    if clone.new.spec.container is not None:
+        seeded = replace(
+            seeded, env=values_in(context.state, context.encryptor, clone.original.seed)
+        )
     seed = None if clone.original.seed is None else encrypted_seed(context, clone.principal, seeded)
     return await start_operation(context, _command(clone, order, seed))
 
@@ -134,6 +139,13 @@ def _checked(context: Context, principal: Principal, reference: str, order: Clon
     snapshot_id = _snapshot_id(original, order, faults)
     node_id = _node_id(context, principal, order, faults)
     check_cloneable(original, snapshot_id)
+    if original.spec.container and original.spec.disks[0] not in cloned_disks(
+        original, snapshot_id
+    ):
+        raise StateConflict(
+            f"{original.name!r} has got another image since that snapshot, which so has only its "
+            "data: clone the VM as it is, or restore a backup"
+        )
     acting = replace(principal, scope=Scope(tenant=original.tenant))
     new = _new_vm(context, original, snapshot_id, order)
     source = find_node(context, original.status.node or "").record
@@ -240,7 +252,10 @@ def _command(clone: _Clone, order: CloneOrder, seed: SealedSeed | None = None) -
 def _notes(clone: _Clone) -> Iterator[str]:
     """Yield what the user has to know about the inside of a clone."""
     original = clone.original
-    yield _SAME_WITHOUT_CLOUD_INIT if original.seed is None else _SAME_WITH_CLOUD_INIT
+    if original.spec.container is not None:
+        yield "the clone has the same environment, including its passwords"
+    else:
+        yield _SAME_WITHOUT_CLOUD_INIT if original.seed is None else _SAME_WITH_CLOUD_INIT
     if not clone.snapshot_id and not is_stopped(original):
         yield _RUNS
     cloned = {disk.name for disk in clone.new.spec.disks}

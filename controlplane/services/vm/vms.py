@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from controlplane.commands.vm.file_merges import MergeFiles
-from controlplane.commands.vm.vm_patch import ChangeVm, VmPatch
+from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.encryption import available
 from controlplane.services.clouds import CloudVms, action_command
@@ -35,7 +35,7 @@ from controlplane.services.scope import (
 from controlplane.services.selection import carries
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import check_new_vm
-from controlplane.services.spec.vm_changes import check_change
+from controlplane.services.spec.vm_changes import change_command, check_change
 from controlplane.services.vm.view_cache import row_of, view_of
 from controlplane.state import ClusterState, RecordsAt, Versioned
 from shared.derived.states import VmAction, vm_phase
@@ -152,7 +152,7 @@ async def change_vm(
     vm = find_any_vm(context, principal, reference).record
     check_change(context, principal, vm, patch)
     # A repeated request returns the VM of the first one, which may be an earlier VM of that name.
-    changed_id = await context.execute(ChangeVm(vm_id=vm.id, patch=patch, by=principal.author))
+    changed_id = await context.execute(change_command(context, principal, vm, patch))
     return changed(context, changed_id)
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import tempfile
+from typing import BinaryIO
+
 from shared.errors import NotFound
 from shared.text.units import GIB
 
@@ -37,6 +40,16 @@ class ImageDisk:
 
     def place(self, image_id: str, digests: bytes) -> None:
         self._contents[image_id] = (bytes(self._drafts.pop(image_id, b"")), digests)
+
+    def take_draft(self, image_id: str) -> BinaryIO:
+        file = self.temporary()
+        file.write(self.read_draft(image_id, 0, self.draft_bytes(image_id)))
+        file.flush()
+        self.drop_draft(image_id)
+        return file
+
+    def temporary(self) -> BinaryIO:
+        return tempfile.TemporaryFile()
 
     def drop_draft(self, image_id: str) -> None:
         self._drafts.pop(image_id, None)

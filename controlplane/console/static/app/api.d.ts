@@ -1664,6 +1664,52 @@ export interface ConsoleTicketView {
   expires_at: string;
 }
 
+/** A summary of a container image. `id` is the digest of its configuration, as in Docker. */
+export interface ContainerImage {
+  id: string;
+  command: string[];
+  user: string;
+  volumes: string[];
+  ports: string[];
+}
+
+/** In `env`, null removes a variable, and `(secret)` keeps its value. */
+export interface ContainerPatch {
+  entrypoint: string[] | null;
+  args: string[] | null;
+  env: Record<string, string | null> | null;
+  user: string | null;
+  workdir: string | null;
+  stop_signal: string | null;
+  mounts: Mount[] | null;
+}
+
+/** In `env`, null removes a variable, and `(secret)` keeps its value. */
+export interface ContainerPatchInput {
+  entrypoint?: string[] | null;
+  args?: string[] | null;
+  env?: Record<string, string | null> | null;
+  user?: string | null;
+  workdir?: string | null;
+  stop_signal?: string | null;
+  mounts?: MountInput[] | null;
+}
+
+/**
+ * The user's settings for the container image on the first disk; null means the image's own. An
+ * `entrypoint` also drops the image's arguments. The values of `env` are stored encrypted, and
+ * shown as `(secret)`. `user` is a name or number, with an optional `:GROUP`.
+ */
+export interface ContainerSpec {
+  entrypoint: string[] | null;
+  args: string[] | null;
+  env: Record<string, string>;
+  user: string | null;
+  workdir: string | null;
+  stop_signal: string | null;
+  mounts: Mount[];
+}
+
 /** A copy; `id` is that of a backup. `read_bytes` were sent for it. */
 export interface CopyView {
   id: string;
@@ -3001,9 +3047,10 @@ export interface ImageCatalogView {
 
 /**
  * The format of the content; once recorded it is never detected again. ISO: a CD or DVD.
- * Releases before 0.5 do not know it, and took ISOs for RAW.
+ * Releases before 0.5 do not know it, and took ISOs for RAW. CONTAINER: a raw disk that a
+ * replica has made of a container image.
  */
-export type ImageFormat = "iso" | "qcow2" | "raw" | "unknown";
+export type ImageFormat = "container" | "iso" | "qcow2" | "raw" | "unknown";
 
 export interface ImageList {
   items: ImageView[];
@@ -3016,10 +3063,16 @@ export interface ImagePatchInput {
   protected?: boolean;
 }
 
-/** The URL of an image to import, and the expected SHA-256 of its content. */
+/**
+ * The URL of an image to import, and the expected SHA-256 of its content. A container image is
+ * `oci://REGISTRY/REPOSITORY:TAG`. The registry's `user` and `password` are stored encrypted
+ * until the pull has ended.
+ */
 export interface ImageSourceInput {
   url: string;
   sha256?: string | null;
+  user?: string | null;
+  password?: string | null;
 }
 
 /** WAITING for its upload; IMPORTING: its content is being fetched or checked. */
@@ -3050,6 +3103,7 @@ export interface ImageView {
   fault: Problem | null;
   catalog: CatalogEntry | null;
   superseded: boolean;
+  container: ContainerImage | null;
 }
 
 /** The imported VM is powered off if it has not shut down after `shutdown_timeout_s`. */
@@ -3812,6 +3866,18 @@ export interface MonthlySaving {
   currency: string;
 }
 
+/** A disk or volume of the VM, by its name there, and where the program sees it. */
+export interface Mount {
+  disk: string;
+  path: string;
+}
+
+/** A disk or volume of the VM, by its name there, and where the program sees it. */
+export interface MountInput {
+  disk: string;
+  path: string;
+}
+
 export type MovePurpose = "even" | "relief" | "repair" | "room" | "unknown";
 
 export type MoveState = "done" | "dropped" | "failed" | "moving" | "unknown" | "waiting";
@@ -4481,7 +4547,7 @@ export interface NewStandbyInput {
   on_node_loss?: "restart" | "wait";
 }
 
-/** Defaults for new VMs: any part of a VM's description except secrets. */
+/** Defaults for new VMs: any part of a VM's description except cloud-init data. */
 export interface NewTemplateInput {
   name: string;
   description?: string;
@@ -5455,6 +5521,19 @@ export interface Problem {
   request_id?: string;
   retryable?: boolean;
   errors?: FieldError[];
+}
+
+/**
+ * The program of a container VM in the attempt `generation`. `started`: it has run for some
+ * seconds. `end` is empty while it runs, and else `exit status N`, `out of memory`, or why it
+ * could not start.
+ */
+export interface ProgramStatus {
+  generation: number;
+  started: boolean;
+  end: string;
+  exit_status: number | null;
+  last_lines: string[];
 }
 
 /** The progress of a long step; only in the memory of the replica that runs it. */
@@ -6561,6 +6640,7 @@ export interface SpecParts {
   hugepages_mib: 0 | 2 | 1024 | null;
   hardware: HardwarePatch | null;
   sockets: number | null;
+  container: ContainerPatch | null;
 }
 
 /** Any part of a VM's spec; a missing field comes from a template, a flavor or the defaults. */
@@ -6583,9 +6663,13 @@ export interface SpecPartsInput {
   hugepages_mib?: 0 | 2 | 1024 | null;
   hardware?: HardwarePatchInput | null;
   sockets?: number | null;
+  container?: ContainerPatchInput | null;
 }
 
-/** `vcpus`, `sockets`, `memory_mib`, `hardware` and `boot` need a stopped VM. */
+/**
+ * `vcpus`, `sockets`, `memory_mib`, `hardware` and `boot` need a stopped VM. `container` applies
+ * at the next start.
+ */
 export interface SpecPatchInput {
   vcpus?: number;
   memory_mib?: number;
@@ -6597,6 +6681,7 @@ export interface SpecPatchInput {
   hardware?: HardwarePatchInput | null;
   sockets?: number | null;
   boot?: BootChangeInput;
+  container?: ContainerPatchInput;
 }
 
 export interface SshKeyList {
@@ -7395,6 +7480,7 @@ export interface VmOrderInput {
  * Changes to a VM; a label with the value null is removed. A protected VM cannot be deleted.
  * `next_size` applies at the VM's next start, and may be set while it runs. Null cancels it, and
  * so does a size in `spec`. Null for `expiry` cancels the shutdown and the deletion.
+ * `next_image` is the image that a container VM gets at its next start; null cancels that.
  */
 export interface VmPatchInput {
   name?: string;
@@ -7403,6 +7489,7 @@ export interface VmPatchInput {
   protected?: boolean | null;
   spec?: SpecPatchInput;
   next_size?: NextSizePatchInput | null;
+  next_image?: string | null;
   expiry?: ExpiryPatchInput | null;
 }
 
@@ -7482,7 +7569,8 @@ export interface VmSchedulePatchInput {
  * from the next start on; by default the cluster's. `cdroms`: the guest boots from the first one
  * while its first disk is empty. `devices`: passthrough devices. `hugepages_mib`: the size of
  * the huge pages that its memory consists of. `sockets`: the vCPUs are the cores of this many
- * CPU sockets; null makes each vCPU a socket. New VMs get 1.
+ * CPU sockets; null makes each vCPU a socket. New VMs get 1. `container` is set if the first
+ * disk has a container image.
  */
 export interface VmSpec {
   vcpus: number;
@@ -7503,6 +7591,7 @@ export interface VmSpec {
   hugepages_mib: 0 | 2 | 1024;
   hardware: HardwareSpec;
   sockets: number | null;
+  container: ContainerSpec | null;
 }
 
 /**
@@ -7515,7 +7604,8 @@ export interface VmSpec {
  * `failed_on` are the nodes that have failed to start it since it last ran. `standby_start` is
  * its last start from a copy, and `salvaged` are the volumes with the disks that it has left
  * behind by such starts. `secure_boot` is `on`, `off` or `unknown`, judged by its UEFI
- * variables; empty unless its spec has Secure Boot.
+ * variables; empty unless its spec has Secure Boot. `program` is that of a container VM; during
+ * a restart, the last one that has ended.
  */
 export interface VmStatusView {
   phase: VmPhase;
@@ -7538,13 +7628,15 @@ export interface VmStatusView {
   standby_start: StandbyStart | null;
   salvaged: SalvagedOn[];
   secure_boot: string;
+  program: ProgramStatus | null;
 }
 
 /**
  * A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain.
- * `next_size` is the size that it gets at its next start, if a resize is pending. `vm_group` is
- * the name of the VM group that it is a member of. Of the spec of a VM at a `cloud`, only the
- * size and the power apply, both as the provider reports them.
+ * `next_size` is the size that it gets at its next start, if a resize is pending, and
+ * `next_image` the name of the container image that it gets then. `vm_group` is the name of the
+ * VM group that it is a member of. Of the spec of a VM at a `cloud`, only the size and the power
+ * apply, both as the provider reports them.
  */
 export interface VmView {
   id: string;
@@ -7560,6 +7652,7 @@ export interface VmView {
   domain_name: string;
   flavor: string | null;
   next_size: NextSize | null;
+  next_image: string | null;
   expiry: ExpiryView | null;
   vm_group: string | null;
   cloud: VmCloudView | null;

@@ -224,6 +224,8 @@ def replace_disks(transaction: Transaction, operation: Operation) -> Operation:
     if journal.follows:
         state = replace(state, lazy=tuple(restored))
     disks = tuple(_grown(disk, restored.get(disk.name)) for disk in vm.spec.disks)
+    if boots and vm.spec.container is not None:
+        disks = (replace(disks[0], source=None), *disks[1:])  # It has the backup's image.
     update_volumes(transaction, disks)
     before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
     before = replace(before, uefi_variables=old_variables, tpm_replaced=firmware.tpm is not None)

@@ -43,6 +43,7 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.vault_jobs import ask_node, ask_vault, poll_again, vault_of
+from controlplane.seeds import values_in
 from shared.derived.problems import problem, problem_of
 from shared.derived.vm_properties import attempt_generation, disks_change
 from shared.errors import NovacronError
@@ -337,6 +338,15 @@ def _firmware(context: StepContext, journal: BackupJournal) -> FirmwareState:
         raise StepFailed(problem_of(error)) from error
 
 
+def _environment(context: StepContext, vm: Vm) -> dict[str, str]:
+    """Return the values of a container's environment. Raises StepFailed."""
+    has_any = vm.spec.container is not None and vm.spec.container.env
+    try:
+        return values_in(context.state, context.parts.encryptor, vm.seed if has_any else None)
+    except NovacronError as error:
+        raise StepFailed(problem_of(error)) from error
+
+
 def _save_request(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveDisks:
     tenant = context.state.find(Tenant, vm.tenant)
     firmware = _firmware(context, journal)
@@ -344,6 +354,7 @@ def _save_request(context: StepContext, vm: Vm, journal: BackupJournal) -> SaveD
         vm=replace(vm, uefi_variables=firmware.uefi_variables or vm.uefi_variables),
         tenant_name="" if tenant is None else tenant.name,
         tpm_state=firmware.tpm,
+        env=_environment(context, vm),
     )
     return SaveDisks(
         target=journal.target,

@@ -46,6 +46,7 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.vault_jobs import ask_vault, poll_again, vault_of
+from controlplane.seeds import sealed
 from shared.derived.problems import problem
 from shared.errors import BackupDamaged, NovacronError, Unavailable
 from shared.journals.backups import VerifyJournal
@@ -64,6 +65,7 @@ from shared.model import AttemptState, Node, Operation, Problem, Vm, VmSpec
 from shared.parts.guests import GuestAnswer
 from shared.parts.spec_parts import HaSpec
 from shared.records.backups import ArchivedVm, series_id
+from shared.records.cloud_init import Seed
 from shared.records.history_entries import FinishedOperation
 from shared.runtime.codec import unpack
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -242,6 +244,10 @@ async def _trial(context: StepContext, journal: VerifyJournal) -> RestoreAsVm:
         spec=isolated_spec(archived.spec),
         by=Author(context.operation.by, trace=context.operation.trace),
     )
+    if archived.spec.container is not None:
+        seed, operation = Seed(hostname="verify", env=record.env), context.operation
+        seed_id, encryptor = operation.id.replace("op-", "seed-", 1), context.parts.encryptor
+        vm = replace(vm, seed=sealed(encryptor, seed_id, vm.tenant, seed, operation.created_at))
     course = Course(
         steps=RESTORING.names,
         no_return=RESTORING.no_return,

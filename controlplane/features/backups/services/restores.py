@@ -44,6 +44,7 @@ from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_vm, needs
 from controlplane.services.spec.cloud_init import encrypted_seed
+from controlplane.services.spec.containers import given_env
 from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults
 from controlplane.services.spec.vm_copies import (
     NO_FAULTS,
@@ -89,6 +90,7 @@ class _Found(Struct, frozen=True):
     backup: Backup
     archived: Vm
     tpm: EncryptedTpm | None
+    env: dict[str, str]
 
     @property
     def source(self) -> Source:
@@ -110,7 +112,9 @@ async def restore_backup(
         new = _new_vm(context.state, found, order)
         # Its user data has run long ago; the guest needs its new addresses.
         has_seed = found.archived.seed is not None and not order.keep_addresses
-        new = replace(new, cloud_init=CloudInit() if has_seed else None)
+        has_seed |= new.spec.container is not None
+        env = {**found.env, **given_env(order.spec)}
+        new = replace(new, cloud_init=CloudInit() if has_seed else None, env=env)
         seed = encrypted_seed(context, found.principal, new) if has_seed else None
         return await start_operation(context, _as_vm(found, order, new, seed))
     if order.into is RestoreInto.SAME_VM:
@@ -170,7 +174,7 @@ async def _load_backup(
     archived = msgspec.json.decode(answer.record, type=ArchivedVm)
     acting = replace(principal, scope=Scope(tenant=series.tenant))
     tpm = encrypt_tpm(context.encryptor, archived.tpm_state) if archived.tpm_state else None
-    return _Found(acting, series, backup, archived.vm, tpm)
+    return _Found(acting, series, backup, archived.vm, tpm, archived.env)
 
 
 def _foreign_fields(order: RestoreOrder) -> Iterator[FieldError]:
@@ -232,6 +236,9 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
             message = "the disks come from the backup: use pool to choose another storage pool"
             faults.append(FieldError("/spec/disks", "not_allowed", message))
         spec = merged(spec, replace(order.spec, disks=UNSET))
+        if (spec.container is None) != (archived.spec.container is None):
+            message = "cannot be added or removed: the root disk comes from the backup"
+            faults.append(FieldError("/spec/container", "not_allowed", message))
     if order.pool is not None:
         spec = replace(spec, disks=tuple(replace(disk, pool=order.pool) for disk in spec.disks))
     new = NewVm(

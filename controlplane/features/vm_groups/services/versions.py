@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterator
 from itertools import count
 
@@ -9,12 +10,13 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import usable
-from controlplane.encryption import Ciphertext, available
 from controlplane.features.vm_groups.commands.members import member_spec
 from controlplane.features.vm_groups.schemas import GroupSettings
+from controlplane.seeds import opened, values_in
 from controlplane.services.context import Context
 from controlplane.services.schemas.requests import CloudInit, NewVm, VmOrder
 from controlplane.services.spec.cloud_init import seal
+from controlplane.services.spec.containers import as_container
 from controlplane.services.spec.user_data import as_guest_reads
 from controlplane.services.spec.validation import new_vm_faults
 from controlplane.services.spec.vm_defaults import whole_vm
@@ -23,11 +25,11 @@ from shared.errors import FieldError, RecordUnreadable, Unavailable
 from shared.model import Power, VmSpec
 from shared.parts.membership import CheckKind, ReadyCheck
 from shared.parts.spec_parts import DiskSource
-from shared.records.cloud_init import SealedSeed, Seed, owner_of
+from shared.records.cloud_init import SealedSeed, Seed
 from shared.records.images import Image
 from shared.records.networks import Network
+from shared.records.templates import Template
 from shared.records.vm_groups import GroupVersion, VmGroup
-from shared.runtime.codec import unpack
 
 _PORT_MAX = 65535
 # Of the eight that a VM can have, the group adds one.
@@ -63,17 +65,35 @@ def requested_version(
         root = spec.disks[0]
         source = replace(root.source or DiskSource(image=""), image=patch.image)
         spec = replace(spec, disks=(replace(root, source=source), *spec.disks[1:]))
+    spec = as_container(state, tenant, spec)
     new = NewVm(name="member", spec=spec, labels=version.labels, cloud_init=cloud_init)
     found = (*new_vm_faults(state, tenant, new), *_unshareable(spec))
     faults += (_traced(fault, version.template, patch) for fault in found)
     faults += _check_faults(state, tenant, spec, version.ready)
     version = replace(version, spec=_pinned(state, tenant, spec), created_at=context.clock.now())
+    if spec.container is not None and not faults:
+        return _with_env(context, tenant, version, patch.template or None)
     if not is_new_data or faults:
         return version, None
     if cloud_init is None:
         return replace(version, seed=None), None
     texts = {name: getattr(cloud_init, name) for name in CloudInit.__struct_fields__}
     seed = seal(context, tenant, Seed(hostname="", **texts))
+    return replace(version, seed=seed.id), seed
+
+
+def _with_env(
+    context: Context, tenant: str, version: GroupVersion, template: str | None
+) -> tuple[GroupVersion, SealedSeed | None]:
+    """Return a version with the environment of its template, if the request names one."""
+    found = None if template is None else usable(context.state, Template, template, tenant)
+    if found is None:
+        return version, None
+    env = values_in(context.state, context.encryptor, found.seed)
+    with contextlib.suppress(RecordUnreadable):  # so that it can be replaced
+        if env == values_in(context.state, context.encryptor, version.seed):
+            return version, None
+    seed = seal(context, tenant, Seed(hostname="", env=env))
     return replace(version, seed=seed.id), seed
 
 
@@ -85,17 +105,15 @@ def new_member(context: Context, group: VmGroup, version: GroupVersion) -> NewVm
         spec=member_spec(group, version),
         labels=version.labels,
         cloud_init=cloud_init_of(context, version),
+        env=values_in(context.state, context.encryptor, version.seed),
     )
 
 
 def cloud_init_of(context: Context, version: GroupVersion | None) -> CloudInit | None:
-    stored = None if version is None else context.state.find(SealedSeed, version.seed or "")
-    if stored is None:
+    has_data = version is not None and version.spec.container is None
+    seed = opened(context.state, context.encryptor, version.seed if version and has_data else None)
+    if seed is None:
         return None
-    opened = available(context.encryptor, "cloud-init data").decrypt(
-        Ciphertext(stored.key_id, stored.sealed), owner_of(stored.id, stored.tenant)
-    )
-    seed = unpack(opened, Seed)
     return CloudInit(**{name: getattr(seed, name) for name in CloudInit.__struct_fields__})
 
 
@@ -188,6 +206,9 @@ def _check_faults(
     networks = list(
         filter(None, (usable(state, Network, nic.network, tenant) for nic in spec.nics))
     )
+    if check.kind is CheckKind.AGENT and spec.container is not None:
+        message = "a container image has no guest agent: use tcp:PORT, http:PORT or load-balancer"
+        yield FieldError("/ready", "not_allowed", message)
     if check.kind is CheckKind.LOAD_BALANCER and not any(network.ovn for network in networks):
         message = "load balancers reach only overlay networks: use agent, tcp:PORT or http:PORT"
         yield FieldError("/ready", "not_allowed", message)

@@ -112,7 +112,7 @@ def _version_view(state: ClusterState, version: GroupVersion) -> VersionView:
         VersionView,
         version,
         image=image_id if image is None else image.name,
-        has_cloud_init=version.seed is not None,
+        has_cloud_init=version.seed is not None and version.spec.container is None,
         ready=str(version.ready),
     )
 

@@ -1,0 +1,59 @@
+"""Gives a container VM its next image when it starts.
+
+Its root disk holds no data, so a start replaces it, as one numbered change of disks that is never
+rolled back (docs/decisions/0080-containers.md). Every start makes a missing root disk again.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.vm.disks import check_changeable, discard_unused_files
+from shared.derived.vm_properties import next_file
+from shared.errors import StateConflict
+from shared.model import DisksBefore, Vm
+from shared.parts.attachments import DiskFiles, DiskOrigin
+from shared.parts.spec_parts import DiskSource
+
+
+def with_next_image(transaction: Transaction, vm: Vm, by: Author) -> Vm:
+    """Return a VM that is about to start, with the root disk of its next image.
+
+    A start never waits for that: while its disks are busy, the VM keeps the old image.
+    """
+    image = vm.next_image
+    if image is None or vm.disks.move is not None or vm.disks.lazy:
+        return vm
+    try:
+        check_changeable(transaction, vm)
+    except StateConflict:
+        return vm
+    old, number = vm.spec.disks[0], vm.disks.change + 1
+    source = replace(old.source or DiskSource(image=""), image=image.name)
+    disks = (replace(old, source=source), *vm.spec.disks[1:])
+    snapshots = (
+        replace(snapshot, files=tuple(chain for chain in snapshot.files if chain.disk != old.name))
+        for snapshot in vm.disks.snapshots
+    )
+    root = DiskFiles(disk=old.name, files=(next_file(vm.id, old, number),))
+    state = replace(
+        vm.disks,
+        change=number,
+        files=(root, *(chain for chain in vm.disks.files if chain.disk != old.name)),
+        snapshots=tuple(snapshot for snapshot in snapshots if snapshot.files),
+        # The next backup reads the root disk whole, and goes on with the others.
+        rewound=number,
+        misleading=vm.disks.rewound if vm.disks.misleading is None else vm.disks.misleading,
+    )
+    state = discard_unused_files(vm, state)
+    origin = DiskOrigin(disk=old.name, image=image.id, copied=source.copy)
+    transaction.event("vm.image_changed", vm.id, by, tenant=vm.tenant, detail=image.name)
+    return replace(
+        vm,
+        spec=replace(vm.spec, disks=disks),
+        origins=(origin, *(other for other in vm.origins if other.disk != old.name)),
+        disks=state,
+        disks_before=DisksBefore(disks=disks, state=state, cdroms=vm.spec.cdroms),
+        next_image=None,
+    )

@@ -1,0 +1,1 @@
+"""Turns container images, from a registry or an archive, into disks."""
