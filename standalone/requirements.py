@@ -35,10 +35,13 @@ PACKAGES = {
 }
 USEFUL_PACKAGES = {
     "dnsmasq-base": ("dnsmasq", "networks that assign addresses"),
+    "e2fsprogs": ("mke2fs", "container VMs"),
     "ebtables": ("ebtables", "networks"),
     "openssh-client": ("ssh", "imports"),
     "ovmf": ("/usr/share/OVMF/OVMF_CODE_4M.fd", "VMs that boot with UEFI"),
+    "squashfs-tools": ("sqfstar", "container images"),
     "swtpm-tools": ("swtpm_setup", "VMs with a TPM"),  # depends on swtpm
+    "zstd": ("zstd", "container images with zstd layers"),
 }
 # Proxmox VE brings its own QEMU, and Debian's package replaces that.
 PROXMOX_PACKAGES = ("proxmox-ve", "pve-qemu-kvm")

@@ -21,8 +21,8 @@ from controlplane.cli.core.terminal import Terminal
 from shared.errors import NovacronError
 from shared.runtime import durable_files
 from shared.version import VERSION
+from standalone import container_guest, versions
 from standalone import systemd_units as units
-from standalone import versions
 from standalone.cell import Record, read_record, write_record
 from standalone.joining import admit
 from standalone.layout import SERVICES, SYSTEM, VAULT_SERVICE, is_installed, unit_file
@@ -65,6 +65,7 @@ def install(terminal: Terminal, environ: Mapping[str, str], options: CellOptions
             f"to {version_of(old)}.\nOnce you are satisfied, `{versions.FINALIZE}` enables the "
             "features of a new release, and rules out a rollback to an older release."
         )
+    container_guest.build(SYSTEM, PLACE / "bin" / "python", terminal.tell)
 
 
 def rollback(terminal: Terminal) -> None:

@@ -19,7 +19,7 @@ from controlplane.cli.core.context import EVERY_TENANT
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.terminal import Terminal
 from shared.errors import NovacronError
-from standalone import parts
+from standalone import container_guest, parts
 from standalone.cell import Record, read_record
 from standalone.joining import admit
 from standalone.layout import Layout, is_installed, layout_for
@@ -63,6 +63,7 @@ def run(terminal: Terminal, environ: Mapping[str, str], options: CellOptions) ->
                     f"Use another terminal for these commands. Logs: {layout.log_dir}\n"
                     "Ctrl-C stops the control plane; VMs keep running."
                 )
+                container_guest.build_in_background(layout, Path(python), terminal.tell)
                 while True:
                     time.sleep(POLL_S)
                     programs.supervise()

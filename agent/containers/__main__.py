@@ -6,11 +6,11 @@ would change how the node boots. Prints ``changed`` or ``unchanged``. Running gu
 
 from __future__ import annotations
 
-import gzip
 import hashlib
 import lzma
 import os
 import re
+import signal
 import stat
 import subprocess
 import sys
@@ -32,6 +32,12 @@ _MODULES = (
 )
 _STAMP = ".container-guest"
 _TIMEOUT_S = 600
+_APT_OPTIONS = (
+    # apt's own user cannot write to a private directory.
+    "-oAPT::Sandbox::User=root",
+    # A node without a mirror must learn that soon.
+    *("-oAcquire::Retries=0", "-oAcquire::http::Timeout=15", "-oAcquire::https::Timeout=15"),
+)
 
 # A file's mode and content, by its path.
 Files = dict[str, tuple[int, bytes]]
@@ -56,12 +62,13 @@ def build(directory: Path) -> bool:
         return False
     with tempfile.TemporaryDirectory() as scratch:
         root = Path(scratch)
-        # apt's own user cannot write to a private directory.
-        _run("apt-get", "-qq", "-o", "APT::Sandbox::User=root", "download", *packages, cwd=root)
+        _run("apt-get", "-qq", *_APT_OPTIONS, "download", *packages, cwd=root)
         for archive in root.glob("*.deb"):
             _run("dpkg", "-x", str(archive), scratch)
         kernel = next((root / "boot").glob("vmlinuz-*")).read_bytes()
-        initrd = gzip.compress(_cpio(own | _busybox(root) | _modules(root)), 6, mtime=0)
+        # Not compressed, which would save 4 MiB once, and cost time at every boot.
+        initrd = _cpio(own | _busybox(root) | _modules(root))
+    directory.mkdir(parents=True, exist_ok=True)
     for path, content in zip(paths, (kernel, initrd, stamp), strict=True):
         replace(path, content, 0o644)
     return True
@@ -131,6 +138,10 @@ def _run(*command: str, cwd: Path | None = None) -> str:
 
 
 if __name__ == "__main__":
+    # So that the downloads are deleted.
+    signal.signal(signal.SIGTERM, lambda number, _: sys.exit(128 + number))
+    # QEMU must be able to enter a new directory.
+    os.umask(0o022)
     try:
         (target,) = sys.argv[1:]
         sys.stdout.write("changed\n" if build(Path(target)) else "unchanged\n")

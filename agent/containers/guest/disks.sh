@@ -17,8 +17,12 @@ find_disk() {
 mount_root() {
     mkdir /image /scratch /new
     mount -t squashfs -o ro "${root_disk}1" /image || fail "the image cannot be mounted"
-    /sbin/mke2fs -q -F -t ext4 -m 0 -O ^has_journal,^resize_inode,sparse_super2 \
-        -E lazy_itable_init,num_backup_sb=0 "${root_disk}2" </dev/null >/dev/null &&
+    # For UUIDs of its own, mke2fs would sleep for seconds if the kernel has no entropy yet.
+    read -r uuid </proc/sys/kernel/random/uuid
+    read -r hash_seed </proc/sys/kernel/random/uuid
+    /sbin/mke2fs -q -F -t ext4 -m 0 -O ^has_journal,^resize_inode,sparse_super2 -U "$uuid" \
+        -E "lazy_itable_init,num_backup_sb=0,hash_seed=$hash_seed" "${root_disk}2" \
+        </dev/null >/dev/null &&
         mount -t ext4 -o noinit_itable "${root_disk}2" /scratch &&
         mkdir /scratch/upper /scratch/work &&
         mount -t overlay -o lowerdir=/image,upperdir=/scratch/upper,workdir=/scratch/work \

@@ -102,6 +102,10 @@ argument_specs:
         description: Whether to install LVM, and a service that tells the agent how full the thin pools are.
         type: bool
         default: false
+      agent_containers:
+        description: Whether to build the kernel and initrd of container VMs, which needs a Debian mirror.
+        type: bool
+        default: true
       agent_guests_shutdown_s:
         description: Seconds that a machine waits at shutdown for its guests; 0 waits without limit.
         type: int

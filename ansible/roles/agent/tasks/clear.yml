@@ -67,6 +67,20 @@
     - /etc/pki/qemu/ca-cert.pem
     - /etc/novacron/agent.toml
 
+- name: Look for guests that boot the kernel of container VMs
+  ansible.builtin.find:
+    paths: /etc/libvirt/qemu
+    patterns: "*.xml"
+    contains: .*/container-(kernel|initrd)<
+  register: agent_container_guests
+
+- name: Remove the kernel and initrd of container VMs
+  ansible.builtin.file:
+    path: "{{ agent_artefact_dir }}/{{ item }}"
+    state: absent
+  loop: [container-kernel, container-initrd, .container-guest]
+  when: agent_container_guests.matched == 0
+
 - name: Report the guests that remain on the machine
   ansible.builtin.debug:
     msg: "These guests stay on {{ inventory_hostname }}, as unmanaged libvirt domains: {{ agent_domains.stdout_lines | select | join(', ') }}"

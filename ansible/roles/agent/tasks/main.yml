@@ -92,6 +92,10 @@
     - name: Set up the hardware timer
       ansible.builtin.include_tasks: hardware.yml
 
+    - name: Set up container VMs
+      ansible.builtin.include_tasks: containers.yml
+      when: agent_containers | bool
+
     # After the node has its certificate and its firewall, and before its agent asks for VMs with overlay networks.
     - name: Set up OVN
       ansible.builtin.include_tasks: ovn.yml

@@ -9,6 +9,13 @@ agent_all_settings: >-
   | combine(agent_settings.metrics | default({}))}) if agent_firewall and agent_monitors else agent_settings }}
 # The program of the version in the inventory, which may not be the current one.
 agent_program_of_version: /opt/novacron/{{ novacron_version }}/agent/environment/bin/novacron-agent
+agent_artefact_dir: "{{ agent_settings.hypervisor.artefact_dir | default('/var/lib/novacron/artefacts') }}"
+agent_containers_command:
+  - /opt/novacron/current/agent/bin/python
+  - -P
+  - -m
+  - agent.containers
+  - "{{ agent_artefact_dir }}"
 agent_hardware_files:
   - /usr/local/lib/novacron/novacron-hardware.sh
   - /etc/systemd/system/novacron-hardware.service

@@ -17,8 +17,8 @@
     release_recommended: false
   when: controlplane_power_devices
 
-# Always: an identity provider is added through the API, without a playbook.
-- name: Install the LDAP client and the public CAs
+# Always: identity providers and container images are added through the API, without a playbook.
+- name: Install the LDAP client, the public CAs and the tools for container images
   ansible.builtin.include_role:
     name: novacron.cluster.release
     tasks_from: packages
@@ -26,6 +26,8 @@
     release_packages:
       - ldap-utils
       - ca-certificates
+      - squashfs-tools
+      - zstd
     release_recommended: false
 
 - name: Check whether the control plane is installed
