@@ -23,6 +23,8 @@ from shared.text.units import KIB
 POLL_S = 1.0
 # A program that ends earlier has failed to start.
 STARTED_AFTER_S = 3.0
+# Without the init's line, as in a rotated log, a guest that runs this long counts as started.
+BOOT_S_MAX = 90.0
 LINES_MAX, LINE_CHARS_MAX = 10, 200
 _READ_BYTES = 16 * KIB
 _END = re.compile(r"exit status (?P<status>\d{1,3})|out of memory|cannot start: .+")
@@ -36,6 +38,7 @@ class _Run:
 
     status: ProgramStatus
     offset: int = 0
+    booted_s: float | None = None
     begun_s: float | None = None
 
 
@@ -75,7 +78,10 @@ class Programs:
 
     async def _await_start(self, name: str, run: _Run) -> None:
         now_s = asyncio.get_running_loop().time()
-        if run.begun_s is None:
+        run.booted_s = run.booted_s or now_s
+        if now_s - run.booted_s >= BOOT_S_MAX:
+            run.status = replace(run.status, started=True)
+        elif run.begun_s is None:
             offset = await self._offset(name, run)
             head = await self._hypervisor.console_log(name, offset, _READ_BYTES)
             if f"{INIT_PREFIX}{STARTING}".encode() in head or len(head) == _READ_BYTES:

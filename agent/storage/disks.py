@@ -25,6 +25,7 @@ from agent.storage.stopped_merges import StoppedMerges
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import (
     files_of,
+    files_of_disk,
     first_file,
     is_container_root,
     own_files,
@@ -182,8 +183,8 @@ class Disks:
         for origin, spec in _disks_from_images(desired):
             files = made_of[spec.name].files
             facts = await self._pool.disk(spec.pool, files[0])
-            holds_no_data = is_container_root(desired.spec, spec.name) and len(files) == 1
             is_made = facts is not None and not facts.unfinished
+            holds_no_data = not is_made and await self._is_replaceable(desired, spec, files)
             if is_made or (desired.has_run and not holds_no_data):
                 if facts is not None and facts.over is not None:
                     needed[facts.over] = orders.get(facts.over)
@@ -204,6 +205,21 @@ class Disks:
             self._copying[desired.vm_id] = None
             self._tasks.create_task(self._copy(desired.vm_id, copied))
         return not copied
+
+    async def _is_replaceable(
+        self, desired: Desired, disk: DiskSpec, files: tuple[str, ...]
+    ) -> bool:
+        """Return whether a disk is a container's root, which can be made again from its image.
+
+        After a restore of the cluster, an unrecorded file may be a later update; the recorded image
+        would then be too old for the VM's data.
+        """
+        if not is_container_root(desired.spec, disk.name) or len(files) > 1:
+            return False
+        if desired.disks_change:
+            return True
+        names = await self._hypervisor.volumes(disk.pool)
+        return set(files_of_disk(names, desired.vm_id, disk, files[0])) <= {*files}
 
     async def _copy(self, vm_id: str, disks: list[ImageDisk]) -> None:
         try:

@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.operations import delete_unused_seeds
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import check_changeable, discard_unused_files
-from shared.derived.vm_properties import next_file
+from shared.derived.vm_properties import next_file, with_next_settings
 from shared.errors import StateConflict
 from shared.model import DisksBefore, Vm
 from shared.parts.attachments import DiskFiles, DiskOrigin
@@ -20,7 +21,7 @@ from shared.parts.spec_parts import DiskSource
 def with_next_image(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     """Return a VM that is about to start, with the root disk of its next image.
 
-    A start never waits for that: while its disks are busy, the VM keeps the old image.
+    A start never waits for that: while its disks are busy, the VM keeps the old image and settings.
     """
     image = vm.next_image
     if image is None or vm.disks.move is not None or vm.disks.lazy:
@@ -49,9 +50,11 @@ def with_next_image(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     state = discard_unused_files(vm, state)
     origin = DiskOrigin(disk=old.name, image=image.id, copied=source.copy)
     transaction.event("vm.image_changed", vm.id, by, tenant=vm.tenant, detail=image.name)
+    delete_unused_seeds(transaction, vm, with_next_settings(vm))
     return replace(
         vm,
-        spec=replace(vm.spec, disks=disks),
+        seed=image.seed,
+        spec=replace(vm.spec, disks=disks, container=image.container),
         origins=(origin, *(other for other in vm.origins if other.disk != old.name)),
         disks=state,
         disks_before=DisksBefore(disks=disks, state=state, cdroms=vm.spec.cdroms),

@@ -27,6 +27,7 @@ from shared.derived.vm_properties import (
     is_job,
     program_of,
     reverts_disks,
+    with_next_settings,
 )
 from shared.errors import DiskElsewhere, StateConflict, TpmStateMissing
 from shared.journals.backups import RestoreJournal
@@ -307,6 +308,13 @@ def request_failed(
             )
 
 
+def delete_unused_seeds(transaction: Transaction, before: Vm, after: Vm | None) -> None:
+    """Delete the seeds that a change of a VM leaves without a user."""
+    kept = set() if after is None else {after.seed, with_next_settings(after).seed}
+    for seed_id in sorted(filter(None, {before.seed, with_next_settings(before).seed} - kept)):
+        transaction.delete(SealedSeed, seed_id)
+
+
 def note_retained_files(
     transaction: Transaction, vm: Vm, files: tuple[str, ...], by: Author
 ) -> None:
@@ -344,8 +352,7 @@ def vm_gone_from_node(transaction: Transaction, vm: Vm, by: Author) -> None:
 def vm_removed(transaction: Transaction, vm: Vm) -> None:
     """Delete a VM's record and end its open operations."""
     delete_with_dismissals(transaction, vm)
-    if vm.seed is not None:
-        transaction.delete(SealedSeed, vm.seed)
+    delete_unused_seeds(transaction, vm, None)
     if transaction.find(TpmState, vm.id) is not None:
         transaction.delete(TpmState, vm.id)
     end_last_operations(transaction, vm)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 
+from msgspec.structs import replace
+
 from shared.derived.adoption_ties import data_ties
 from shared.errors import DiskElsewhere
 from shared.journals.migration import Leftover, MigrationStage
@@ -289,6 +291,13 @@ def images_of(vm: Vm) -> tuple[str, ...]:
 def is_container_root(spec: VmSpec, disk: str) -> bool:
     """Return whether a disk holds nothing but a container image and temporary files."""
     return spec.container is not None and disk == spec.disks[0].name
+
+
+def with_next_settings(vm: Vm) -> Vm:
+    """Return a VM with the container settings that wait for its next image, if any."""
+    if (coming := vm.next_image) is None:
+        return vm
+    return replace(vm, spec=replace(vm.spec, container=coming.container), seed=coming.seed)
 
 
 def program_of(vm: Vm) -> ProgramStatus | None:

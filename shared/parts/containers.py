@@ -95,10 +95,14 @@ class ContainerImage(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class NextImage(Struct, frozen=True, kw_only=True, gc=False):
-    """The container image that a VM gets at its next start."""
+    """The container image that a VM gets at its next start, with the settings and the seed that
+    come with it: the old image must never run with those.
+    """
 
     id: str
     name: str
+    container: ContainerSpec = ContainerSpec()
+    seed: str | None = None
 
 
 class ProgramStatus(Struct, frozen=True, kw_only=True, gc=False):

@@ -24,6 +24,7 @@ from types import TracebackType
 
 from msgspec import Struct
 
+from agent.containers import __main__ as builder
 from controlplane.cell_files import CellFiles
 from shared.runtime.clock import SystemClock
 from tests.contract.agent_guest import ensure_agent_guest
@@ -40,6 +41,7 @@ from tests.lab.nodes import LightNode
 from tests.lab.runtime import Release
 from tests.lab.supervisor import Program
 from tests.lab.vault import LabVault
+from tests.machine_cache import cached
 
 COMMANDS = (
     *("etcd", "ip", "libvirtd", "nft", "nsenter", "qemu-system-x86_64", "setpriv", "unshare"),
@@ -60,6 +62,7 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     ``vault``: a machine that keeps backups belongs to the cell. ``guest_agent``: the tiny guest has
     a qemu-guest-agent (`tests/contract/agent_guest.py`). ``ovn``: the nodes have Open vSwitch and
     ovn-controller, for overlay networks, and their bridge for guests is the uplink ``UPLINK``.
+    ``containers``: the nodes have the artefacts of container VMs, instead of the tiny guest's.
     """
 
     nodes: int = 3
@@ -75,6 +78,7 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     vault: bool = False
     guest_agent: bool = False
     ovn: bool = False
+    containers: bool = False
 
     def check(self) -> None:
         """Raise LabError for a size that the lab cannot have."""
@@ -249,6 +253,9 @@ class Lab:
 
     def _guest(self) -> Path:
         with _Step(self._say, "guest image"):
+            if self.plan.containers:
+                sources = sorted(Path(builder.__file__).parent.glob("guest/*"))
+                return cached("container-guest", [*sources, Path(builder.__file__)], builder.build)
             if not self.plan.guest_agent:
                 return ensure_guest_artefacts()
             directory = layout.STATE_DIR / "artefacts"

@@ -25,6 +25,8 @@ configure_nic() {
         udhcpc -b -t 3 -T 2 -A 5 -i "$nic" -s /lease -O mtu -x "hostname:$hostname" >/dev/null 2>&1
     else
         ip address add "$address" dev "$nic"
+        # Switches and neighbours may remember the address elsewhere, such as before a restore.
+        case $address in *:*) ;; *) arping -q -U -c 2 -I "$nic" "${address%/*}" & ;; esac
         [ "$gateway" = - ] || ip route add default via "$gateway" dev "$nic" 2>/dev/null
     fi
 }

@@ -282,12 +282,7 @@ def change_disks(
 
     ``firmware`` belongs to these disks; the VM keeps the parts that it lacks.
     """
-    for mount in () if vm.spec.container is None else vm.spec.container.mounts:
-        if all(disk.name != mount.disk for disk in disks):
-            raise StateConflict(
-                f"{vm.name!r} mounts {mount.disk!r} at {mount.path}: remove that mount first "
-                f"(novacron vm set {vm.name} --unmount {mount.disk})"
-            )
+    _check_not_mounted(vm, {disk.name for disk in vm.spec.disks} - {disk.name for disk in disks})
     number = vm.disks.change + 1
     spec = replace(vm.spec, disks=disks, cdroms=vm.spec.cdroms if cdroms is None else cdroms)
     changed = replace(vm, spec=spec, disks=replace(state, change=number))
@@ -307,6 +302,23 @@ def change_disks(
     operation_id = open_operation(transaction, kind, vm, by, number)
     put_vm(transaction, replace(changed, disks_before=before))
     return operation_id
+
+
+def _check_not_mounted(vm: Vm, leaving: set[str]) -> None:
+    """Raise StateConflict if a container has, or may still have, a mount on one of some disks."""
+    if vm.spec.container is None or not leaving:
+        return
+    coming = () if vm.next_image is None else vm.next_image.container.mounts
+    for mount in (*vm.spec.container.mounts, *coming):
+        if mount.disk in leaving:
+            raise StateConflict(
+                f"{vm.name!r} mounts {mount.disk!r} at {mount.path}: remove that mount first "
+                f"(novacron vm set {vm.name} --unmount {mount.disk})"
+            )
+    if (attempt := vm.status.attempt) is not None and attempt.state is not AttemptState.ENDED:
+        raise StateConflict(
+            f"a container keeps its mounts until it stops: shut {vm.name!r} down first"
+        )
 
 
 def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:

@@ -80,6 +80,10 @@ def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     state = replace(vm.disks, files=tuple(made_of), discarded=(), lazy=lazy)
     if switches_pool(vm):
         state = replace(state, move=None)
+    if vm.spec.container is not None and made_of[0].files[0] != known[0].files[0]:
+        # It has got another image since the backup.
+        disks = (replace(vm.spec.disks[0], source=None), *vm.spec.disks[1:])
+        vm = replace(vm, spec=replace(vm.spec, disks=disks))
     return replace(vm, disks=state, disks_before=None)
 
 

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.container_checks import container_faults, with_pending_image
 from controlplane.commands.expiry import ExpiryPatch, with_changed_expiry
-from controlplane.commands.operations import put_vm
+from controlplane.commands.operations import delete_unused_seeds, put_vm
 from controlplane.commands.shared_objects import Records, usable
 from controlplane.commands.tpm import switch_tpm
 from controlplane.commands.transaction import Author, Transaction
@@ -31,7 +31,7 @@ from controlplane.commands.vm.next_size import NextSizePatch, with_next_size, wi
 from controlplane.commands.vm.placement_errors import placement_faults
 from controlplane.commands.vm.vms import check_name_free
 from shared.derived.states import check_local, vm_phase
-from shared.derived.vm_properties import may_run_elsewhere, unknown_node
+from shared.derived.vm_properties import may_run_elsewhere, unknown_node, with_next_settings
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.firmware.variable_store import secure_boot_is_on
 from shared.model import Vm, VmPhase, VmSpec
@@ -173,16 +173,17 @@ class ChangeVm(Struct, frozen=True, kw_only=True, tag="change_vm"):
         )
         if changed.spec.hardware.tpm != vm.spec.hardware.tpm:
             changed = switch_tpm(transaction, vm, changed, self.by)
+        delete_unused_seeds(transaction, vm, changed)
         put_vm(transaction, changed)
         return vm.id
 
     def _with_seed(self, transaction: Transaction, vm: Vm, seed: SealedSeed) -> Vm:
-        if vm.seed != self.base:
+        if with_next_settings(vm).seed != self.base:
             raise StateConflict(f"{vm.name!r} has just got another environment: repeat the request")
-        if vm.seed is not None:
-            transaction.delete(SealedSeed, vm.seed)
         transaction.put(seed)
-        return replace(vm, seed=seed.id)
+        if vm.next_image is None:
+            return replace(vm, seed=seed.id)
+        return replace(vm, next_image=replace(vm.next_image, seed=seed.id))
 
 
 def check_local_patch(vm: Vm, patch: VmPatch) -> None:
@@ -199,8 +200,18 @@ def check_local_patch(vm: Vm, patch: VmPatch) -> None:
 def patched(records: Records, vm: Vm, patch: VmPatch) -> tuple[Vm, tuple[FieldError, ...]]:
     """Return a VM with a patch of valid parts merged into it, and the faults of the whole.
 
-    A new expiry is left out, since it depends on the date.
+    A new expiry is left out, since it depends on the date. While a next image is pending, a
+    container's settings wait with it.
     """
+    changed, faults = _patched(records, with_next_settings(vm), patch)
+    if changed.next_image is None or changed.spec.container is None:
+        return changed, faults
+    coming = replace(changed.next_image, container=changed.spec.container, seed=changed.seed)
+    spec = replace(changed.spec, container=vm.spec.container)
+    return replace(changed, spec=spec, seed=vm.seed, next_image=coming), faults
+
+
+def _patched(records: Records, vm: Vm, patch: VmPatch) -> tuple[Vm, tuple[FieldError, ...]]:
     expiry = None if patch.expiry is None else UNSET
     plain = replace(patch, next_size=UNSET, next_image=UNSET, expiry=expiry)
     changed, spec, wanted = merged(vm, plain), patch.spec, patch.next_size

@@ -35,6 +35,7 @@ from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.standby_rules import same_node_notes, usable_copies
 from shared.derived.states import VmAction
 from shared.derived.unpinned_vms import is_stopped
+from shared.derived.vm_properties import with_next_settings
 from shared.model import Node, Power, Vm
 from shared.records.images import Image
 
@@ -145,7 +146,8 @@ async def plan_change(
         notes.append(f"its pending resize to {_size_of(at_next_start(vm))} is cancelled")
     if changed.next_image is not None:
         notes.append(f"it gets the image {changed.next_image.name} at its next start")
-        notes += unmounted_volumes(context.state.find(Image, changed.next_image.id), changed.spec)
+        image = context.state.find(Image, changed.next_image.id)
+        notes += unmounted_volumes(image, with_next_settings(changed).spec)
     planned_one = replace(planned_vm(context, vm, "change", None), notes=tuple(notes))
     return plan_view("vm.change", (planned_one,), revision)
 

@@ -21,7 +21,13 @@ from controlplane.state import Versioned
 from controlplane.telemetry.progress import Progress as Progress
 from controlplane.telemetry.progress import ProgressFrame
 from shared.derived.states import OPERATION_ENDS, shown_power, vm_phase
-from shared.derived.vm_properties import addresses_of, attempt_generation, cleanups_of, migration_of
+from shared.derived.vm_properties import (
+    addresses_of,
+    attempt_generation,
+    cleanups_of,
+    migration_of,
+    with_next_settings,
+)
 from shared.journals.kinds import Journal
 from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.model import (
@@ -255,7 +261,7 @@ def _cloud(instance: CloudInstance) -> VmCloudView:
 
 
 def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
-    vm = versioned.record
+    vm = with_next_settings(versioned.record)
     status = vm.status
     return VmView(
         id=vm.id,

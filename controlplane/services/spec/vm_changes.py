@@ -30,6 +30,7 @@ from controlplane.services.spec.containers import given_env, without_env_values
 from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.validation import name_faults
 from shared.derived.states import vm_phase
+from shared.derived.vm_properties import with_next_settings
 from shared.errors import FieldError, RecordUnreadable, Unavailable, ValidationFailed
 from shared.model import Vm, VmPhase
 from shared.records.cloud_init import Seed
@@ -66,7 +67,7 @@ def change_command(context: Context, principal: Principal, vm: Vm, patch: VmPatc
 
     Raises ValidationFailed, Unavailable.
     """
-    command = ChangeVm(vm_id=vm.id, patch=patch, by=principal.author)
+    command, vm = ChangeVm(vm_id=vm.id, patch=patch, by=principal.author), with_next_settings(vm)
     if patch.next_image is not UNSET or (patch.spec and patch.spec.container):
         require_level(context.state, TOPOLOGY_LEVEL, "container images")
     if not (patch.spec and patch.spec.container and vm.spec.container):

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import msgspec
 
 from controlplane.features.backups.simulated import SimulatedVaults
@@ -18,7 +20,7 @@ Blocks = dict[int, int]
 
 
 def archive(
-    vaults: SimulatedVaults, vm: Vm, backup_id: str, contents: dict[str, Blocks]
+    vaults: SimulatedVaults, vm: Vm, backup_id: str, contents: dict[str, Blocks], **more: Any
 ) -> BackupSeries:
     """Return the series of a VM's one backup, which has ``contents`` by disk."""
     vault = vaults.reached(VAULT.address)
@@ -29,7 +31,7 @@ def archive(
         vm=vm.id,
         backup=backup_id,
         sizes_bytes={disk.name: disk.size_gib << 30 for disk in vm.spec.disks},
-        record=msgspec.json.encode(ArchivedVm(vm=vm)),
+        record=msgspec.json.encode(ArchivedVm(vm=vm, **more)),
     )
     begun = vault.answer(request)
     assert isinstance(begun, VaultJobState)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from shared.records import images
+from tests.worlds.samples.containers import CONTAINER_IMAGE
 from tests.worlds.samples.library import AT, CATALOG_ENTRY, PROBLEM
 
 IMAGES = (
@@ -28,6 +29,8 @@ IMAGES = (
         replaces="image-0",
         superseded=True,
         first_build="image-0",
+        container=CONTAINER_IMAGE,
+        login="seed-2",
     ),
     images.ImageRequest(image="image-1", first=3),
     images.ImageHead(digests=b"digest"),

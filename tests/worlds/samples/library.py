@@ -420,6 +420,7 @@ LIBRARY: tuple[Struct, ...] = (
         tenant="acme",
         created_at=AT,
         description="for web sites",
+        seed="seed-3",
         labels={"tier": "gold"},
         flavor="large",
         spec=spec_patch.SpecParts(

@@ -339,7 +339,7 @@ SAMPLES: tuple[Struct, ...] = (
     *FEDERATION,
     CERTIFICATE,
     *BACKUPS,
-    backups.ArchivedVm(vm=VM, tenant_name="acme", tpm_state=b"state"),
+    backups.ArchivedVm(vm=VM, tenant_name="acme", tpm_state=b"state", env={"TOKEN": "t"}),
     peer_messages.ReadCpuUse(week_before=2, quarter=1),
     peer_messages.ReadVmDays(vms=("vm-1",)),
     peer_messages.VmDaysRead(rows={"vm-1": b"rows"}),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from shared import model
 from shared.parts import hardware, node_power, node_rules, placement_policies, spec_parts, taints
+from tests.worlds.samples.containers import CONTAINER
 
 SPEC = model.VmSpec(
     vcpus=2,
@@ -64,4 +65,5 @@ SPEC = model.VmSpec(
         tpm=True,
     ),
     sockets=2,
+    container=CONTAINER,
 )

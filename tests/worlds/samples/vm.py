@@ -23,6 +23,7 @@ from shared.parts.membership import Probe, ProbeResult
 from shared.parts.next_size import EarlierSize, NextSize, Postponed
 from shared.records import cloud_init, images
 from tests.worlds.samples.clouds import INSTANCE
+from tests.worlds.samples.containers import NEXT_IMAGE, PROGRAM
 from tests.worlds.samples.disk_moves import DISK_MOVE
 from tests.worlds.samples.history import FIGURES, VM_ID
 from tests.worlds.samples.imports import OLD_SELF
@@ -114,6 +115,7 @@ VM = model.Vm(
     seed="seed-1",
     flavor="large",
     next_size=NEXT_SIZE,
+    next_image=NEXT_IMAGE,
     disks=DISKS,
     disks_before=model.DisksBefore(
         disks=SPEC.disks,
@@ -157,6 +159,7 @@ VM = model.Vm(
             ended_at=AT,
         ),
         had_tpm=True,
+        program=PROGRAM,
         earlier_sizes=(EarlierSize(generation=6, size=NEXT_SIZE, has_room=True),),
         rests_on="node-k3f9q2000000000000000000bb",
         failed_on=(
@@ -253,6 +256,7 @@ REPORT = protocol.VmReport(
     tpm=TPM_REPORT,
     snapshot_firmware=FIRMWARE,
     probe=ProbeResult(check=CHECK, failure="no answer", is_conclusive=False),
+    program=PROGRAM,
     firewall_fault="iptables has failed",
 )
 
@@ -307,7 +311,7 @@ DESIRED = protocol.Desired(
     seeded=True,
     adopted=True,
     autostart=True,
-    seed=cloud_init.Seed(hostname="web", user_data="#cloud-config"),
+    seed=cloud_init.Seed(hostname="web", user_data="#cloud-config", env={"TOKEN": "t"}),
     operation="op-k3f9q2000000000000000000cc",
     trace=TRACE,
     span="b7ad6b7169203331",

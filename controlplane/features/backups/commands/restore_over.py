@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.expiry import without_expiry
 from controlplane.commands.generation_ids import with_new_generation_id
-from controlplane.commands.operations import put_vm
+from controlplane.commands.operations import delete_unused_seeds, put_vm
 from controlplane.commands.tpm import (
     has_firmware_state,
     replace_firmware,
@@ -225,7 +225,10 @@ def replace_disks(transaction: Transaction, operation: Operation) -> Operation:
         state = replace(state, lazy=tuple(restored))
     disks = tuple(_grown(disk, restored.get(disk.name)) for disk in vm.spec.disks)
     if boots and vm.spec.container is not None:
-        disks = (replace(disks[0], source=None), *disks[1:])  # It has the backup's image.
+        # It has the backup's image, which no pending update may replace.
+        disks = (replace(disks[0], source=None), *disks[1:])
+        delete_unused_seeds(transaction, vm, replace(vm, next_image=None))
+        vm = replace(vm, next_image=None)
     update_volumes(transaction, disks)
     before = DisksBefore(disks=vm.spec.disks, state=vm.disks, cdroms=vm.spec.cdroms)
     before = replace(before, uefi_variables=old_variables, tpm_replaced=firmware.tpm is not None)

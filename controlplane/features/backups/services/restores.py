@@ -317,6 +317,13 @@ async def _restore_in_place(context: Context, found: _Found, order: RestoreOrder
     check_same_disks(vm, names, volumes, lambda found: context.state.find(Volume, found))
     boots = vm.spec.disks[0].name in names
     notes = check_same_firmware(vm, found.archived, has_state=bool(found.tpm)) if boots else ()
+    if vm.spec.container is not None and (
+        vm.spec.container != found.archived.spec.container or vm.seed != found.archived.seed
+    ):
+        notes += (
+            "the VM keeps its present command, mounts and environment, which differ from the "
+            "backup's: check them, or restore it as a new VM",
+        )
     needed: dict[str, int] = {}
     for disk in vm.spec.disks:
         if disk.name in names:

@@ -166,6 +166,11 @@ def disk_notes(vm: Vm, own: Node, copy: StandbyCopy) -> list[str]:
         f"disk {name!r} is not in the copy: it is detached, and keeps its data"
         for name in missing_disks(copy, vm)
     ]
+    notes += (
+        f"the container cannot start without it: run novacron vm set {vm.name} --unmount {one.disk}"
+        for one in (() if vm.spec.container is None else vm.spec.container.mounts)
+        if one.disk in missing_disks(copy, vm)
+    )
     if vm.disks.rewound > copy.change:
         notes.append(f"the copy {REWOUND}, and has the data from before that")
     for name, flag, then, now in (
@@ -203,6 +208,8 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
         check(transaction, vm, new_node.id)
         by = Author(operation.by)
         disks = _disks_from(vm, copy)
+        if vm.spec.container is not None and vm.disks.rewound > copy.change:
+            disks = (replace(disks[0], source=None), *disks[1:])  # It may have an earlier image.
         missing = missing_time(copy, vm, lost, transaction.now)
         salvaged = salvage_disks(transaction, vm, disks, by)
         started = _with_disks(transaction, vm, disks, confirmed)

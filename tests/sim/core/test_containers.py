@@ -1,0 +1,153 @@
+"""Updates of container VMs among faults, migrations, snapshots, clones and standbys."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.vm.vm_patch import VmPatch
+from controlplane.seeds import values_in
+from controlplane.services.schemas.requests import NewSnapshot, VmOrder
+from controlplane.services.spec.vm_defaults import whole_vm
+from controlplane.services.vm.clones import CloneOrder, clone_vm
+from controlplane.services.vm.disks import revert_vm, take_snapshot
+from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm
+from shared.derived.states import VmAction
+from shared.derived.vm_properties import all_files, program_of
+from shared.parts.containers import ContainerImage, ContainerPatch, Mount
+from shared.parts.spec_parts import DiskSource, NewDisk
+from shared.records.images import Image, ImageFormat
+from shared.records.spec_patch import SpecParts
+from tests.sim.bench import ADMIN
+from tests.sim.components.images import add_image
+from tests.sim.components.node import SHARED_POOL
+from tests.sim.standby_bench import run
+from tests.worlds.sim.node_loss import lose
+
+
+class MarkAsContainer(Struct, frozen=True):
+    image_id: str
+
+    def decide(self, transaction) -> None:
+        image, container = transaction.resource(Image, self.image_id), ContainerImage(id="sha256:0")
+        transaction.put(replace(image, format=ImageFormat.CONTAINER, container=container))
+
+
+async def begin(bench, pool="default"):
+    """Run ``web-1`` with the image v1 and some data, and let v2 wait for its next start."""
+    await bench.cluster.start()
+    await bench.cluster.until_ready()
+    for name in ("v1", "v2"):
+        marking = MarkAsContainer(await add_image(bench.cluster, name=name))
+        await bench.cluster.leading().leader.apply(marking, 5.0)
+    root = NewDisk(name="root", size_gib=1, pool=pool, source=DiskSource(image="v1"))
+    container = ContainerPatch(env={"A": "a"}, mounts=(Mount(disk="data", path="/data"),))
+    disks = (root, NewDisk(name="data", size_gib=1, pool=pool))
+    spec = SpecParts(vcpus=1, memory_mib=256, disks=disks, container=container)
+    context = bench.cluster.context()
+    new = whole_vm(context.state, "default", VmOrder(name="web-1", spec=spec)).new
+    bench.vm_id = (await bench.succeeds(create_vm(context, ADMIN, new))).target
+    bench.witness.write()
+    await change_vm(context, ADMIN, "web-1", VmPatch(next_image="v2"))
+
+
+def act(bench, action):
+    return act_on_vm(bench.cluster.context(), ADMIN, "web-1", action)
+
+
+async def is_updated(bench):
+    await bench.until(lambda: bench.vm.next_image is None and program_of(bench.vm), 400)
+    await bench.settled()
+    vm = bench.vm
+    assert (vm.spec.disks[0].source.image, vm.disks_before) == ("v2", None)
+    assert "+" in bench.vm.disks.files[0].files[0]
+    assert not any(
+        file.name.endswith("-root.qcow2") for file in all_files(vm.id, vm.spec, vm.disks)
+    )
+
+
+@pytest.mark.parametrize("pool", ["default", SHARED_POOL])
+@pytest.mark.parametrize("fault", ["node", "replica", "stop"])
+@pytest.mark.parametrize("after_s", [0.02, 0.1, 1.0])
+def test_update_survives_a_fault_in_its_start(pool, fault, after_s):
+    async def story(bench):
+        await begin(bench, pool)
+        data = bench.data()[-1]
+        for node in bench.cluster.nodes.values():
+            node.state.storage.copying_s = 2.0
+        await bench.succeeds(act(bench, VmAction.STOP))
+        await act(bench, VmAction.START)
+        await asyncio.sleep(after_s)
+        if fault == "node":
+            bench.node.lose_power()
+            bench.node.boot()
+        elif fault == "replica":
+            (replica,) = bench.cluster.replicas.values()
+            replica.crash()
+            replica.start()
+        else:
+            await bench.succeeds(act(bench, VmAction.STOP))
+            await asyncio.sleep(20)
+            await bench.succeeds(act(bench, VmAction.START))
+        await is_updated(bench)
+        assert bench.data()[-1] == data
+
+    run(story, nodes=2)
+
+
+def test_ha_restart_applies_the_next_image():
+    async def story(bench):
+        await begin(bench, SHARED_POOL)
+        data, lost = bench.data()[-1], bench.node
+        await lose(bench, lost)
+        await bench.until_running_beside(lost, 100)
+        lost.boot()
+        await is_updated(bench)
+        assert bench.data()[-1] == data
+
+    run(story)
+
+
+def test_snapshot_from_before_an_update_reverts_the_data_and_moves_with_its_vm():
+    async def story(bench):
+        await begin(bench)
+        context, data = bench.cluster.context(), bench.data()[-1]
+        await bench.succeeds(take_snapshot(context, ADMIN, "web-1", NewSnapshot(name="before")))
+        for action in (VmAction.STOP, VmAction.START):
+            await bench.succeeds(act(bench, action))
+        await is_updated(bench)
+        bench.witness.write()
+        await bench.succeeds(bench.migrate())
+        await bench.succeeds(act(bench, VmAction.STOP))
+        await bench.succeeds(revert_vm(context, ADMIN, "web-1", "before"))
+        await bench.succeeds(act(bench, VmAction.START))
+        assert bench.data()[-1] == data
+        await bench.settled()
+
+    run(story)
+
+
+def test_updated_vm_is_cloned_with_its_environment_and_starts_from_its_standby():
+    async def story(bench):
+        await begin(bench)
+        await bench.add_standby()
+        await bench.next_copy()
+        await bench.succeeds(act(bench, VmAction.STOP))
+        await act(bench, VmAction.START)
+        await bench.until(lambda: bench.node.found().running)
+        bench.witness.write()
+        await is_updated(bench)
+        context = bench.cluster.context()
+        cloned = await bench.succeeds(clone_vm(context, ADMIN, "web-1", CloneOrder(name="twin")))
+        seed = bench.replay.vms[cloned.target].seed
+        assert values_in(context.state, context.encryptor, seed) == {"A": "a"}
+        await bench.next_copy()
+        copied = bench.data()
+        await bench.lose_node()
+        await bench.start_from()
+        assert bench.data() == copied
+
+    run(story)
