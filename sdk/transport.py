@@ -45,8 +45,9 @@ BYTES = "application/octet-stream"
 CONNECT_TIMEOUT_S = 5.0
 # Longer than the API takes for any request; the wait time of a long poll is added.
 RESPONSE_TIMEOUT_S = 30.0
-# A replica writes an upload to disk and checks it before it responds.
-UPLOAD_TIMEOUT_S = 600.0
+# A replica writes an upload to disk and checks it before it responds. It also converts a container
+# image, possibly after waiting for the conversion of others.
+UPLOAD_TIMEOUT_S = 1800.0
 PAGE_LIMIT = 500
 # 500 pages are 250,000 objects, more than twice what a cluster is built for.
 PAGES_MAX = 500

@@ -22,6 +22,8 @@ def without_cell_prefixes(command: Level, words: list[str], invocation: Invocati
     cells: set[str] = set()
     plain = list(words)
     for parameter in context.command.params:
+        if parameter.name == "args":  # These belong to a container's program.
+            continue
         is_name = is_creation or kind_of(context, parameter) in _KINDS
         if not (isinstance(parameter, click.Argument) and is_name):
             continue

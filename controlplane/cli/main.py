@@ -301,6 +301,8 @@ def _check_encoding(arguments: Sequence[str]) -> None:
     for argument in arguments:
         if any("\ud800" <= character <= "\udfff" for character in argument):
             shown = argument.encode("utf-8", "replace").decode()
+            if any(word.startswith("--env") for word in arguments) and "=" in shown:
+                shown = shown.partition("=")[0] + "=…"  # The value may be a password.
             raise click.UsageError(
                 f"{shown!r} is not valid in this terminal's encoding "
                 f"({sys.getfilesystemencoding()}): use UTF-8 (LC_ALL=C.UTF-8)"

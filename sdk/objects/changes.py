@@ -164,7 +164,11 @@ class _Update:
         view = _present(self._inventory, self._kind, self._id)
         hidden = self._kind.uncompared(self._inventory, self._fields, view)
         # These were compared with the caller's own record, so each is sent once.
-        unseen = [change for change in self._approved if change.path[0] in hidden]
+        unseen = [
+            change
+            for change in self._approved
+            if change.path[0] in hidden or self._kind.is_nested_secret(change.path)
+        ]
         last, conflicts = None, 0
         for _ in range(REQUESTS_MAX):
             pending = self._pending(view)

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
+from .containers import CONTAINER, ENV
 from .inventory import Inventory
 from .references import referred_kind
 from .shapes import FieldPath, Fields, Shape, pointer_of
@@ -23,6 +24,8 @@ from .validation import parse_time
 
 # The order of other lists has no meaning, and the API sorts some of them.
 _ORDERED = frozenset({"order", "dns", "ldap", "disks", "nics", "cdroms"})
+# Their order matters, and an empty list is not null, which means the image's own.
+_COMMAND = ((*CONTAINER, "entrypoint"), (*CONTAINER, "args"))
 _PRICES = re.compile(r"budget|.+_hour|(?!first).+_month")
 _KEY_DATA = re.compile(r"AAAA[0-9A-Za-z+/]{20,}")
 _HIDDEN = "…"
@@ -68,6 +71,8 @@ def differences(
 
 def is_same(new: Any, old: Any, shape: Shape, inventory: Inventory, path: FieldPath) -> bool:
     """Return whether two values mean the same; here an omitted field has its default."""
+    if path in _COMMAND or path[:-1] == ENV:
+        return bool(new == old)
     if shape.type == "object" and not shape.nullable:
         new, old = new or {}, old or {}
     if new == old or (new in _EMPTY and old in _EMPTY):

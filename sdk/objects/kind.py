@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from ..errors import ApiError
+from .containers import ENV, SECRET, with_env_values
 from .differences import Difference, Effect, differences
 from .inventory import Inventory, path_of
 from .shapes import ApiKind, FieldPath, Fields, Shape, projected, set_at, value_at, without
@@ -47,6 +48,8 @@ class Kind:
     # Kinds that have to exist first, though no field refers to them.
     needs: ClassVar[tuple[str, ...]] = ()
     more_secrets: ClassVar[tuple[str, ...]] = ()
+    # Secrets inside of fields that are no secrets as a whole.
+    secret_paths: ClassVar[tuple[FieldPath, ...]] = ()
     # Fields that an action sets.
     action_fields: ClassVar[dict[str, Shape]] = {}
 
@@ -59,7 +62,17 @@ class Kind:
         patched = {} if api.patch is None else api.patch.fields
         later = {name: shape for name, shape in patched.items() if name in api.view.fields}
         fields = api.request.fields | without(later, *api.request.fields) | self.action_fields
-        self.shape = replace(api.request, fields=without(fields, "tenant", "next_size"))
+        declarable = without(fields, "tenant", "next_size", "next_image")
+        self.shape = replace(api.request, fields=declarable)
+
+    def is_nested_secret(self, path: FieldPath) -> bool:
+        return any(path[: len(secret)] == secret for secret in self.secret_paths)
+
+    def masked(self, value: Any, path: FieldPath) -> Any:
+        """Return the value at a path without its nested secrets; the keys of a map stay."""
+        if isinstance(value, dict):
+            return {key: self.masked(item, (*path, key)) for key, item in value.items()}
+        return SECRET if value is not None and self.is_nested_secret(path) else value
 
     def validate(self, fields: Fields) -> list[InvalidField]:
         """Return all errors that can be found without a server."""
@@ -108,6 +121,8 @@ class Kind:
             hidden = self.secrets.union(self.uncompared(inventory, fields, view))
             known = {name: previous.get(name) for name in hidden}
             live = live | {name: value for name, value in known.items() if value is not None}
+        if ENV in self.secret_paths:
+            live = with_env_values(live, fields, previous)
         return list(self._compare(inventory, fields, live, view))
 
     def uncompared(self, inventory: Inventory, fields: Fields, view: Fields) -> list[str]:

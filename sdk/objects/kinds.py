@@ -10,6 +10,7 @@ from typing import ClassVar
 from msgspec.structs import replace
 
 from ..errors import ApiError
+from .containers import ENV
 from .differences import Difference, Effect
 from .inventory import Inventory, path_of
 from .kind import REFERENCE, Kind, Request
@@ -29,6 +30,7 @@ _PEER_GROUP = re.compile(r".*@[0-9.-]*[a-z][a-z0-9.-]*", re.IGNORECASE)
 
 class Image(Kind):
     holds_data = True
+    secret_paths = (("source", "password"),)
 
     def successor(self, inventory: Inventory, view: Fields) -> Fields | None:
         """Return the build that ``image update`` has made; the view's may be deleted by now."""
@@ -127,10 +129,12 @@ class Network(Kind):
 
 
 class Template(Kind):
+    secret_paths = (ENV,)
+
     def _compare(
         self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
     ) -> Iterator[Difference]:
-        declared, stored = fields.get("spec") or {}, view["spec"]
+        declared, stored = fields.get("spec") or {}, live["spec"]
         # The view omits what the template does not set, which would hide an added field.
         live = live | {"spec": _with_nulls(stored, declared)}
         if fields.get("os") and declared.get("disks") and stored.get("disks"):

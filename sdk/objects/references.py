@@ -31,7 +31,7 @@ _KIND_BY_FIELD = {
     "vm_group": "vm-group",
 }
 # The keys of these fields belong to users or to other systems.
-_OPAQUE = frozenset({"labels", "node_labels", "selector", "match", "ceph"})
+_OPAQUE = frozenset({"labels", "node_labels", "selector", "match", "ceph", "container"})
 
 
 def referred_kind(path: FieldPath) -> str | None:

@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from .containers import CONTAINER, ENV, with_declared_image, with_next_image, with_server_values
 from .differences import Difference, Effect, differences
 from .inventory import Inventory, path_of
 from .kind import Kind, Request
@@ -26,12 +27,14 @@ _SIZES = ("vcpus", "memory_mib")
 _NEEDS_STOP = frozenset({*_SIZES, "sockets", "hardware", "boot"})
 _BY_ACTION = ("disks", "nics", "cdroms", "power")
 _NIC_IDENTITY = ("network", "mac", "address", "slot")
+_NEXT_START = "applies at the next start"
 _STOP_REASON = "changes only while the VM is stopped"
 
 
 class Vm(Kind):
     holds_data = True
     more_secrets = ("cloud_init",)
+    secret_paths = (ENV,)
 
     def __init__(self, api: ApiKind) -> None:
         super().__init__(api)
@@ -63,12 +66,12 @@ class Vm(Kind):
         return [*names, "expiry"] if is_relative and "expiry" not in names else names
 
     def _live(self, inventory: Inventory, view: Fields) -> Fields:
-        live = dict(view)
+        live = dict(with_next_image(view))
         if RESTART_LABEL in view["labels"]:
             live["labels"] = without(view["labels"], RESTART_LABEL)
         if view.get("next_size") and _is_stopped(view):
             size = view["next_size"]
-            live["spec"] = view["spec"] | {name: size[name] for name in _SIZES}
+            live["spec"] = live["spec"] | {name: size[name] for name in _SIZES}
             live["flavor"] = size["flavor"]
         # An expiry ends in a deletion, so none is added: a restore or a person has cancelled it.
         return live if view.get("expiry") else without(live, "expiry")
@@ -80,27 +83,31 @@ class Vm(Kind):
         plain = without(fields, "flavor") | {"spec": without(spec, *_BY_ACTION)}
         if fields.get("labels") not in (None, live["labels"]):
             plain["labels"] = _with_template_labels(inventory, fields, live["labels"])
+        if value_at(live, CONTAINER):
+            plain = with_server_values(inventory, plain, live)
         for difference in super()._compare(inventory, plain, live, view):
             if difference.path == ("spec", "hardware", "tpm") and difference.old:
                 reason = "would destroy the TPM's keys: use novacron vm set"
                 yield replace(difference, effect=Effect.REPLACE, reason=reason)
+            elif difference.path[:2] == CONTAINER:
+                yield replace(difference, reason=_NEXT_START)
             elif difference.effect is Effect.IN_PLACE and _needs_stop(difference):
                 yield _stopping(difference, view)
             else:
                 yield replace(difference, reason=difference.reason or _loss(inventory, difference))
         yield from _compare_flavor(inventory, fields, live, view)
-        yield from self._compare_disks(inventory, spec.get("disks"), view["spec"]["disks"])
+        yield from self._compare_disks(inventory, spec.get("disks"), live["spec"])
         yield from self._compare_nics(inventory, spec.get("nics"), view)
         yield from self._compare_cds(inventory, spec.get("cdroms"), view)
         yield from _compare_power(inventory, spec.get("power"), view)
 
     def _compare_disks(
-        self, inventory: Inventory, wanted: list[Fields] | None, attached: list[Fields]
+        self, inventory: Inventory, wanted: list[Fields] | None, spec: Fields
     ) -> Iterator[Difference]:
         """Compare the VM's own disks by name; volumes say themselves where they are attached."""
         if wanted is None:
             return
-        disks = {disk["name"]: disk for disk in attached if not disk["volume"]}
+        disks = {disk["name"]: disk for disk in spec["disks"] if not disk["volume"]}
         names = [disk["name"] for disk in wanted]
         if set(names) != disks.keys():
             reason = "cannot be added or removed: attach a volume, or use novacron vm rm-disk"
@@ -111,8 +118,15 @@ class Vm(Kind):
             # The disk of a clone, an import or a restored VM has no source.
             live = {name: value for name, value in disks[disk["name"]].items() if value is not None}
             declared = {name: value for name, value in disk.items() if value is not None}
+            is_image = spec.get("container") and disk["name"] == spec["disks"][0]["name"]
+            if is_image and "source" in declared:
+                # An unknown image is updated too. It comes last, as it may need a larger disk.
+                live.setdefault("source", {"image": None})
+                declared["source"] = declared.pop("source")
             for found in differences(declared, live, shape, inventory, ("spec", "disks", index)):
-                if found.path[3] == "size_gib" and found.new < found.old:
+                if is_image and found.path[3:] == ("source", "image"):
+                    yield replace(found, reason=_NEXT_START)
+                elif found.path[3] == "size_gib" and found.new < found.old:
                     yield replace(found, effect=Effect.REPLACE, reason="a disk cannot shrink")
                 elif found.path[3] in ("size_gib", "pool", "limits"):
                     yield found
@@ -181,7 +195,8 @@ class Vm(Kind):
         patched = [change for change in possible if not _is_by_action(change)]
         path = path_of(self.name, view["id"])
         if patched:
-            return Request("PATCH", path, self._vm_patch(fields, view, patched))
+            patch = self._vm_patch(fields, view, patched)
+            return Request("PATCH", path, with_declared_image(patch, fields, view))
         if possible:
             return self._device_request(fields, view, possible[0])
         power = next((change.new for change in pending if change.path == POWER), None)
@@ -245,6 +260,8 @@ class Vm(Kind):
             path = f"{vm}/nics/{nic['mac'] or nic['network']}"
             return Request("PATCH", path, without(declared, *_NIC_IDENTITY))
         field = str(change.path[3])
+        if field == "source":
+            return Request("PATCH", vm, {"next_image": change.new})
         action = {"size_gib": "grow", "pool": "move", "limits": "limit"}[field]
         body = declared["limits"] if field == "limits" else {field: change.new}
         return Request("POST", f"{vm}/disks/{declared['name']}/actions/{action}", body)

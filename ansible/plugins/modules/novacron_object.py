@@ -180,8 +180,8 @@ class ObjectTask:
             self._check_creation()
             if loss := self.kind.replacement_obstacle(self.inventory, view):
                 raise ChangeRefused(loss)
-        before = {change.pointer: self._value(change.path[0], change.old) for change in changes}
-        after = {change.pointer: self._value(change.path[0], change.new) for change in changes}
+        before = {change.pointer: self._value(change.path, change.old) for change in changes}
+        after = {change.pointer: self._value(change.path, change.new) for change in changes}
         # Values that differ only in what is hidden would look unchanged.
         after |= {key: f"{value} (changed)" for key, value in after.items() if value == before[key]}
         if not changes or not self._begin(before, after):
@@ -227,10 +227,12 @@ class ObjectTask:
         return not self.module.check_mode
 
     def _shown(self, fields):
-        return {name: self._value(name, value) for name, value in fields.items()}
+        return {name: self._value((name,), value) for name, value in fields.items()}
 
-    def _value(self, name, value):
-        return HIDDEN if value and name in self.kind.secrets else _without_url_secrets(value)
+    def _value(self, path, value):
+        if value and path[0] in self.kind.secrets:
+            return HIDDEN
+        return _without_url_secrets(self.kind.masked(value, path))
 
 
 def _without_url_secrets(value):

@@ -33,6 +33,8 @@ options:
       - For an existing VM, only C(placement), C(ha) and C(migration) can change, and C(sockets)
           while it is stopped. If another field differs, the task fails and changes nothing; but see
           C(next_start).
+      - A container VM's C(container) and image can change too, and apply at its next start. Only
+          the names in C(container.env) are compared; null removes one. The values are not logged.
     type: dict
   flavor:
     description: The flavor for a new VM. An existing VM changes it only with C(next_start).
@@ -112,7 +114,9 @@ from ansible_collections.novacron.cluster.plugins.module_utils.api import (
 )
 
 # Fields of a VM's spec that can be changed.
-CHANGEABLE = ("placement", "ha", "migration", "sockets")
+CHANGEABLE = ("placement", "ha", "migration", "sockets", "container")
+# Stands for the value of a container's variable.
+SECRET = "(secret)"
 # Fields of a VM's spec that can be changed for its next start.
 SIZES = ("vcpus", "memory_mib")
 # Parameters that are used only to create a VM.
@@ -128,8 +132,9 @@ ACTIONS = {
 
 
 class VmTask:
-    def __init__(self, module):
+    def __init__(self, module, spec):
         self.module = module
+        self.spec = spec
         self.api = connect(module)
         self.changed = False
         self.plan = None
@@ -168,10 +173,10 @@ class VmTask:
         body = {
             "name": wanted["name"],
             "labels": wanted["labels"] or {},
-            "spec": {"power": power, **(wanted["spec"] or {})},
+            "spec": {"power": power, **self.spec},
             **{key: wanted[key] for key in CREATE_ONLY if wanted[key] is not None},
         }
-        self.after = body
+        self.after = {**body, "spec": _masked(body["spec"])}
         self._write("POST", "/vms", body, plans=True)
 
     def _delete(self, vm):
@@ -206,7 +211,11 @@ class VmTask:
         next_start = self.module.params["next_start"]
         if next_start:
             patch.update(self._next_size(vm))
-        for key, value in (self.module.params["spec"] or {}).items():
+        spec = _masked(self.spec)
+        if vm["spec"].get("container"):
+            patch.update(self._next_image(vm, spec))
+            spec = _without_server_values(spec, vm["spec"])
+        for key, value in spec.items():
             if (
                 key == "power"
                 or (next_start and key in SIZES)
@@ -215,7 +224,7 @@ class VmTask:
                 continue
             self.before[key], self.after[key] = vm["spec"].get(key), value
             if key in CHANGEABLE:
-                patch.setdefault("spec", {})[key] = value
+                patch.setdefault("spec", {})[key] = self.spec[key]
             else:
                 fixed.append(key)
         flavor = self.module.params["flavor"]
@@ -230,9 +239,19 @@ class VmTask:
             )
         return patch
 
+    def _next_image(self, vm, spec):
+        """Return the patch for a container's image; empty if the next start has it anyway."""
+        wanted, coming = _image_of(spec), vm["next_image"] or _image_of(vm["spec"])
+        if wanted in (None, coming):
+            return {}
+        if coming == (self.api.find("images", wanted) or {"name": wanted})["name"]:
+            return {}
+        self.before["image"], self.after["image"] = coming, wanted
+        return {"next_image": wanted}
+
     def _next_size(self, vm):
         """Return the patch for the task's size; empty if the VM's next start has it anyway."""
-        spec, flavor = self.module.params["spec"] or {}, self.module.params["flavor"]
+        spec, flavor = self.spec, self.module.params["flavor"]
         wanted = {key: spec[key] for key in SIZES if key in spec}
         coming = vm.get("next_size") or {**vm["spec"], "flavor": vm["flavor"]}
         compared = wanted
@@ -260,6 +279,31 @@ class VmTask:
             self.api.wait(answer, self.module.params["timeout"])
 
 
+def _masked(spec):
+    """Return a spec as the API shows it: without the values of a container's variables."""
+    container = spec.get("container")
+    if not (isinstance(container, dict) and isinstance(container.get("env"), dict)):
+        return spec
+    env = {name: None if value is None else SECRET for name, value in container["env"].items()}
+    return {**spec, "container": {**container, "env": env}}
+
+
+def _image_of(spec):
+    return ((spec.get("disks") or [{}])[0].get("source") or {}).get("image")
+
+
+def _without_server_values(spec, actual):
+    """Return a container VM's spec without its image, and without what the server completes."""
+    spec = {key: value for key, value in spec.items() if key != "display"}
+    if _image_of(spec):
+        root, *others = spec["disks"]
+        spec["disks"] = [{key: value for key, value in root.items() if key != "source"}, *others]
+    cmdline = (spec.get("boot") or {}).get("cmdline")
+    if cmdline is not None and actual["boot"]["cmdline"].endswith(cmdline):
+        spec["boot"] = {**spec["boot"], "cmdline": actual["boot"]["cmdline"]}
+    return spec
+
+
 def _covers(actual, wanted):
     """Return whether a value contains everything wanted; omitted fields may have any value."""
     if isinstance(wanted, dict):
@@ -285,7 +329,8 @@ def main():
                 "choices": ["present", "running", "paused", "stopped", "absent"],
                 "default": "running",
             },
-            "spec": {"type": "dict"},
+            # Ansible logs the options, and a container's variables are secret.
+            "spec": {"type": "dict", "no_log": True},
             "flavor": {"type": "str"},
             "next_start": {"type": "bool", "default": False},
             "template": {"type": "str"},
@@ -295,8 +340,12 @@ def main():
         },
         supports_check_mode=True,
     )
+    # Ansible would mask every value of the spec in the result: mask only the token.
+    spec = module.params["spec"]
+    module.params["spec"] = spec and _masked(spec)
+    module.no_log_values = {module.params["token"]} - {None, ""}
     try:
-        module.exit_json(**VmTask(module).run())
+        module.exit_json(**VmTask(module, spec or {}).run())
     except ApiError as error:
         module.fail_json(msg=str(error), problem=error.problem)
 

@@ -13,6 +13,7 @@ from msgspec import Struct
 from controlplane.cli.apply.documents import PARSERS, BadSyntax, Plain
 from controlplane.cli.core.errors import CliError, WrongUsage
 from sdk.objects import KINDS, Fields, Kind, Shape
+from sdk.objects.containers import SECRET
 from sdk.objects.kind import REFERENCE
 from sdk.objects.shapes import FieldPath, without
 from sdk.objects.validation import field_errors, nearest
@@ -189,7 +190,8 @@ class _Reader:
             problems.append((identity, "is required, to find the object again"))
         self.errors += [item.error(path, message) for path, message in problems]
         # A field that lacks a part can be neither compared nor sent.
-        item.fields = without(item.fields, *(str(path[0]) for path in item.unset))
+        lacking = (str(path[0]) for path in item.unset if not kind.is_nested_secret(path))
+        item.fields = without(item.fields, *lacking)
         return item
 
     def _typed(
@@ -230,7 +232,7 @@ class _Reader:
             raise CliError(f"has an unknown source: {_SOURCES}")
         if word == "env" and not self._environ.get(name):
             item.unset[path] = name
-            return None
+            return SECRET if item.kind.is_nested_secret(path) else None
         text = self._environ[name] if word == "env" else self._include(Path(item.file), name)
         # Editors end a file of one line with a line feed.
         item.secrets[path] = text if "\n" in text.rstrip("\n") else text.rstrip("\n")

@@ -11,7 +11,8 @@ import yaml
 
 from controlplane.cli.core.errors import WrongUsage
 from sdk.objects import KINDS, Fields, Inventory, Kind, Shape
-from sdk.objects.shapes import FieldPath, without
+from sdk.objects.containers import ENV
+from sdk.objects.shapes import FieldPath, value_at, without
 
 _EMPTY: tuple[object, ...] = (None, "", [], {})
 
@@ -74,6 +75,8 @@ def _pruned(value: Any, kind: Kind, path: FieldPath) -> Any:
 def _is_default(value: Any, kind: Kind, path: FieldPath) -> bool:
     if path == ("bills_stopped",):
         return value is None  # The default depends on the provider.
+    if path[-2:] in (("container", "entrypoint"), ("container", "args")):
+        return value is None  # An empty list replaces the image's.
     shapes: list[Shape] = list(filter(None, (kind.shape.at(*path), kind.view.at(*path))))
     default = next((shape.default for shape in shapes if shape.default is not None), None)
     if default is not None and value not in (None, {}):
@@ -87,6 +90,13 @@ def _with_variables(kind: Kind, fields: Fields) -> Fields:
     """Replace the values that the API shows only in part, such as the URL of a chat."""
     for name, value in fields.items():
         if name in kind.secrets and isinstance(value, str) and value.endswith("…"):
-            variable = re.sub(r"\W", "_", f"{kind.name}_{fields['name']}_{name}").upper()
-            fields = fields | {name: {"from": f"env {variable}"}}
+            fields = fields | {name: _from_environment(kind, fields, name)}
+    if env := value_at(fields, ENV):
+        sources = {name: env[name] and _from_environment(kind, fields, name) for name in env}
+        fields["spec"]["container"]["env"] = sources
     return fields
+
+
+def _from_environment(kind: Kind, fields: Fields, name: str) -> Fields:
+    variable = re.sub(r"\W", "_", f"{kind.name}_{fields['name']}_{name}").upper()
+    return {"from": f"env {variable}"}

@@ -11,9 +11,9 @@ from typing import Any
 from controlplane.cli.apply.declarations import Declaration, dotted
 from controlplane.cli.apply.plan import Action, Step
 from sdk.objects import Difference, Fields
-from sdk.objects.shapes import FieldPath
+from sdk.objects.containers import ENV, SECRET
+from sdk.objects.shapes import FieldPath, value_at
 
-SECRET = "(secret)"
 # A URL with a password, or with a query, which may be one.
 _SECRET_URL = re.compile(r"://([^/\s]*:[^/\s]*@|\S*\?)")
 _SIGNS = {Action.CREATE: "+", Action.UPDATE: "~", Action.REPLACE: "-/+", Action.NONE: "!"}
@@ -69,8 +69,9 @@ def _uncompared(step: Step) -> list[str]:
     item = step.declaration
     if step.view is None:
         return []
-    unset = [str(path[0]) for path in item.unset]
-    return [*item.kind.uncompared(step.inventory, item.fields, step.view), *unset]
+    unset = [str(path[0]) for path in item.unset if not item.kind.is_nested_secret(path)]
+    values = [f"{dotted(ENV)} values"] if value_at(item.fields, ENV) else []
+    return [*item.kind.uncompared(step.inventory, item.fields, step.view), *unset, *values]
 
 
 def _changes(step: Step) -> Iterator[Fields]:
@@ -79,11 +80,12 @@ def _changes(step: Step) -> Iterator[Fields]:
     for change in (*created, *step.differences):
         if change.path == (item.kind.identity,):
             continue
-        is_secret = _is_secret(item, change.path) or _SECRET_URL.search(str(change.new))
+        old, new = (item.kind.masked(value, change.path) for value in (change.old, change.new))
+        is_secret = _is_secret(item, change.path) or _SECRET_URL.search(str(new))
         yield {
             "field": dotted(change.path),
-            "old": SECRET if is_secret and change.old is not None else change.old,
-            "new": SECRET if is_secret else change.new,
+            "old": SECRET if is_secret and old is not None else old,
+            "new": SECRET if is_secret else new,
             "effect": change.effect.value,
             "reason": change.reason,
         }
@@ -101,7 +103,8 @@ def _leaves(value: Any, path: FieldPath) -> Iterator[Difference]:
 
 
 def _is_secret(item: Declaration, path: FieldPath) -> bool:
-    is_included = any(place[: len(path)] == path for place in item.secrets)
+    unmasked = (place for place in item.secrets if not item.kind.is_nested_secret(place))
+    is_included = any(place[: len(path)] == path for place in unmasked)
     return is_included or path[0] in item.kind.secrets
 
 

@@ -9,6 +9,9 @@ EXAMPLES = {
         "Create a VM from a cloud image": (
             "web-1 --image debian-13 --vcpus 2 --memory 2GiB --nic prod --ssh-key ops"
         ),
+        "Run a container image, with a disk for its data": (
+            "shop --image web --vcpus 1 --memory 256MiB --disk data=5GiB --mount data:/srv"
+        ),
         "Install from an ISO image onto an empty disk": (
             "db-1 --cdrom netinst --vcpus 4 --memory 8GiB --disk root=40GiB --nic prod"
         ),
@@ -72,6 +75,7 @@ EXAMPLES = {
     "vm set": {
         "Resize a stopped VM": "web-1 --vcpus 4 --memory 8GiB",
         "Resize a running VM at its next start": "web-1 --memory 8GiB --next-start",
+        "Update a container VM": "shop --image web-2 --env MODE=live --restart",
         "Postpone its expiry": "test-1 --for 3d",
     },
     "vm grow-disk": {"Grow the root disk to 40 GiB": "web-1 root 40GiB"},
@@ -124,6 +128,7 @@ EXAMPLES = {
         "Download an image from a web server": (
             "debian-13 https://images.example.com/debian-13.qcow2"
         ),
+        "Pull a container image": "web oci://registry.example.net/shop/web:1.4",
     },
     "volume create": {"Create a volume in the pool fast": "orders --size 100GiB --pool fast"},
     "volume attach": {"Attach a volume to a VM": "orders db-1"},

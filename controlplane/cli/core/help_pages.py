@@ -11,6 +11,7 @@ from controlplane.cli.core.aliases import aliases_in
 from controlplane.cli.core.examples import examples_of
 
 _PLACEMENT = "--node-label --node-rule --tolerate --affinity --anti-affinity --policy"
+_CONTAINER = "--env --env-file --entrypoint --user --workdir --stop-signal --mount"
 _VM_OPTIONS = {
     "General": "--template --os --description --label --stopped --file",
     "CPU and memory": "--flavor --vcpus --sockets --memory --cpu --hugepages",
@@ -18,6 +19,7 @@ _VM_OPTIONS = {
     "--cmdline",
     "Network and devices": "--nic --group --device --tpm --hardware --hot-plug-ports --no-display",
     "Guest setup (cloud-init)": "--ssh-key --hostname --user-data --vendor-data --network-config",
+    "Container image": _CONTAINER,
     "Placement": f"{_PLACEMENT} --rebalance",
     "High availability (HA)": "--on-node-loss --ha-priority --watchdog",
     "Expiry and batch jobs": "--until --for --keep-for --once",
@@ -59,9 +61,10 @@ SECTIONS = {
     "novacron template create": _VM_OPTIONS,
     "novacron capacity fit": _VM_OPTIONS,
     "novacron vm set": {
-        "General": "--name --description",
+        "General": "--name --description --restart",
         "CPU and memory": "--vcpus --sockets --memory --flavor --next-start --no-next-size --cpu",
         "Devices and boot": "--hardware --hot-plug-ports --tpm --secure-boot --boot --yes",
+        "Container image": f"--image {_CONTAINER} --unset-env --unmount --reset-command",
         "Placement": f"{_PLACEMENT} --rebalance --no-node-labels --no-node-rules --no-tolerations "
         "--no-affinity --no-anti-affinity",
         "High availability (HA)": "--on-node-loss --ha-priority --restart-on-crash",

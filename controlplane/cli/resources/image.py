@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from pathlib import Path
@@ -19,6 +20,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
+from controlplane.cli.core.passwords import password_option, read_password
 from controlplane.cli.core.protection import add_protection
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.resources.image_catalog import catalog
@@ -33,13 +35,15 @@ sha256_option = click.option(
 
 @click.group()
 def image() -> None:
-    """Import, upload and delete disk images."""
+    """Import, upload and delete disk images and container images."""
 
 
 @image.command("import")
 @click.argument("name")
 @click.argument("url", required=False)
 @click.option("--from", "entry", metavar="ENTRY", help="Catalog entry to import.  [default: NAME]")
+@click.option("--user", help="User name at the registry of an oci:// URL.")
+@password_option
 @sha256_option
 @output_option
 @wait_options
@@ -49,6 +53,8 @@ def import_image(
     name: str,
     url: str | None,
     entry: str | None,
+    user: str | None,
+    password_file: Path | None,
     sha256: str | None,
     form: str | None,
     no_wait: bool,
@@ -57,18 +63,26 @@ def import_image(
     """Download an image (qcow2, raw or ISO) from the catalog or from a URL.
 
     The control plane fetches it over https. `novacron image catalog` lists the names that need no
-    URL; their publishers' checksums are verified.
+    URL; their publishers' checksums are verified. A container image has the URL
+    oci://REGISTRY/REPOSITORY:TAG.
     """
     if url is not None and entry is not None:
         raise click.UsageError("specify either a URL or --from")
     if url is None and sha256 is not None:
         raise click.UsageError("--sha256 needs a URL: catalog entries have their own checksums")
+    if password_file is not None and user is None:
+        raise click.UsageError("--password-file needs --user")
+    login = {}
+    if user is not None:
+        if not (url or "").startswith("oci://"):
+            raise click.UsageError("--user needs the URL of a registry, which begins with oci://")
+        login = {"user": user, "password": read_password(invocation.terminal, password_file)}
 
     def submit(_: str) -> Response:
         if url is None:
             body = {"name": name, "catalog": entry or name}
             return invocation.client.post(path_of("images"), body)
-        source = {"url": url} | ({} if sha256 is None else {"sha256": sha256.lower()})
+        source = {"url": url, **login} | ({} if sha256 is None else {"sha256": sha256.lower()})
         return invocation.client.post(path_of("images"), {"name": name, "source": source})
 
     _submit_and_wait(invocation, name, form, submit, "imported", no_wait, timeout)
@@ -122,6 +136,7 @@ def upload_image(
 ) -> None:
     """Upload an image (qcow2, raw or ISO) from this machine.
 
+    A container image is an uncompressed OCI or `docker save` archive; converting it takes a while.
     Run the command again to resume an interrupted upload.
     """
 
@@ -190,6 +205,18 @@ def _catalog_fields(seen: ImageView) -> list[tuple[str, str]]:
     ]
 
 
+def _container_fields(seen: ImageView) -> list[tuple[str, str]]:
+    if seen.container is None:
+        return []
+    return [
+        ("Image ID", seen.container.id),
+        ("Command", shlex.join(seen.container.command) or out.NOTHING),
+        ("User", seen.container.user or "root"),
+        ("Volumes", ", ".join(seen.container.volumes) or out.NOTHING),
+        ("Ports", ", ".join(seen.container.ports) or out.NOTHING),
+    ]
+
+
 def _fields(seen: ImageView) -> list[tuple[str, str]]:
     return [
         ("Name", seen.name),
@@ -199,6 +226,7 @@ def _fields(seen: ImageView) -> list[tuple[str, str]]:
         ("Source", seen.source or out.NOTHING),
         *_catalog_fields(seen),
         ("Format", seen.format if seen.size_bytes else out.NOTHING),
+        *_container_fields(seen),
         ("Size", out.size(seen.size_bytes or None)),
         ("Disk", out.size(seen.virtual_bytes or None)),
         ("SHA-256", seen.sha256 or out.NOTHING),

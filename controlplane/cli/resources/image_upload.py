@@ -24,6 +24,7 @@ PIECE_BYTES = 256 * KIB
 ATTEMPTS = 6
 PAUSE_S = 2.0
 PROGRESS_PERIOD_S = 0.5
+TAR_MARK, TAR_MARK_OFFSET = b"ustar", 257
 
 
 def send_image(invocation: Invocation, name: str, file: Path, sha256: str) -> Response:
@@ -101,6 +102,10 @@ def _pieces(
                 shown_s = now_s
                 done = Progress(100 * sent / size_bytes, bytes_done=sent, bytes_total=size_bytes)
                 line.show(f"{name}: uploading", done)
+        content.seek(TAR_MARK_OFFSET)
+        is_archive = content.read(len(TAR_MARK)) == TAR_MARK
+    if is_archive and terminal.stdin_is_tty:
+        terminal.tell(f"{name}: converting the archive, which can take minutes")
 
 
 def _fetch(invocation: Invocation, name: str) -> ImageView:

@@ -17,6 +17,7 @@ from controlplane.cli.core.invocation import Invocation, output_option, pass_inv
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Table
+from controlplane.cli.vm.containers import CommandWithArguments, container_options, pop_container
 from controlplane.cli.vm.options import body_of, option_hint, vm_options
 from sdk.views.resource import TemplateView
 
@@ -26,10 +27,11 @@ def template() -> None:
     """Create and delete templates for VMs."""
 
 
-@template.command("create")
+@template.command("create", cls=CommandWithArguments)
 @click.argument("name", metavar="[TEMPLATE]", required=False)
 @click.option("--description", help="Description, such as the template's purpose.")
 @vm_options
+@container_options
 @output_option
 @pass_invocation
 def create_template(
@@ -44,6 +46,7 @@ def create_template(
 
     A template cannot be changed, only deleted and created again. Existing VMs keep their settings.
     """
+    options["container"] = pop_container(options, invocation.environ)
     body = body_of(file, options) | ({} if description is None else {"description": description})
     if not body.get("name"):
         raise click.UsageError("the template needs a name: add TEMPLATE, or set name in the file")

@@ -20,7 +20,7 @@ from controlplane.cli.terraform.values import (
 )
 from sdk.errors import ApiError
 from sdk.objects import Difference, Effect
-from sdk.objects.shapes import FieldPath, Fields, Shape, value_at
+from sdk.objects.shapes import FieldPath, Fields, Shape, set_at, value_at
 
 # Enough to download a large image, or to move a disk.
 TIMEOUT_S = 1800.0
@@ -117,6 +117,8 @@ class Change:
                 self.unverified.append(name)
             elif name in hidden:
                 previous[name] = blank
+        for path in kind.secret_paths:
+            set_at(previous, path, value_at(self._prior, path))
         self.differences = kind.compare(self.inventory, self.declared, view, previous)
         for name in set(self._removed).intersection(kind.shape.fields) - kind.secrets:
             self._reset(name, kind.shape.fields[name], view)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import msgpack
@@ -85,6 +86,12 @@ class ResourceType:
             attribute = _attribute(self._renamed.get(name, name), shape, use)
             attribute.sensitive = name in self._sensitive
             attributes.append(attribute)
+        for path in self.kind.secret_paths:
+            siblings: Iterable[pb.Attribute] = attributes
+            for part in path:
+                attribute = next(sibling for sibling in siblings if sibling.name == part)
+                siblings = attribute.nested.attributes
+            attribute.sensitive = True
         return pb.Schema(block={"attributes": attributes})
 
     def data_schema(self) -> pb.Schema:

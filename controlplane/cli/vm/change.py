@@ -17,16 +17,22 @@ from controlplane.cli.core.invocation import (
     pass_invocation,
     yes_option,
 )
-from controlplane.cli.core.output import Format
+from controlplane.cli.core.output import Format, Output, printable
 from controlplane.cli.policies.violations import warn_of_violations
+from controlplane.cli.vm.container_changes import (
+    container_change_options,
+    pop_container_patch,
+    restart_if_running,
+)
+from controlplane.cli.vm.containers import CONTAINER_OF_POINTER, CommandWithArguments
 from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER, expiry_options, expiry_words, pop_expiry
 from controlplane.cli.vm.explain import at_odds
 from controlplane.cli.vm.hardware import HardwareOption
 from controlplane.cli.vm.next_size import next_size_patch, size_words
-from controlplane.cli.vm.options import Document, GroupOption, Size, option_hint
+from controlplane.cli.vm.options import Document, GroupOption, Size, merge, option_hint
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
 from controlplane.cli.vm.settings import SETTING_OF_POINTER, add_settings, setting_options
-from sdk.views.plan import PlacementView
+from sdk.views.plan import PlacementView, PlanView
 from sdk.views.vm import VmView
 from shared.parts.placement_policies import POLICY_NAMES
 
@@ -48,12 +54,14 @@ _OPTION_OF_POINTER = {
     "/spec/placement/affinity": "--affinity",
     "/spec/placement/anti_affinity": "--anti-affinity",
     "/spec/placement/policy": "--policy",
+    "/next_image": "--image",
+    **CONTAINER_OF_POINTER,
     **SETTING_OF_POINTER,
     **EXPIRY_OF_POINTER,
 }
 
 
-@click.command("set")
+@click.command("set", cls=CommandWithArguments)
 @click.argument("vm", metavar="VM")
 @click.option("--name", help="New name. The guest keeps its host name.")
 @click.option("--description", help="One-line description; an empty string removes it.")
@@ -117,6 +125,7 @@ _OPTION_OF_POINTER = {
     help="Policy for choosing among suitable nodes; 'none' uses the tenant's or cluster's.",
 )
 @setting_options
+@container_change_options
 @expiry_options
 @click.option("--no-expiry", is_flag=True, help="Cancel the VM's shutdown and deletion.")
 @yes_option
@@ -145,12 +154,16 @@ def set_fields(
     anti_affinity: tuple[Document, ...],
     no_anti_affinity: bool,
     policy: str | None,
+    restart: bool,
     yes: bool,
     dry_run: bool,
     form: str | None,
     **settings: object,
 ) -> None:
-    """Change a VM's settings. Placement changes apply at its next start or migration."""
+    """Change a VM's settings. Placement changes apply at its next start or migration.
+
+    A container's image and settings apply at its next start; the words after -- are its arguments.
+    """
     output = invocation.output(form)
     rules = [rule for each in node_rules for rule in each]
     placement = _given(
@@ -168,8 +181,10 @@ def set_fields(
     spec = ({} if next_start else size) | _given(hardware=hardware, placement=placement or None)
     spec |= _given(sockets=sockets)
     later |= pop_expiry(settings)
+    update = pop_container_patch(invocation, vm, settings)
     add_settings(spec, settings)
     body = _given(name=name, description=description, spec=spec or None) | later
+    merge(body, update)
     if not body:
         raise click.UsageError("nothing to change: add an option, such as --name")
     if dry_run:
@@ -177,15 +192,38 @@ def set_fields(
         return
     if settings["tpm"] is False:
         _confirm_tpm_removal(invocation, vm, body, yes=yes)
+    _change(invocation, output, vm, body, restart=restart)
+
+
+def _change(
+    invocation: Invocation, output: Output, vm: str, body: Document, *, restart: bool
+) -> None:
+    spec = body.get("spec", {})
+    is_update = "next_image" in body or "container" in spec
+    if is_update:
+        for planned in _patch(invocation, vm, body, DRY_RUN).decode(PlanView).vms:
+            for note in (note for note in planned.notes if note.startswith("warning:")):
+                invocation.terminal.tell(printable(note))
     answer = _patch(invocation, vm, body)
     seen = answer.decode(VmView)
+    if has_restarted := restart and restart_if_running(invocation, seen):
+        answer = invocation.client.get(path_of("vms", seen.id))
+        seen = answer.decode(VmView)
+        if seen.next_image is not None:
+            invocation.terminal.tell(f"warning: {seen.name} kept its image: its disks were busy")
     if output.form is Format.JSON:
         output.json(answer.body)
     elif output.form is Format.NAME:
         output.names([seen.name])
-    elif name is not None and vm != name:
+    elif has_restarted:
+        output.line(f"{seen.name} changed and restarted")
+    elif body.get("name", vm) != vm:
         output.line(f"{vm} is now {seen.name}")
-    elif next_start and seen.next_size is not None:
+    elif "next_image" in body and seen.next_image is not None:
+        output.line(f"{seen.name} gets the image {seen.next_image} at its next start")
+    elif "container" in spec:
+        output.line(f"{seen.name} changed; the container's settings apply at its next start")
+    elif body.get("next_size") and seen.next_size is not None:
         output.line(f"{seen.name} gets {size_words(seen.next_size)} at its next start")
     else:
         output.line(f"{seen.name} {expiry_words(seen) if 'expiry' in body else 'changed'}")

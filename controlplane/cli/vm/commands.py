@@ -37,6 +37,7 @@ from controlplane.cli.vm.adoption import manage_vms, release_vms
 from controlplane.cli.vm.change import set_fields
 from controlplane.cli.vm.clone import clone
 from controlplane.cli.vm.console import console, screenshot
+from controlplane.cli.vm.containers import container_fields
 from controlplane.cli.vm.create import create
 from controlplane.cli.vm.disk_moves import move_disk
 from controlplane.cli.vm.disks import cdrom, grow_disk, limit_disk, remove_disk, snapshot
@@ -198,6 +199,7 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         ("State", f"{state_of(seen)}, desired: {seen.spec.power}"),
         ("Node", node_of(seen) or out.NOTHING),
         *([("Node loss", status.node_loss)] if status.node_loss else []),
+        *container_fields(invocation, seen),
         *upcoming_fields(invocation, seen.id),
         ("Domain", seen.domain_name),
         ("Adopted", _adoption(seen)),

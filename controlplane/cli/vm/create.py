@@ -22,6 +22,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format, Output, printable
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.vm import any_cell
+from controlplane.cli.vm.containers import CommandWithArguments, container_options, pop_container
 from controlplane.cli.vm.expiry import expiry_options, expiry_words
 from controlplane.cli.vm.explain import refusal_summary, show_plan
 from controlplane.cli.vm.fields import spec_fields
@@ -34,11 +35,12 @@ from sdk.views.resource import ImageView
 from sdk.views.vm import VmView
 
 
-@click.command()
+@click.command(cls=CommandWithArguments)
 @click.argument("name", required=False)
 @click.option("--template", help="Template for the VM; options and --file override it.")
 @click.option("--description", help="One-line description.")
 @vm_options
+@container_options
 @click.option("--user-data", type=TextFile(), help="cloud-init user data for the guest.")
 @click.option("--vendor-data", type=TextFile(), help="cloud-init vendor data for the guest.")
 @click.option(
@@ -82,11 +84,13 @@ def create(
     """Create a VM and wait until it is running.
 
     --ssh-key also accepts a public key file, such as ~/.ssh/id_ed25519.pub, and adds that key.
+    For a container image, the words after -- replace the image's arguments.
     With --all-cells, the hub of a federation chooses the cell.
     """
     is_global = invocation.every_cell
     if not is_global and (cell_labels or prefer):
         raise click.UsageError("--cell-label and --prefer need --all-cells")
+    options["container"] = pop_container(options, invocation.environ)
     keys = [key_name(invocation, given, may_add=False) for given in options["ssh_keys"]]
     known = [key for key in keys if key is not None]
     if is_global and None in keys:
@@ -157,7 +161,7 @@ def _create(
 def _user(invocation: Invocation, vm: VmView) -> str:
     """Return the login name of a VM's boot image; empty if it is not known."""
     source = vm.spec.disks[0].source if vm.spec.disks else None
-    if source is None:
+    if source is None or vm.spec.container is not None:
         return ""
     try:
         entry = invocation.client.get_as(ImageView, path_of("images", source.image)).catalog

@@ -42,7 +42,7 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         *([("Expiry", expiry_words(seen))] if isinstance(seen, VmView) and seen.expiry else []),
         ("Boot", _boot(spec.boot)),
         *_secure_boot_fields(seen),
-        ("Command line", spec.boot.cmdline or out.NOTHING),
+        *([] if spec.container else [("Command line", spec.boot.cmdline or out.NOTHING)]),
         ("Disks", "\n".join(map(_disk, spec.disks)) or out.NOTHING),
         ("CDs", ", ".join(cdrom.image or "(empty)" for cdrom in spec.cdroms) or out.NOTHING),
         ("NICs", "\n".join(map(_nic, nics, spec.nics)) or out.NOTHING),

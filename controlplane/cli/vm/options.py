@@ -18,6 +18,7 @@ from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Function, Invocation, KeyValue, once_each
 from controlplane.cli.network.firewall import group_option
+from controlplane.cli.vm.containers import CONTAINER_OF_POINTER
 from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER, pop_expiry
 from controlplane.cli.vm.hardware import BootOrderOption, HardwareOption
 from controlplane.cli.vm.selectors import NodeRuleOption, TolerationOption
@@ -78,6 +79,7 @@ _OPTION_OF_POINTER = {
     "/spec/placement/affinity": "--affinity",
     "/spec/placement/anti_affinity": "--anti-affinity",
     "/spec/placement/policy": "--policy",
+    **CONTAINER_OF_POINTER,
     **EXPIRY_OF_POINTER,
 }
 
@@ -457,6 +459,7 @@ def body_from_options(options: Document) -> Document:
         hugepages_mib=HUGEPAGES_MIB.get(options["hugepages"]),
         ha=_given(on_node_loss=options["on_node_loss"], priority=options["ha_priority"]),
         migration=_given(rebalance=options["rebalance"]),
+        container=options.get("container"),
         guest=_given(
             hostname=options["hostname"],
             ssh_keys=list(options["ssh_keys"]),

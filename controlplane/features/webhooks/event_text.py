@@ -50,6 +50,7 @@ _PHRASES = {
     "vm.unproven": "is on hold after the cluster restore",
     "vm.not_found": "was not found after the restore",
     "vm.disk_moved": "had a disk moved to another pool",
+    "vm.image_changed": "got another container image",
     "vm.nic_added": "had a NIC added",
     "vm.nic_changed": "had the security groups of a NIC changed",
     "router.gateway_moved": "moved to another gateway node",

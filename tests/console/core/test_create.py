@@ -197,6 +197,7 @@ def test_new_vm_is_created_with_the_settings_of_another(
     # It runs from its start on, with the cluster's CPU model and no CD.
     assert {each.name for each in fields(VmSpec)} - sent[0]["spec"].keys() == {
         "cdroms",
+        "container",
         "cpu",
         "power",
         "sockets",

@@ -18,6 +18,8 @@ from shared.model import Power, VmPhase
 from tests.integration.replica_api import until
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.world import World
+from tests.worlds.core.container_images import Layout, entry
+from tests.worlds.integration.declared import Team
 
 pytestmark = pytest.mark.etcd
 
@@ -205,6 +207,33 @@ async def test_a_vm_gets_the_size_of_its_task_at_its_next_start(
     started = (await ansible.run("novacron_vm", both))["vm"]
     assert (started["spec"]["memory_mib"], started["next_size"]) == (384, None)
     assert not (await ansible.run("novacron_vm", both))["changed"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("module", ["novacron_vm", "novacron_object"])
+async def test_container_vm_settles_and_is_updated_without_showing_its_variables(
+    world: World, ansible: Ansible, tmp_path: Path, module: str
+) -> None:
+    ansible.install_sdk()
+    login = {"NOVACRON_ENDPOINT": world.replica.api_url, "NOVACRON_TOKEN": world.cell.token}
+    team = Team(login | {"NOVACRON_CA": str(world.cell.files.ca_file)}, tmp_path)
+    archive = tmp_path / "image.tar"
+    archive.write_bytes(Layout([entry("serve")], Cmd=["/serve"]).archive())
+    for image, variable in (("web-1", "A"), ("web-2", "B")):
+        await asyncio.to_thread(team.run, "image", "upload", image, archive)
+        spec: dict[str, Any] = {"vcpus": 1, "memory_mib": 128, "power": "stopped"}
+        spec["disks"] = [{"name": "root", "source": {"image": image}}]
+        spec["container"] = {"env": {variable: "hush"}}
+        options = {"spec": spec, "state": "present"}
+        if module == "novacron_object":
+            options = {"kind": "vm", "fields": {"spec": spec}}
+
+        changed = await ansible.run(module, {"name": "shop", **options}, "--diff")
+        again = await ansible.run(module, {"name": "shop", **options})
+
+        assert (changed["changed"], again["changed"], again["failed"]) == (True, False, False)
+        assert "hush" not in changed["said"] + ansible.journal.read_text()
+    assert (await world.api.vm("shop")).next_image == "web-2"
 
 
 async def test_invalid_vm_task_fails_with_the_reason_and_changes_nothing(

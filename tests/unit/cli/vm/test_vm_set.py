@@ -20,7 +20,8 @@ EVERY_OPTION = """
     --hardware sata,e1000,windows,boot-all-disks --node-label zone=a --node-rule ssd --tolerate gpu
     --affinity db --anti-affinity web --policy pack --on-node-loss wait --ha-priority 0
     --no-restart-on-crash --max-downtime-ms 900 --strict-migration --no-rebalance
-    --tpm --secure-boot --boot cdrom
+    --tpm --secure-boot --boot cdrom --env A=1 --entrypoint sh --user app --workdir /
+    --stop-signal INT --mount data:/data -- -c true
 """
 
 
@@ -36,6 +37,7 @@ def patchable(kind: inspect.Type | None = None) -> Iterator[tuple[str, ...]]:
 
 
 def patch_of(cli: Cli, api: FakeApi, options: str) -> dict[str, Any]:
+    api.on("GET", "vms/web-1", a_vm())
     api.on("PATCH", "vms/web-1", a_vm())
     assert cli.run("vm", "set", "web-1", *options.split()) == 0
     spec: dict[str, Any] = api.sent("PATCH")[-1].json()["spec"]
@@ -55,8 +57,10 @@ def test_every_value_of_the_patch_has_an_option(cli: Cli, api: FakeApi) -> None:
 def test_every_value_of_the_patch_has_a_field_in_the_console() -> None:
     folder = ROOT / "controlplane/console/static/app/pages/vm"
     source = (folder / "change.js").read_text() + (folder / "settings.js").read_text()
+    # The console sets a container's settings only at its creation.
+    places = [place for place in patchable() if place[0] != "container"]
 
-    assert [place for place in patchable() if f'"/spec/{"/".join(place)}"' not in source] == []
+    assert [place for place in places if f'"/spec/{"/".join(place)}"' not in source] == []
 
 
 @pytest.mark.parametrize(

@@ -265,17 +265,18 @@ function Basics({ form, source, vm, fault, names, change }) {
           onChange: (memoryGib) => change({ memoryGib }),
         }),
       ),
-    h(ChipsField, {
-      key: "keys",
-      label: "SSH keys",
-      value: keys,
-      options: choices("ssh-key"),
-      hint: keys.length
-        ? ""
-        : "Without a key, you can log in only with a password set in the image.",
-      error: errorAt(fault, ...POINTERS.keys),
-      onChange: (next) => change({ keys: next }),
-    }),
+    !source.container &&
+      h(ChipsField, {
+        key: "keys",
+        label: "SSH keys",
+        value: keys,
+        options: choices("ssh-key"),
+        hint: keys.length
+          ? ""
+          : "Without a key, you can log in only with a password set in the image.",
+        error: errorAt(fault, ...POINTERS.keys),
+        onChange: (next) => change({ keys: next }),
+      }),
     h(ChipsField, {
       key: "networks",
       label: "Networks",

@@ -51,7 +51,9 @@ export function sourceOf(from, vm) {
   const template = kind === "template" ? tables.template.find(name) : undefined;
   const spec = /** @type {SpecPartsInput} */ (template?.spec ?? {});
   const { flavor = null, labels = {} } = template ?? {};
-  return { kind: /** @type {Source["kind"]} */ (kind), name, spec, flavor, labels };
+  const image = kind === "image" ? name : spec.disks?.[0]?.source?.image;
+  const container = image ? tables.image.find(image)?.container : null;
+  return { kind: /** @type {Source["kind"]} */ (kind), name, spec, flavor, labels, container };
 }
 
 /**

@@ -10,16 +10,20 @@ const NETWORK_FILE = "network-config.yaml";
 
 /**
  * Return the command for one VM or several. The data for cloud-init may hold secrets, so the command
- * reads them from files.
+ * reads them from files, and a container's variables from the environment.
  * @param {VmOrderInput} order
  * @param {string[]} names
  */
 export function commandOf(order, names) {
   const { cloud_init: cloudInit, ...rest } = order;
+  const { container, ...spec } = order.spec ?? {};
+  const { env, ...settings } = container ?? {};
+  if (container) rest.spec = Object.keys(settings).length ? { ...spec, container: settings } : spec;
   const options = optionsOf(rest);
   const files = [
     ...(cloudInit?.user_data ? ["--user-data", USER_DATA_FILE] : []),
     ...(cloudInit?.network_config ? ["--network-config", NETWORK_FILE] : []),
+    ...many("--env", Object.keys(env ?? {})),
   ];
   const { name: _, ...body } = rest;
   const document = options ? "" : ` --file - <<'END'\n${JSON.stringify(body, null, 2)}\nEND\n`;

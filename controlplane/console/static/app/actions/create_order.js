@@ -42,6 +42,12 @@ import { expiryChanges } from "../core/expiry.js";
  * @property {string} until
  * @property {string} keepDays
  * @property {boolean} isJob
+ * @property {ContainerForm} container
+ */
+/**
+ * The first three have one item per line.
+ * @typedef {{env?: string, mounts?: string, args?: string, entrypoint?: string, user?: string,
+ *   workdir?: string, stop_signal?: string}} ContainerForm
  */
 /**
  * What a VM is made from.
@@ -51,6 +57,7 @@ import { expiryChanges } from "../core/expiry.js";
  * @property {SpecPartsInput} spec the parts that it brings
  * @property {string | null} flavor
  * @property {Record<string, string>} labels
+ * @property {{volumes: string[]} | null} [container] set if it has a container image
  */
 
 /** @type {Form} */
@@ -90,6 +97,18 @@ export const EMPTY_FORM = {
   until: "",
   keepDays: "",
   isJob: false,
+  container: {},
+};
+/** A container VM refuses these, and its form hides them. @type {Partial<Form>} */
+const NOT_FOR_CONTAINERS = {
+  keys: null,
+  cds: [],
+  userData: "",
+  networkConfig: "",
+  isUefi: false,
+  isWindows: false,
+  hasTpm: false,
+  hasSecureBoot: false,
 };
 export const COUNT_MAX = 100;
 const INSTALLED_GIB = 20;
@@ -98,12 +117,13 @@ const ROOT = "root";
 /**
  * Return the body of the request. Values that were not chosen are left out, so that the template
  * decides, and so that a replica of the release before understands it.
- * @param {Form} form
+ * @param {Form} values
  * @param {Source} source
  * @param {Record<string, string>} labels
  * @returns {VmOrderInput}
  */
-export function orderOf(form, source, labels) {
+export function orderOf(values, source, labels) {
+  const form = source.container ? { ...values, ...NOT_FOR_CONTAINERS } : values;
   const [sizeKind, flavor] = halves(form.size);
   const isTemplate = source.kind === "template";
   const hasParts = isTemplate || source.kind === "vm";
@@ -129,6 +149,7 @@ export function orderOf(form, source, labels) {
       disks: disksOf(form, source),
       cdroms: cdromsOf(form, source),
       cpu: form.cpu.trim() || undefined,
+      container: source.container ? changed(parts.container, containerOf(form)) : undefined,
       hardware: changed(otherParts.hardware, { tpm: form.hasTpm || undefined }),
       nics: nicsOf(form, source, hasParts),
       ha: form.waitsForNode ? { on_node_loss: /** @type {const} */ ("wait") } : undefined,
@@ -167,6 +188,28 @@ export function orderOf(form, source, labels) {
     cloud_init: Object.keys(cloudInit).length ? cloudInit : undefined,
     expiry: Object.keys(expiry).length ? expiry : undefined,
   });
+}
+
+/** @param {Form} form @returns {import("../api").ContainerPatchInput} */
+function containerOf({ container }) {
+  const lines = (text = "") => text.split("\n").filter((line) => line.trim());
+  const variables = lines(container.env)
+    .map((line) => line.trimStart())
+    .filter((line) => !line.startsWith("#"));
+  const mounts = lines(container.mounts).map((line) => {
+    const [disk = "", path = ""] = halves(line.trim());
+    return { disk, path };
+  });
+  const args = lines(container.args);
+  return {
+    env: variables.length ? Object.fromEntries(variables.map(pair)) : undefined,
+    mounts: mounts.length ? mounts : undefined,
+    args: args.length ? args : undefined,
+    entrypoint: container.entrypoint ? [container.entrypoint] : undefined,
+    user: container.user?.trim() || undefined,
+    workdir: container.workdir?.trim() || undefined,
+    stop_signal: container.stop_signal?.trim().toUpperCase() || undefined,
+  };
 }
 
 /**
@@ -258,7 +301,10 @@ function disksOf(form, source) {
 export function sourceOfVm(vm) {
   const { vcpus, memory_mib, boot, disks, nics, placement, ha, migration, guest, display } =
     vm.spec;
-  const { cpu, devices, hardware, hot_plug_ports, hugepages_mib, sockets } = vm.spec;
+  const { cpu, devices, hardware, hot_plug_ports, hugepages_mib, sockets, container } = vm.spec;
+  const mounts = container?.mounts.filter(({ disk }) =>
+    disks.some(({ name, volume }) => name === disk && !volume),
+  );
   const spec = {
     vcpus,
     memory_mib,
@@ -288,9 +334,13 @@ export function sourceOfVm(vm) {
     hot_plug_ports,
     hugepages_mib,
     ...given({ cpu: cpu ?? undefined, sockets: sockets ?? undefined }),
+    // The API does not return the values of variables.
+    ...(container && { container: { ...container, env: {}, mounts } }),
   };
   const parts = /** @type {SpecPartsInput} */ (spec);
-  return { kind: "vm", name: vm.name, spec: parts, flavor: null, labels: vm.labels };
+  const { name, labels } = vm;
+  const image = container && { volumes: [] };
+  return { kind: "vm", name, spec: parts, flavor: null, labels, container: image };
 }
 
 /**

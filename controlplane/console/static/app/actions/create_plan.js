@@ -155,5 +155,7 @@ function Command({ order, names }) {
         { key: "note", class: "quiet" },
         "The command reads cloud-init data from files, since it may contain secrets.",
       ),
+    order.spec?.container?.env &&
+      h("p", { key: "env", class: "quiet" }, "The command reads variables from your environment."),
   ];
 }

@@ -7,6 +7,7 @@ import { Button } from "../parts/button.js";
 import { EXPIRY_POINTER, ExpiryFields } from "../parts/expiry.js";
 import { CheckField, ChipsField, errorAt, TextField } from "../parts/fields.js";
 import { Section } from "../parts/section.js";
+import { CONTAINER, ContainerFields } from "./create_container.js";
 import { Pool } from "./pools.js";
 
 /** @typedef {import("../core/api.js").ApiProblem} ApiProblem */
@@ -33,6 +34,9 @@ export const SECTION_POINTERS = [
   CLOUD_INIT,
   SOCKETS,
   CPU,
+  ...["env", "mounts", "entrypoint", "args", "user", "workdir", "stop_signal"].map(
+    (name) => `${CONTAINER}/${name}`,
+  ),
   EXPIRY_POINTER,
   "/labels",
   "/description",
@@ -40,10 +44,12 @@ export const SECTION_POINTERS = [
 
 /** @param {Props} props */
 export function Sections(props) {
+  const { container } = props.source;
   return [
+    container && h(ContainerFields, { key: "container", ...props }),
     h(Disks, { key: "disks", ...props }),
     h(Hardware, { key: "hardware", ...props }),
-    h(CloudInit, { key: "cloud-init", ...props }),
+    !container && h(CloudInit, { key: "cloud-init", ...props }),
     h(Placement, { key: "placement", ...props }),
     h(Expiry, { key: "expiry", ...props }),
     h(Others, { key: "others", ...props }),
@@ -150,39 +156,42 @@ function Hardware({ form, source, fault, change }) {
   return h(
     Section,
     {
-      title: "Firmware, CPU, CDs",
-      about: about.filter(Boolean).join(", "),
+      title: source.container ? "CPU" : "Firmware, CPU, CDs",
+      about: source.container ? "" : about.filter(Boolean).join(", "),
       error: Object.values(errors).join(""),
     },
-    h(CheckField, {
-      label: "Windows guest",
-      hint: "Includes UEFI, Secure Boot, a TPM 2.0, and devices for which Windows has drivers.",
-      checked: form.isWindows,
-      onChange: (isWindows) => change({ isWindows }),
-    }),
-    !form.isWindows && [
+    !source.container &&
       h(CheckField, {
-        label: "Boot with UEFI",
-        checked: form.isUefi || form.hasSecureBoot,
-        onChange: (isUefi) => change({ isUefi, hasSecureBoot: false }),
+        label: "Windows guest",
+        hint: "Includes UEFI, Secure Boot, a TPM 2.0, and devices for which Windows has drivers.",
+        checked: form.isWindows,
+        onChange: (isWindows) => change({ isWindows }),
       }),
-      h(CheckField, {
-        label: "Secure Boot",
-        checked: form.hasSecureBoot,
-        onChange: (hasSecureBoot) => change({ hasSecureBoot }),
+    !source.container &&
+      !form.isWindows && [
+        h(CheckField, {
+          label: "Boot with UEFI",
+          checked: form.isUefi || form.hasSecureBoot,
+          onChange: (isUefi) => change({ isUefi, hasSecureBoot: false }),
+        }),
+        h(CheckField, {
+          label: "Secure Boot",
+          checked: form.hasSecureBoot,
+          onChange: (hasSecureBoot) => change({ hasSecureBoot }),
+        }),
+        h(CheckField, {
+          label: "TPM 2.0",
+          checked: form.hasTpm,
+          onChange: (hasTpm) => change({ hasTpm }),
+        }),
+      ],
+    !source.container &&
+      h(ChipsField, {
+        label: source.kind === "cd" ? "Additional CDs" : "CDs",
+        value: form.cds,
+        options: cds.map(({ name }) => ({ value: name, label: name })),
+        onChange: (next) => change({ cds: next }),
       }),
-      h(CheckField, {
-        label: "TPM 2.0",
-        checked: form.hasTpm,
-        onChange: (hasTpm) => change({ hasTpm }),
-      }),
-    ],
-    h(ChipsField, {
-      label: source.kind === "cd" ? "Additional CDs" : "CDs",
-      value: form.cds,
-      options: cds.map(({ name }) => ({ value: name, label: name })),
-      onChange: (next) => change({ cds: next }),
-    }),
     h(TextField, {
       label: "CPU model",
       placeholder: source.spec.cpu ?? "cluster default",

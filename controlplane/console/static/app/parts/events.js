@@ -77,6 +77,7 @@ const VMS = {
   started_from_standby: (data) =>
     `is starting from its standby copy on ${nodeName(data.new_node_name, data.new_node)}${because(data.detail)}`,
   changed: (data) => `was changed: ${[data.changed].flat().map(settingName).join(", ")}`,
+  image_changed: (data) => `got the container image ${data.detail}`,
   resized: (data) => `was resized to ${size(data)}`,
   resize_postponed: (data) =>
     `was not resized: ${data.reason === "no_room" ? "its node lacks capacity for" : "it failed to start with"} ${size(data)}`,

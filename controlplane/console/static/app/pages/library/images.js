@@ -32,7 +32,7 @@ export const IMAGE = {
   title: "Images",
   noun: "image",
   about:
-    "An image is a base disk or an installation ISO for VMs. Import one from the catalog, or drop a file above.",
+    "An image is a base disk, an installation ISO or a container image for VMs. Import one from the catalog, or drop a file above.",
   above: Sources,
   columns: [
     NAME,
@@ -43,7 +43,7 @@ export const IMAGE = {
       order: (row) => row.state,
       cell: ImageState,
     },
-    { id: "format", title: "Format", width: "70px", cell: (row) => row.format },
+    { id: "format", title: "Format", width: "84px", cell: (row) => row.format },
     {
       id: "size",
       title: "Size",
@@ -99,6 +99,11 @@ function Sending({ sending }) {
   });
 }
 
+/** @param {{url?: string}} values */
+function isRegistry({ url }) {
+  return !!url?.startsWith("oci://");
+}
+
 function importImage() {
   openForm({
     title: "Add image",
@@ -106,16 +111,35 @@ function importImage() {
     text: "The cluster downloads the image. To upload a local file, close this dialog and drop the file on the page.",
     fields: [
       { name: "name", label: "Name", required: true },
-      { name: "url", label: "URL", hint: "https://…", pointer: "/source", required: true },
+      {
+        name: "url",
+        label: "URL",
+        hint: "https://…, or oci://REGISTRY/REPOSITORY:TAG for a container image",
+        pointer: "/source",
+        required: true,
+      },
       {
         name: "sha256",
         label: "SHA-256",
         hint: "optional: the expected checksum",
         pointer: "/source/sha256",
+        when: (values) => !isRegistry(values),
+      },
+      { name: "user", label: "User", hint: "optional", pointer: "/source/user", when: isRegistry },
+      {
+        name: "password",
+        label: "Password",
+        type: "password",
+        hint: "It is stored encrypted, and deleted after the import.",
+        pointer: "/source/password",
+        when: isRegistry,
       },
     ],
-    send: ({ name, url, sha256 }, key) =>
-      send("POST", "/images", { name, source: { url, sha256: sha256 || null } }, { key }),
+    send: ({ name, url, sha256, user, password }, key) => {
+      const login = { user: user || undefined, password: password || undefined };
+      const source = { url, ...(isRegistry({ url }) ? login : { sha256: sha256 || null }) };
+      return send("POST", "/images", { name, source }, { key });
+    },
   });
 }
 
@@ -150,7 +174,7 @@ function DropPlace() {
         if (!not) take(event.dataTransfer?.files ?? []);
       },
     },
-    h("span", null, "Drop an image here: qcow2, raw or ISO. "),
+    h("span", null, "Drop an image here: qcow2, raw, ISO or a container archive. "),
     h(Button, { icon: "upload", not, onClick: () => chooser.current?.click() }, "Choose a file"),
     h("input", {
       ref: chooser,

@@ -12,6 +12,7 @@ import { openDialog } from "../../parts/overlay.js";
 import { Ago, Card, Facts } from "../../parts/page.js";
 import { UsageCard } from "../../parts/usage.js";
 import { ChangeDialog } from "./change.js";
+import { ContainerCard } from "./container.js";
 import { AddDisk } from "./disks.js";
 import { hardwareWords } from "./hardware.js";
 import { NextSize } from "./next_size.js";
@@ -92,6 +93,7 @@ export function SummaryTab({ vm, row }) {
         }),
       ),
     ),
+    spec.container && h(ContainerCard, { key: "container", vm, container: spec.container }),
     h(UsageCard, {
       key: "usage",
       path: `/vms/${vm.id}/metrics`,
@@ -151,7 +153,7 @@ function loginOf(vm) {
   const user =
     found?.catalog?.login || USERS.find(([start]) => name.toLowerCase().startsWith(start))?.[1];
   const [address] = vm.status.addresses;
-  return user && address ? `ssh ${user}@${address}` : "";
+  return user && address && !vm.spec.container ? `ssh ${user}@${address}` : "";
 }
 
 /** @param {{vm: VmView, path: string}} props */
