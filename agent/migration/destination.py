@@ -133,13 +133,16 @@ class MigrationDestination:
         """Create the volumes that receive the disks; return False while files are being fetched."""
         if not await self._files.have_cds(desired):
             return False
-        if moves_by_file(desired.disks, order.copied):
-            return await self._files.have(desired, order)
+        by_file = moves_by_file(desired.disks, order.copied)
+        if by_file and not await self._files.have(desired, order):
+            return False
         images = await self._images.have(desired, order)
         if images is None:
             return False
         for disk, pool, volume, size_gib in copied_volumes(desired, order):
-            if started:  # a crashed agent may have left the volume too small
+            if by_file and disk not in images:
+                continue
+            if started or by_file:  # a crashed agent may have left the volume too small
                 await self._hypervisor.delete_volume(pool, volume)
             if disk in images:
                 image, attempt = images[disk], order.generation

@@ -40,7 +40,7 @@ from agent.migration_order import delete_copies, end_of, relay_name
 from agent.relay.port import Relays, RelayTarget
 from agent.storage.disk_changes import DiskChanges
 from shared.derived.problems import problem_of
-from shared.derived.vm_properties import arrives_paused, moves_by_file, written_files
+from shared.derived.vm_properties import arrives_paused, files_of, moves_by_file
 from shared.errors import (
     DomainNotFound,
     HypervisorError,
@@ -233,9 +233,7 @@ class Migrations:
         self, desired: Desired, order: MigrationOrder, target: MigrationTarget
     ) -> None:
         """Begin the transfer. The fence records it first, so no restarted agent begins it again."""
-        by_file = moves_by_file(desired.disks, order.copied) or await self._is_over_images(
-            desired, order, target
-        )
+        by_file = await self._copies_top_files(desired, order, target)
         await self._record_outgoing(desired, order)
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         parameters = MigrationParameters(
@@ -269,24 +267,33 @@ class Migrations:
 
         self._start_job(job, desired, order, migrate)
 
-    async def _is_over_images(
+    async def _copies_top_files(
         self, desired: Desired, order: MigrationOrder, target: MigrationTarget
     ) -> bool:
-        """Return whether each copied disk is one file over the same image, if any, at both ends.
+        """Return whether each copied disk has the same backing files at both ends.
 
         The actual backing chains are compared, because an agent or a leader of another release may
-        have prepared the destination.
+        have prepared the destination. Raises HypervisorError if they differ and must not.
         """
-        if not target.over_images:
+        by_file = moves_by_file(desired.disks, order.copied)
+        if not (by_file or target.over_images):
             return False
         chains = await self._changes.files_of_guest(desired.domain_name, order.source_generation)
         here = {files[-1]: tuple(map(image_of_file, files[:-1])) for files in chains if files}
-        written = written_files(desired.vm_id, desired.spec, desired.disks)
-        return all(
-            here.get(file.name) == tuple(filter(None, [target.over_images.get(disk.name)]))
-            for disk, file in zip(desired.spec.disks, written, strict=True)
-            if disk.name in order.copied
-        )
+        differing = [
+            chain.disk
+            for chain in files_of(desired.vm_id, desired.spec, desired.disks)
+            if chain.disk in order.copied
+            and not (by_file and len(chain.files) > 1)
+            and here.get(chain.files[-1])
+            != tuple(filter(None, [target.over_images.get(chain.disk)]))
+        ]
+        if by_file and differing:
+            raise HypervisorError(
+                f"disk {differing[0]!r} would have another backing file on {target.node_name}: "
+                "take a snapshot, or delete all snapshots, and migrate again"
+            )
+        return not differing
 
     async def _resume_monitoring(self, desired: Desired, order: MigrationOrder) -> None:
         """Start monitoring a transfer that runs unmonitored.

@@ -461,14 +461,16 @@ def moves_by_file(state: DiskState, copied: Collection[str]) -> bool:
 def over_images(vm: Vm, copied: Collection[str]) -> tuple[str, ...]:
     """Return the disks that can lie over images on another node, too; all are copied at once.
 
-    A disk with several files, which no snapshot needs, becomes one file instead.
+    A disk with several files, which no snapshot needs, becomes one file instead. If disks move
+    file by file, each lowest file brings its image along, except a disk's only file.
     """
-    single = all(len(file.files) == 1 for file in vm.disks.files if file.disk in copied)
-    if moves_by_file(vm.disks, copied) or not single:
+    others = {chain.disk for chain in vm.disks.files if len(chain.files) > 1}.intersection(copied)
+    if moves_by_file(vm.disks, copied):
+        others.update(chain.disk for snapshot in vm.disks.snapshots for chain in snapshot.files)
+    elif others:
         return ()
-    return tuple(
-        origin.disk for origin in vm.origins if origin.disk in copied and not origin.copied
-    )
+    laid = (origin.disk for origin in vm.origins if not origin.copied)
+    return tuple(disk for disk in laid if disk in copied and disk not in others)
 
 
 def files_of(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[DiskFiles, ...]:

@@ -19,7 +19,7 @@ from shared.derived.vm_properties import over_images
 from shared.errors import HypervisorError
 from shared.journals.migration import EndState, MigrationStage
 from shared.model import DiskSpec, Vm
-from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile
+from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile, VmSnapshot
 from shared.parts.inventory import MigrationFacts
 from shared.parts.spec_parts import DiskSource
 from tests.image_replicas import IMAGE
@@ -148,6 +148,13 @@ def test_disks_that_lie_over_images_are_those_of_one_file() -> None:
     assert over_images(vm, ()) == ()
     several = DiskState(files=(DiskFiles(disk="root", files=("a", "b")),))
     assert over_images(replace(vm, disks=several), ("root",)) == ()
+    # What an in-place restore of one disk leaves.
+    for restored, expected in (("data", ("root",)), ("root", ())):
+        files = (DiskFiles(disk=restored, files=("old",)),)
+        state = DiskState(
+            snapshots=(VmSnapshot(id="s", name="s", created_at=vm.created_at, files=files),)
+        )
+        assert over_images(replace(vm, disks=state), ("root", "data")) == expected
     whole = tuple(replace(origin, copied=True) for origin in vm.origins)
     assert over_images(replace(vm, origins=whole), ("root",)) == ()
 
