@@ -221,6 +221,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.scheduler",
         # The port: what a new VM is told is sealed before it is handed on.
         "controlplane.encryption",
+        "controlplane.seeds",
         # Which devices there are, and their passwords; services switch nothing.
         "controlplane.power.agents",
         "controlplane.power.answers",
@@ -307,8 +308,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared",
     ),
     "controlplane/sagas": (
-        # TPM states that nodes and vaults send.
+        # TPM states that nodes and vaults send, and the environments of containers.
         "controlplane.encryption",
+        "controlplane.seeds",
         # The logic and ports of features, for the features' own sagas.
         "controlplane.features",
         "controlplane.ports",

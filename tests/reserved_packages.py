@@ -51,6 +51,7 @@ RESERVED: dict[str, dict[str, str]] = {
     },
     "threading": {
         "controlplane/cli/terraform/": "Terraform makes several calls at once, and each blocks",
+        "standalone/container_guest.py": "builds the guest's kernel files while the cell starts",
         "sdk/": "the threads of a program share one client",
         "agent/libvirt/storage/ceph_worker.py": "a process without a loop; librbd's calls block",
         "controlplane/cli/core/name_lookup.py": "limits the time of a whole lookup, including DNS",
@@ -128,6 +129,8 @@ RESERVED: dict[str, dict[str, str]] = {
     },
     "subprocess": {
         "agent/bridge_firewall.py": "a command for root, which runs iptables",
+        "agent/containers/__main__.py": "a command for root, which runs apt and dpkg-deb",
+        "controlplane/images/oci/converter.py": "a process of its own, which runs sqfstar and zstd",
         "controlplane/features/ovn/parent.py": "runs OVN's programs",
         "standalone/": "runs the programs of a cell, as systemd does elsewhere",
         "vault/engines.py": "Debian's borg needs other libraries than the vault",

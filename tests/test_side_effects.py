@@ -62,6 +62,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
 UNCHECKED: dict[str, str] = {
     "action_command": "names the author of a use case's command",
     "begin_sign_on": "begins a login",
+    "change_command": "names the author of a use case's command",
     "check_reads_events": "checks the caller's rights in all tenants",
     "exchange_token": "checks the program's token",
     "is_from_hub": "finds where the caller's account is from",
@@ -262,6 +263,7 @@ def test_only_wiring_reads_the_environment() -> None:
     # The command line's terminal follows the convention NO_COLOR.
     assert readers - {"controlplane/cli/core/terminal.py"} <= {
         "agent/__main__.py",
+        "agent/containers/__main__.py",
         "controlplane/__main__.py",
         "controlplane/cli/main.py",
         # A script's wiring: ``Client.from_environment``.

@@ -79,6 +79,7 @@ ENTRY_POINTS = {
     "controlplane.cli.main",
     "controlplane.cli.start",
     "controlplane.features.clouds.providers.worker",
+    "controlplane.images.oci.converter",
     "vault.__main__",
     "vault.engine.run",
     # A vault sends the first to an import source, where it loads the second.

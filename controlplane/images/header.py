@@ -52,7 +52,8 @@ _PACKED: tuple[tuple[int, bytes, str, str], ...] = (
     (257, b"ustar", "tar", "tar -xf FILE"),
 )
 _CONTAINER_MEMBER = re.compile(
-    rb"\./?\0|(\./)?(blobs|oci-layout|index\.json|manifest\.json|repositories|(sha256:)?[0-9a-f]{64})"
+    rb"\./?\0|(\./)?"
+    rb"(blobs|oci-layout|index\.json|manifest\.json|repositories|(sha256:)?[0-9a-f]{64})"
 )
 _CONVERT = "qemu-img convert -O qcow2 FILE disk.qcow2"
 _LUKS = b"LUKS\xba\xbe"

@@ -49,7 +49,7 @@ TENANT_EVENTS = _kinds(
         standby_placed start_failed start_requested started_from_standby starting
         stop_requested stopped tpm_rejected tpm_reset unproven""",
     "vm: expired expiry_cancelled gone not_ready ready removal_cancelled removal_started",
-    "vm: rule_warned",
+    "vm: image_changed rule_warned",
     "vm_group: changed created degraded delete_requested deleted recovered rule_warned scaled",
     "volume: created deleted files_kept released restore_requested restored salvaged",
     "webhook: created deleted replayed secret_rotated tested",

@@ -17,14 +17,12 @@ from tests.bench import (
     bench_backup,
     bench_capacity,
     bench_console,
-    bench_containers,
     bench_create,
     bench_events,
     bench_failover,
     bench_footprint,
     bench_forecast,
     bench_images,
-    bench_import,
     bench_ledger,
     bench_limits,
     bench_login,
@@ -44,6 +42,8 @@ from tests.bench import (
 )
 from tests.bench.cells import bench_cells
 from tests.bench.clouds import bench_clouds
+from tests.bench.containers import bench_containers
+from tests.bench.importing import bench_import
 from tests.bench.policies import bench_rules
 from tests.bench.result import BenchResult
 

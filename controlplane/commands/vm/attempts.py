@@ -15,7 +15,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
-from controlplane.commands.containers import with_next_image
 from controlplane.commands.member_health import for_new_guest
 from controlplane.commands.operations import (
     put_vm,
@@ -26,6 +25,7 @@ from controlplane.commands.stop_proof import starts_alone
 from controlplane.commands.tpm_reports import with_tpm_used
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.cpu import model_to_start, settle_model
+from controlplane.commands.vm.next_image import with_next_image
 from controlplane.commands.vm.next_size import (
     sized_for_start,
     without_untried_size,
@@ -133,6 +133,7 @@ class PermitStart(Struct, frozen=True, kw_only=True):
             ),
             rests_on="",
             has_run=may_have_run(vm),
+            power_seen=_before_start(vm.status.power_seen),
             # An earlier fault that held the start up is checked again.
             fault=None if waits_for_people(vm) else vm.status.fault,
             virtualization="",
@@ -145,6 +146,11 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         transaction.event("vm.starting", vm.id, self.by, tenant=vm.tenant, generation=generation)
         put_vm(transaction, for_new_guest(transaction, replace(vm, status=status), self.by))
         return generation
+
+
+def _before_start(seen: ObservedPower) -> ObservedPower:
+    """Forget a power-off, or the start's operation would take it for that of the new guest."""
+    return ObservedPower.STOPPED if seen is ObservedPower.SHUT_OFF else seen
 
 
 def _not_connected_yet(transaction: Transaction) -> Condition:

@@ -31,9 +31,5 @@ def parse_reference(text: str) -> Reference:
             "an image in a registry is named oci://HOST/REPOSITORY:TAG or oci://HOST/REPOSITORY@"
             "sha256:DIGEST, with a repository in lower case; give a login separately (--user)"
         )
-    registry, repository = found["registry"].lower(), found["repository"]
-    if registry in ("docker.io", "index.docker.io"):
-        # Docker Hub's short names, which every client resolves like this.
-        registry = "registry-1.docker.io"
-        repository = repository if "/" in repository else f"library/{repository}"
-    return Reference(registry, repository, found["digest"] or found["tag"] or "latest")
+    version = found["digest"] or found["tag"] or "latest"
+    return Reference(found["registry"].lower(), found["repository"], version)

@@ -95,19 +95,24 @@ class Registry:
         self, layer: Descriptor, what: str, write: Callable[[bytes], Awaitable[None]]
     ) -> None:
         found, received, failures = manifests.hasher(layer.digest), 0, 0
+
+        async def receive(response: HttpResponse) -> None:
+            nonlocal received, failures
+            # A server that ignores the range repeats what has been received.
+            skipped = received if response.status == HTTPStatus.OK else 0
+            async for piece in response.body():
+                new, skipped = piece[skipped:], max(0, skipped - len(piece))
+                found.update(new)
+                received, failures = received + len(new), 0 if new else failures
+                if received > layer.size:
+                    break
+                await write(new)
+
         while True:
             try:
                 headers = {"Range": f"bytes={received}-"} if received else {}
                 async with self._get(f"blobs/{layer.digest}", headers) as response:
-                    # A server that ignores the range repeats what has been received.
-                    skipped = received if response.status == HTTPStatus.OK else 0
-                    async for piece in response.body():
-                        new, skipped = piece[skipped:], max(0, skipped - len(piece))
-                        found.update(new)
-                        received, failures = received + len(new), 0 if new else failures
-                        if received > layer.size:
-                            break
-                        await write(new)
+                    await receive(response)
                 return manifests.check_digest(layer.digest, found, what)
             except Disconnected:
                 failures += 1

@@ -81,6 +81,7 @@ def test_restart_applies_the_new_image(team):
 
     vm = team.get("/vms/shop")
     assert (vm["spec"]["power"], vm["next_image"]) == ("running", None)
+    assert vm["status"]["phase"] == "Running"
     assert vm["spec"]["disks"][0]["source"]["image"] == "web-2"
 
 

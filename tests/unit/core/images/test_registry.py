@@ -138,11 +138,7 @@ async def test_every_digest_is_verified(hub, blob):
 
 
 def test_references_are_read_as_docker_reads_them():
-    assert parse_reference("oci://docker.io/nginx") == (
-        "registry-1.docker.io",
-        "library/nginx",
-        "latest",
-    )
+    assert parse_reference("oci://R.example/library/web") == ("r.example", "library/web", "latest")
     digest = "sha256:" + "a" * 64
     assert parse_reference(f"oci://r.example:5000/a/b:1@{digest}") == (
         "r.example:5000",

@@ -1,0 +1,1 @@
+"""The benchmark of container images."""
