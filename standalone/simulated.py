@@ -73,7 +73,7 @@ from shared.version import VERSION
 from standalone.ports import LOOPBACK, free_ports
 from standalone.simulated_node import Plug, SimulatedNode, run_node
 from standalone.simulated_publisher import with_simulated_publishers
-from standalone.simulated_source import add_source
+from standalone.simulated_source import add_source, add_vcenter
 
 REPLICA = "replica-1"
 NODES = ("n1", "n2", "n3")
@@ -200,6 +200,7 @@ class SimulatedCluster:
         encryptor = read_key_ring(EncryptionConfig(keys=root / ENCRYPTION_KEYS))
         self.fabric.vaults = vaults = SimulatedVaults(clock)
         add_source(vaults.reached(VAULT_ADDRESS))
+        add_vcenter(vaults.reached(VAULT_ADDRESS))
         adapters = _adapters(encryptor, self._ovn.add_replica(LOOPBACK))
         adapters[IndexSlot] = IndexSlot(index_file(root))
         return ReplicaPorts(

@@ -1,4 +1,4 @@
-"""Gives a simulated vault a machine with Proxmox VE, whose VMs get each verdict of an import."""
+"""Gives a simulated vault a Proxmox VE host, whose VMs get each verdict, and a vCenter."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from shared.parts.spec_parts import Firmware
 from shared.text.units import GIB
 
 SOURCE_URL = "proxmox://root@pve1"
+VCENTER_URL = "vsphere://importer@vsphere.local@vc1"
 # Written blocks of each disk.
 BLOCKS = 64
 
@@ -43,6 +44,35 @@ def add_source(vault: SimulatedVault) -> SimulatedSource:
         for blocks in vm.disks.values():
             blocks.update({number: number + 1 for number in range(BLOCKS)})
     return source
+
+
+def add_vcenter(vault: SimulatedVault) -> SimulatedSource:
+    """Let a vault reach the vCenter at ``VCENTER_URL``."""
+    source = vault.sources.add(VCENTER_URL)
+    snapshots = Obstacle(code="snapshots", message="it has snapshots: delete them all")
+    source.add(_vmware_vm(41, "finance/ledger"))
+    source.add(_vmware_vm(42, "finance/archive"), runs=False)
+    source.add(replace(_vmware_vm(43, "test/ledger"), obstacles=(snapshots,)))
+    return source
+
+
+def _vmware_vm(number: int, path: str) -> FoundVm:
+    name = path.rpartition("/")[2]
+    vm, place = _vm(number, name, (8,)), f"[datastore1] {name}/{name}.vmdk"
+    disk = replace(
+        vm.disks[0],
+        ref="scsi0:0",
+        place=place,
+        format="vmdk",
+        controller="pvscsi",
+        bus=DiskBus.PVSCSI,
+    )
+    mac = f"00:50:56:00:00:{number:02x}"
+    nic = FoundNic(card="vmxnet3", model=NicModel.VMXNET3, network="VM Network", mac=mac, slot=192)
+    found = replace(
+        vm, key=f"vm-{number}.6f1c0d52", kind="vSphere", cpu="", path=f"/Berlin/vm/{path}"
+    )
+    return replace(found, disks=(disk,), nics=(nic,))
 
 
 def _vm(number: int, name: str, disks_gib: tuple[int, ...]) -> FoundVm:

@@ -3,21 +3,26 @@
 from __future__ import annotations
 
 import hashlib
+import http.client
 import os.path
 import re
 import socket
+import ssl
 import subprocess
+import sys
 from pathlib import Path
 from typing import NamedTuple
+from urllib.parse import unquote
 
-from shared.errors import FieldError, SourceUnreachable, Unavailable, ValidationFailed
+from shared.errors import FieldError, SourceFailed, SourceUnreachable, Unavailable, ValidationFailed
 from shared.messages.source_calls import HostKeyRead
-from shared.parts.import_sources import SourcePlace
+from shared.parts.import_sources import CERTIFICATE_KEY, SourcePlace
 from shared.runtime import durable_files
 from vault.engine.order_types import Route
 from vault.engines import KEY_NAME, SSH_LIMITS, make_missing_key
 from vault.locations import check_ids
 from vault.target_files import SECRET_MODE
+from vault.vsphere import tls
 
 DEFAULT_USER, DEFAULT_PORT = "root", 22
 SCAN_LIMIT_S = 5
@@ -26,6 +31,11 @@ _URL = re.compile(
     r"(?P<kind>proxmox|libvirt|files)://(?:(?P<user>[A-Za-z0-9_][A-Za-z0-9_.-]*)@)?"
     r"(?:(?P<name>[A-Za-z0-9][A-Za-z0-9._-]*)|\[(?P<ipv6>[0-9A-Fa-f:.]+)\])"
     r"(?::(?P<port>[0-9]{1,5}))?(?P<directory>/[^\0-\x1f]*)?"
+)
+VSPHERE, HTTPS_PORT = "vsphere://", 443
+_VSPHERE_URL = re.compile(
+    r"vsphere://(?P<user>[^\0- :/]+)@(?:(?P<name>[A-Za-z0-9._-]+)|\[(?P<ipv6>[0-9A-Fa-f:.]+)\])"
+    r"(?::(?P<port>[0-9]{1,5}))?(?:/(?:sdk)?)?"
 )
 # Best first.
 _KEY_TYPES = ("ed25519", "ecdsa", "rsa")
@@ -76,6 +86,8 @@ class SourceRoutes:
     def find(self, place: SourcePlace) -> Route:
         """Return the route to a source. Raises ValidationFailed, Unavailable."""
         check_ids(source=place.source)
+        if place.url.startswith(VSPHERE):
+            return self._to_vsphere(place)
         url = parse_url(place.url)
         if _HOST_KEY.fullmatch(place.host_key) is None:
             message = "is not an SSH host key: expected the key type, a space, and base64"
@@ -91,12 +103,15 @@ class SourceRoutes:
         return {
             "url": place.url,
             "ssh": ["ssh", *SSH_LIMITS, *_OPTIONS, *files, *login],
+            "local": [],
             "authorized_line": line,
             "place": {"source": place.source, "kind": url.kind, "directory": url.directory},
         }
 
     def read_host_key(self, text: str) -> HostKeyRead:
         """Return the key that a host shows. Raises SourceUnreachable, Unavailable."""
+        if text.startswith(VSPHERE):
+            return _read_certificate(text)
         url = parse_url(text)
         for key_type in _KEY_TYPES:
             key = _scan(url, key_type)
@@ -109,6 +124,25 @@ class SourceRoutes:
                 raise SourceUnreachable(f"{text} cannot be reached: {reason}") from error
         raise SourceUnreachable(f"{text} presents no host key: is {url.port} its SSH port?")
 
+    def _to_vsphere(self, place: SourcePlace) -> Route:
+        check_ids(login=place.login)
+        url = _vsphere_url(place.url)
+        if not place.host_key.startswith(f"{CERTIFICATE_KEY} "):
+            message = f"is not a certificate's digest: expected {CERTIFICATE_KEY} and base64"
+            raise ValidationFailed((FieldError("/host_key", "bad_format", message),))
+        self._directory.mkdir(mode=0o700, exist_ok=True)
+        # It gets nothing of the environment, in which a copy's engine has the target's passphrase.
+        packages = f"PYTHONPATH={Path(__file__).parents[1]}"
+        login = {"user": url.user, "password": place.password, "login": place.login}
+        server = {"address": url.address, "port": str(url.port), "host_key": place.host_key}
+        return {
+            "url": place.url,
+            "ssh": [],
+            "local": ["env", "-i", packages, sys.executable, "-m", "vault.vsphere"],
+            "authorized_line": "",
+            "place": {"source": place.source, "marks": str(self._directory), **server, **login},
+        }
+
     def _authorized_line(self) -> str:
         key = self._directory / KEY_NAME
         try:
@@ -116,6 +150,30 @@ class SourceRoutes:
             return f"restrict {Path(f'{key}.pub').read_text('utf-8').strip()}"
         except (OSError, subprocess.SubprocessError) as error:
             raise Unavailable(f"the vault cannot generate its SSH key: {error}") from error
+
+
+def _vsphere_url(url: str) -> SourceUrl:
+    """Raises ValidationFailed."""
+    found = _VSPHERE_URL.fullmatch(url)
+    if found is None or not 0 < (port := int(found["port"] or HTTPS_PORT)) < 65536:
+        message = (
+            f"{url[:200]!r} must be vsphere://user@name, such as vsphere://ada@vsphere.local@vc"
+        )
+        raise ValidationFailed((FieldError("/url", "bad_format", message),))
+    return SourceUrl("vsphere", unquote(found["user"]), found["name"] or found["ipv6"], port, "")
+
+
+def _read_certificate(text: str) -> HostKeyRead:
+    """Raises ValidationFailed, SourceUnreachable, SourceFailed."""
+    url, context = _vsphere_url(text), tls.pinning()
+    try:
+        tls.api_versions(url.address, url.port, context, SCAN_LIMIT_S)
+    except (tls.NotVsphere, ssl.SSLError, http.client.BadStatusLine):
+        raise SourceFailed(f"{text} is neither vCenter nor ESXi: check its name and port") from None
+    except (OSError, UnicodeError, http.client.HTTPException) as error:
+        reason = getattr(error, "strerror", None) or error
+        raise SourceUnreachable(f"{text} cannot be reached: {reason}") from error
+    return HostKeyRead(host_key=context.host_key, authorized_line="")
 
 
 def _scan(url: SourceUrl, key_type: str) -> str | None:

@@ -516,12 +516,12 @@ def _read_headers(scope: Scope) -> _Sent:
 
 def _without_secrets(route: Route, raw: bytes, body: object) -> bytes:
     """Return a body for the fingerprint that is stored with an idempotency key."""
+    # A secret may be nested, or depend on another field. A body without one may return itself.
+    if (own := getattr(body, "without_secrets", None)) is not None:
+        return raw if (public := own()) is body else to_json(public)
     if not route.secrets:
         return raw
     assert isinstance(body, Struct), "only an upload has another body"
-    # Whether a field is secret may depend on another one.
-    if (own := getattr(body, "without_secrets", None)) is not None:
-        return to_json(own())
     fields = asdict(body).items()
     return to_json({k: v for k, v in fields if k not in route.secrets and v is not UNSET})
 

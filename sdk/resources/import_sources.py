@@ -50,14 +50,16 @@ class ImportSourcesResource(Resource):
         target: str | UnsetType | None = UNSET,
         name: str,
         host_key: str,
+        password: str | UnsetType | None = UNSET,
         networks: Mapping[str, str | None] | UnsetType = UNSET,
         pool: str | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> ImportSourceView:
-        """Create an import source: a Proxmox VE or libvirt host, or a directory of files.
+        """Create an import source: vSphere, a Proxmox VE or libvirt host, or a directory.
 
-        ``host_key`` is the expected SSH host key; ``actions/probe`` reads it. ``networks`` maps
-        source networks to cluster networks; ``pool`` is the storage pool for disks.
+        ``host_key`` is the expected SSH host key, or certificate; ``actions/probe`` reads it.
+        ``networks`` maps source networks to cluster networks; ``pool`` is the storage pool for
+        disks. vSphere needs the ``password`` of the URL's user, which is stored encrypted.
 
         ``POST /api/v1/import-sources``
         """
@@ -70,6 +72,7 @@ class ImportSourcesResource(Resource):
                 "target": target,
                 "name": name,
                 "host_key": host_key,
+                "password": password,
                 "networks": networks,
                 "pool": pool,
             },
@@ -101,11 +104,12 @@ class ImportSourcesResource(Resource):
         import_source: str,
         *,
         host_key: str | UnsetType | None = UNSET,
+        password: str | UnsetType | None = UNSET,
         networks: Mapping[str, str | None] | UnsetType = UNSET,
         pool: str | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> ImportSourceView:
-        """Change an import source: its host key, networks or pool.
+        """Change an import source: its host key, password, networks or pool.
 
         Changes to an import source. In ``networks``, null removes a mapping.
 
@@ -115,19 +119,27 @@ class ImportSourcesResource(Resource):
             "PATCH",
             f"/api/v1/import-sources/{segment(import_source)}",
             None,
-            {"host_key": host_key, "networks": networks, "pool": pool},
+            {"host_key": host_key, "password": password, "networks": networks, "pool": pool},
             60,
             **options,
         ).decode(ImportSourceView)
 
-    def list_vms(self, import_source: str) -> tuple[ImportPlanView, ...]:
+    def list_vms(
+        self, import_source: str, *, folder: str | None = None
+    ) -> tuple[ImportPlanView, ...]:
         """List the VMs of a source, and whether each can be imported.
+
+        ``folder``: only the VMs below this folder of vSphere, by its name or path.
 
         ``GET /api/v1/import-sources/{import_source}/vms``
         """
         return (
             self._calls.send(
-                "GET", f"/api/v1/import-sources/{segment(import_source)}/vms", None, None, 60
+                "GET",
+                f"/api/v1/import-sources/{segment(import_source)}/vms",
+                {"folder": folder},
+                None,
+                60,
             )
             .decode(Page[ImportPlanView])
             .items

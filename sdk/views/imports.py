@@ -42,6 +42,7 @@ class ImportPlanView(Struct, frozen=True):
     import_id: str | None = None
     verdict: str = ""
     template: bool = False
+    path: str = ""
     networks: dict[str, str] = {}
     parts: tuple[PartView, ...] = ()
     losses: tuple[Loss, ...] = ()

@@ -5,11 +5,20 @@ from __future__ import annotations
 import shlex
 from urllib.parse import urlsplit
 
+from shared.messages.source_vms import FoundVm, OldPower
 from shared.records.imports import Import, ImportSource, SourceKind
 
 
-def to_stop(source: ImportSource, key: str, name: str) -> tuple[str, ...]:
+def to_stop(source: ImportSource, found: FoundVm) -> tuple[str, ...]:
     """Return all that the start of an import does at its source."""
+    key, name, guest = found.key, found.name, found.guest
+    if source.kind is SourceKind.VSPHERE:
+        waits = f"it waits for you to shut the guest down, because {guest.by_hand}"
+        asks = "a shutdown through VMware Tools, never a power-off"
+        stop = () if guest.power is OldPower.OFF else (waits if guest.by_hand else asks,)
+        if guest.lockless:
+            return (*stop, "nothing is changed there: after a failure, start the guest yourself")
+        return (*stop, "autostart is turned off, and the VM gets a note: vSphere has no lock")
     if source.kind is SourceKind.PROXMOX:
         return (
             f"qm shutdown {key}, never by force",
@@ -38,6 +47,11 @@ def to_release(source: ImportSource, record: Import) -> tuple[str, ...]:
 
 def to_start(source: ImportSource, record: Import) -> str:
     """Return how a person starts an old guest again."""
+    if source.kind is SourceKind.VSPHERE:
+        autostart = ", turn its autostart on" * record.autostart
+        return (
+            f"power {record.old_name!r} on in vSphere{autostart}, and delete NovaCron's note on it"
+        )
     if commands := to_release(source, record):
         return f"on {urlsplit(source.url).hostname}, run: {'; '.join(commands)}"
     return f"start {record.old_name!r} where it ran before"

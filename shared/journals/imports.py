@@ -57,7 +57,7 @@ class Handover(Struct, frozen=True, kw_only=True, gc=False):
     ``touched``: the source VM may have been asked to shut down, or locked. It has ``shutdown_s``
     for that, and was last asked at ``asked_at``. ``is_off``: it was seen off, with ``stamp``.
     ``confirmed``: a user has confirmed that it is off. ``without_source``: the source is dead, and
-    an earlier copy is used.
+    an earlier copy is used. ``by_hand`` says why a person has to shut it down.
     """
 
     shutdown_s: int
@@ -67,6 +67,7 @@ class Handover(Struct, frozen=True, kw_only=True, gc=False):
     asked_at: datetime | None = None
     is_off: bool = False
     stamp: str = ""
+    by_hand: str = ""
 
 
 class WayBackJournal(Struct, frozen=True, kw_only=True, tag="import_back", gc=False):

@@ -35,13 +35,16 @@ class OldGuest(Struct, frozen=True, kw_only=True, gc=False):
 
     ``locked``: it has the lock that an import sets. ``stamp`` changes with every start of the
     guest, and for files with every write; locks and shutdowns leave it as it is. ``autostart``:
-    the lock takes that from it, and the unlocking has to give it back.
+    the lock takes that from it, and the unlocking has to give it back. ``by_hand`` says why only
+    a person can shut it down. ``lockless``: its source cannot lock it, and so off is enough.
     """
 
     power: OldPower
     locked: bool = False
     stamp: str = ""
     autostart: bool = False
+    by_hand: str = ""
+    lockless: bool = False
 
 
 class FoundDisk(Struct, frozen=True, kw_only=True, gc=False):
@@ -120,6 +123,8 @@ class FoundVm(Struct, frozen=True, kw_only=True, gc=False):
     nics: tuple[FoundNic, ...] = ()
     losses: tuple[Loss, ...] = ()
     obstacles: tuple[Obstacle, ...] = ()
+    # In vSphere's inventory.
+    path: str = ""
 
     def __repr__(self) -> str:
         return f"FoundVm(key={self.key!r}, name={self.name!r}, …)"

@@ -4,13 +4,24 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+# The type of a host key that is the SHA-256 of a TLS certificate.
+CERTIFICATE_KEY = "x509-sha256"
+
 
 class SourcePlace(Struct, frozen=True, kw_only=True):
-    """``source`` is its id. ``host_key`` is as in known_hosts: its type, a space, and base64."""
+    """``source`` is its id. ``host_key`` is as in known_hosts: its type, a space, and base64.
+
+    vSphere has a ``password``; ``login`` is an id that changes whenever that is set.
+    """
 
     source: str
     url: str
     host_key: str
+    password: str = ""
+    login: str = ""
+
+    def __repr__(self) -> str:
+        return f"SourcePlace(source={self.source!r}, url={self.url!r}, …)"
 
 
 class DiskToCopy(Struct, frozen=True, kw_only=True, gc=False):

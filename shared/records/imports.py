@@ -13,7 +13,7 @@ from msgspec import Meta, Struct, field
 
 from shared.model import NICS_MAX, Record, VmSpec
 from shared.parts.hardware import DiskBus, NicModel
-from shared.parts.import_sources import DiskToCopy, SourcePlace
+from shared.parts.import_sources import DiskToCopy
 from shared.parts.spec_parts import Firmware
 from shared.parts.tpm import EncryptedTpm
 from shared.text.mac_addresses import MacText
@@ -29,14 +29,16 @@ class SourceKind(OpenEnum):
     PROXMOX = "proxmox"
     LIBVIRT = "libvirt"
     FILES = "files"
+    VSPHERE = "vsphere"
     UNKNOWN = "unknown"
 
 
 class ImportSource(Record, frozen=True, kw_only=True):
-    """A machine outside the cluster, which the vault of ``target`` reaches by ssh.
+    """A machine outside the cluster, which the vault of ``target`` reaches by ssh or HTTPS.
 
     ``networks`` gives the network here for each one there, as the default of new imports.
-    ``authorized_line`` lets the vault in.
+    ``authorized_line`` lets the vault in. For vSphere, ``login`` is the id of the seed with the
+    password, and ``bytes_per_s`` the speed of the last copy.
     """
 
     name: Name
@@ -47,14 +49,12 @@ class ImportSource(Record, frozen=True, kw_only=True):
     authorized_line: str = ""
     networks: dict[str, str] = field(default_factory=dict)
     pool: str = "default"
+    login: str = ""
+    bytes_per_s: int = 0
 
     @property
     def kind(self) -> SourceKind:
         return SourceKind(urlsplit(self.url).scheme)
-
-    @property
-    def place(self) -> SourcePlace:
-        return SourcePlace(source=self.id, url=self.url, host_key=self.host_key)
 
 
 class AddedNic(Struct, frozen=True, kw_only=True, gc=False):

@@ -43,7 +43,7 @@ from tests.bench import (
 from tests.bench.cells import bench_cells
 from tests.bench.clouds import bench_clouds
 from tests.bench.containers import bench_containers
-from tests.bench.importing import bench_import
+from tests.bench.importing import bench_import, bench_vsphere
 from tests.bench.policies import bench_rules
 from tests.bench.result import BenchResult
 
@@ -77,6 +77,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "storage": bench_storage.run,
     "pools": bench_pools.run,
     "import": bench_import.run,
+    "vsphere": bench_vsphere.run,
     "failover": bench_failover.run,
     "node-loss": bench_node_loss.run,
 }

@@ -30,7 +30,6 @@ from shared.messages.vault import (
     DeleteBackups,
     EndJob,
     MakeTarget,
-    OfferDisks,
     ReadRecord,
     RecordRead,
     Stage,
@@ -40,9 +39,10 @@ from shared.messages.vault import (
     VerifyBackup,
 )
 from shared.parts.import_sources import DiskToCopy, SourcePlace
-from shared.records.backups import Backup, BackupMode
+from shared.records.backups import BackupMode
 from tests.source_tree import ROOT
-from tests.vault.disks import MIB, are_equal, fetched, make_disk, qemu, write
+from tests.vault.copying import copy, failure, is_copy_of
+from tests.vault.disks import MIB, make_disk, qemu, write
 from tests.vault.played_proxmox import PlayedProxmox
 from tests.vault.saving import RECORD, TARGET
 from tests.vault.source_host import SourceHost, ask, await_true, source_host
@@ -96,29 +96,6 @@ def order(place: SourcePlace, vm: str, number: int, *, at_rest: bool = False) ->
         record=RECORD,
         at_rest=at_rest,
     )
-
-
-def copy(vault: VaultProcess, request: CopyDisks) -> Backup:
-    state = vault.until(request, Stage.DONE, Stage.FAILED)
-    assert state.backup is not None, state.problem
-    assert state.bytes_done == state.bytes_total == sum(each.size_bytes for each in request.disks)
-    return state.backup
-
-
-def failure(vault: VaultProcess, request: CopyDisks) -> str:
-    problem = vault.until(request, Stage.DONE, Stage.FAILED).problem
-    assert problem is not None
-    return f"{problem.code}: {problem.detail}"
-
-
-def is_copy_of(vault: VaultProcess, directory: Path, request: CopyDisks, disk: Path) -> bool:
-    work = f"restore-{request.backup}"
-    offer = OfferDisks(
-        target=TARGET, vm=request.vm, backup=request.backup, work=work, disks=("root",)
-    )
-    path = fetched(vault, directory, "root", vault.until(offer, Stage.WAITING).tokens["root"])
-    vault.call(EndJob(work=work), Accepted)
-    return are_equal(path, disk)
 
 
 def stall(vault: VaultProcess, host: SourceHost, request: CopyDisks, rest: str = "cat") -> Path:

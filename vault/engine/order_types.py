@@ -81,10 +81,14 @@ class SaveOrder(Access):
 
 
 class Route(TypedDict):
-    """How to reach a source: ssh's arguments before the command, and ``place`` for the importer."""
+    """How to reach a source: ssh's arguments before the command, and ``place`` for the importer.
+
+    For vSphere, ``local`` is the command of an importer that runs on the vault.
+    """
 
     url: str
     ssh: list[str]
+    local: list[str]
     authorized_line: str
     place: dict[str, str]
 

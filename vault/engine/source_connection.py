@@ -44,12 +44,12 @@ class SourceConnection:
         self._is_greeted = False
         self._stderr = b""
         self._to_send: Queue[bytes | None] = Queue()
-        self._to_send.put(_program())
+        if not route["local"]:
+            self._to_send.put(_program())
         self.send(frames.ORDER, json.dumps({**order, **route["place"]}).encode())
         pipe = subprocess.PIPE
-        self._ssh = subprocess.Popen(
-            (*route["ssh"], COMMAND), stdin=pipe, stdout=pipe, stderr=pipe, cwd="/"
-        )
+        command = route["local"] or (*route["ssh"], COMMAND)
+        self._ssh = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, cwd="/")
         self._output = cast(IO[bytes], self._ssh.stdout)
         with contextlib.suppress(OSError):
             fcntl.fcntl(self._output, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
@@ -73,6 +73,9 @@ class SourceConnection:
             raise self.protocol_error(str(error)) from error
         if kind == frames.FAULT:
             raise Fault(FAILED, f"{self._route['url']}: {printable(body[:STDERR_BYTES_MAX])}")
+        if kind == frames.SILENT:
+            reason = printable(body[:STDERR_BYTES_MAX])
+            raise Fault(UNREACHABLE, f"{self._route['url']} cannot be reached: {reason}")
         return kind, body
 
     def protocol_error(self, what: str) -> Fault:
@@ -80,15 +83,19 @@ class SourceConnection:
         return Fault(FAILED, f"{self._route['url']} sent an invalid response: {what}")
 
     def end(self) -> None:
-        """End the connection, so that ``receive`` fails."""
-        self._ssh.kill()
+        """End the connection, so that ``receive`` fails.
+
+        A local importer ends when its input does: it must finish a change, and log out.
+        """
+        if not self._route["local"]:
+            self._ssh.kill()
         self._to_send.put(None)
 
     def close(self) -> None:
         """End the connection and free all; for the thread that receives."""
         self.end()
-        self._ssh.wait()
         self._output.close()
+        self._ssh.wait()
 
     def _await_greeting(self) -> None:
         left = LOGIN_TEXT_BYTES_MAX
@@ -128,6 +135,8 @@ class SourceConnection:
             return Fault(
                 UNREACHABLE, f"the connection to {url} was lost: {reason or 'it was closed'}"
             )
+        if self._route["local"]:
+            return Fault(FAILED, f"the vault cannot run its importer for {url}: {reason}")
         if status == _SSH_FAILED and b"Host key verification failed" in self._stderr:
             return Fault(
                 FAILED,

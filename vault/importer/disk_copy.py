@@ -29,7 +29,7 @@ _ZEROS = bytes(PART_BYTES)
 def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, Any]:
     """Send all disks of the order, and return whether the copy is not crash-consistent."""
     key, is_final = order["key"], order["at_rest"]
-    if shutil.which("qemu-nbd") is None:
+    if host.uses_qemu_nbd and shutil.which("qemu-nbd") is None:
         raise SourceRequestFailed(NO_QEMU_NBD)
     before = _poll(host, key)
     images = _find_images(host, order, before)
@@ -40,9 +40,11 @@ def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, 
         raise SourceRequestFailed(
             f"{before.name} is not confirmed off, so the final copy cannot be taken"
         )
+    if not (is_off or host.uses_qemu_nbd):
+        raise SourceRequestFailed(f"{before.name} is not off, so its host has locked its disks")
     for disk in order["disks"]:
-        sums = link.receive(frames.SUMS)
-        export = _open(images[disk["ref"]], is_final, is_off)
+        sums, image = link.receive(frames.SUMS), images[disk["ref"]]
+        export = _open(image, is_final, is_off) if host.uses_qemu_nbd else host.open_disk(image)
         try:
             _DiskSender(link, export, disk, sums, tolerates_errors=not is_off).send()
         finally:

@@ -18,7 +18,7 @@ def describe_all(host: Host, states: Dict[str, VmState]) -> List[Dict[str, Any]]
     keys = [key for key, state in states.items() if not _OUT_OF_REACH & set(dict(state.obstacles))]
     host.prepare(keys)
     described = programs.for_each(keys, host.describe)
-    has_reader = shutil.which("qemu-nbd") is not None
+    has_reader = not host.uses_qemu_nbd or shutil.which("qemu-nbd") is not None
     vms = []
     for key, state in states.items():
         vm: Dict[str, Any] = {"name": state.name}

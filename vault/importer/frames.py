@@ -16,6 +16,8 @@ COUNT = struct.Struct("!I")
 ORDER, SUMS, GO, ALIVE = b"o", b"s", b"g", b"a"
 # From the importer. A result is JSON, a fault is text.
 MAY_I, RESULT, FAULT = b"?", b"R", b"F"
+# Why an importer that runs on the vault cannot reach its source, as text.
+SILENT = b"U"
 # A number of parts that are as in the last copy, or zeros; or one part's sum and its data.
 SAME, ZEROS, DATA = b"S", b"Z", b"D"
 
@@ -28,6 +30,10 @@ ALIVE_PERIOD_S = 5.0
 
 class SourceRequestFailed(Exception):
     """The request cannot be carried out; the message has the cause, and what to do."""
+
+
+class SourceSilent(SourceRequestFailed):
+    """The source does not answer."""
 
 
 def read_frame(stream: IO[bytes], bytes_max: int) -> Tuple[bytes, bytes]:

@@ -3,11 +3,14 @@
 import abc
 from typing import Any, Dict, NamedTuple, Sequence, Tuple
 
-from vault.importer.formats.described import Described
+from vault.importer.formats.described import Described, Image
 
 RUNNING, PAUSED, OFF, UNKNOWN = "running", "paused", "off", "unknown"
 # Codes of obstacles with which a shutdown would lose the VM, or would not last.
-FORBID_SHUTDOWN = ("managed_by_ha", "other_node", "restarts_itself", "transient", "unreadable")
+FORBID_SHUTDOWN = (
+    *("managed_by_ha", "other_node", "restarts_itself", "transient", "unreadable"),
+    "cannot_control",
+)
 
 
 class VmState(NamedTuple):
@@ -15,7 +18,8 @@ class VmState(NamedTuple):
 
     ``stamp`` is empty if the host knows of no start, or has forgotten the last one. ``is_stopped``:
     the guest is off, also where ``power`` is unknown because its starts cannot be read.
-    ``has_lock``: any part of an import's lock is there.
+    ``has_lock``: any part of an import's lock is there. ``by_hand`` and ``lockless`` are as in
+    ``OldGuest``.
     """
 
     name: str
@@ -26,10 +30,13 @@ class VmState(NamedTuple):
     is_stopped: bool = False
     has_lock: bool = False
     obstacles: Tuple[Tuple[str, str], ...] = ()
+    by_hand: str = ""
+    lockless: bool = False
 
     def guest(self) -> Dict[str, Any]:
         """Return it as an ``OldGuest``."""
-        return {name: getattr(self, name) for name in ("power", "locked", "stamp", "autostart")}
+        names = ("power", "locked", "stamp", "autostart", "by_hand", "lockless")
+        return {name: getattr(self, name) for name in names}
 
 
 def unreadable(name: str, error: Exception) -> VmState:
@@ -43,6 +50,10 @@ class Host(abc.ABC):
 
     # Files have no guest. Only a source with guests needs the last four methods.
     has_guests = True
+    # Any other source has ``open_disk``, and can read only the disks of a guest that is off.
+    uses_qemu_nbd = True
+    # Between two polls for a guest to go off.
+    poll_s = 0.1
 
     @abc.abstractmethod
     def states(self, wanted: Sequence[str]) -> Dict[str, VmState]:
@@ -58,6 +69,13 @@ class Host(abc.ABC):
     def is_gone(self, key: str) -> bool:
         """Return whether a VM that ``states`` has not returned is gone for certain."""
         return True
+
+    def close(self) -> None:  # noqa: B027
+        """End the visit, from any thread."""
+
+    def open_disk(self, image: Image) -> Any:
+        """Return a reader with the methods of ``NbdExport``."""
+        raise NotImplementedError
 
     def shut_down(self, key: str) -> None:
         """Ask a guest to shut down, and do not wait for it."""

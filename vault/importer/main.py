@@ -10,14 +10,14 @@ import json
 import os
 import signal
 import time
-from typing import Any, Callable, Dict, Iterator, Optional
+from typing import Any, Callable, Dict, Iterator, List, Optional
 
 from vault.importer import frames, mutex, programs
 from vault.importer.disk_copy import copy_disks
 from vault.importer.files_host import FilesHost
 from vault.importer.formats.described import Unfit
 from vault.importer.found_vms import describe_all, read_guests
-from vault.importer.frames import SourceRequestFailed
+from vault.importer.frames import SourceRequestFailed, SourceSilent
 from vault.importer.host import FORBID_SHUTDOWN, OFF, RUNNING, Host, VmState
 from vault.importer.libvirt_host import LibvirtHost
 from vault.importer.proxmox_host import ProxmoxHost
@@ -27,14 +27,15 @@ from vault.importer.vault_link import VaultLink
 GO_LIMIT_S = 10.0
 # A lock waits so long for a guest that shuts down, which saves its caller a connection.
 MOMENT_S = 3.0
-MOMENT_PAUSE_S = 0.1
 # A login without a terminal often lacks these.
 SYSTEM_PATH = ("/usr/local/bin", "/usr/bin", "/bin", "/usr/sbin", "/sbin")
 
 Order = Dict[str, Any]
 
+_hosts: List[Host] = []
 
-def main() -> None:
+
+def main(host_of: Optional[Callable[[Order], Host]] = None) -> None:
     signal.alarm(0)
     # A handler, since programs would inherit that a signal is ignored.
     for number in (signal.SIGHUP, signal.SIGTERM):
@@ -44,8 +45,11 @@ def main() -> None:
     link = VaultLink(_end)
     try:
         order = json.loads(link.receive(frames.ORDER).decode())
-        result = _ORDERS[order["do"]](_host_of(order), order, link)
+        _hosts.append((host_of or _host_of)(order))
+        result = _ORDERS[order["do"]](_hosts[0], order, link)
         kind, text = frames.RESULT, json.dumps(result, ensure_ascii=False)
+    except SourceSilent as error:
+        kind, text = frames.SILENT, str(error)
     except (SourceRequestFailed, Unfit) as error:
         kind, text = frames.FAULT, str(error)
     except Exception as error:
@@ -58,8 +62,12 @@ def main() -> None:
 
 def _end() -> None:
     """End the process, also while threads hang in a storage, but not during a change of a VM."""
-    programs.end_all()
-    os._exit(0)
+    try:
+        programs.end_all()
+        for host in _hosts:
+            host.close()
+    finally:
+        os._exit(0)
 
 
 def _host_of(order: Order) -> Host:
@@ -120,7 +128,7 @@ def _lock(host: Host, order: Order, link: VaultLink) -> Any:
         deadline_s = time.monotonic() + (MOMENT_S if host.has_guests else 0)
         state = _state_of(host, key)
         while state is not None and state.power == RUNNING and time.monotonic() < deadline_s:
-            time.sleep(MOMENT_PAUSE_S)
+            time.sleep(host.poll_s)
             state = _state_of(host, key)
         # With an obstacle of its host, a lock would replace another one, or would not hold.
         if state is not None and state.power == OFF and not state.locked and not state.obstacles:

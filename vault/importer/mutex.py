@@ -7,12 +7,13 @@ by the programs that the process runs.
 import contextlib
 import errno
 import hashlib
+import itertools
 import os
 import socket
 import struct
 import threading
 import time
-from typing import Callable
+from typing import Callable, Iterable
 
 from vault.importer.frames import SourceRequestFailed
 
@@ -26,6 +27,22 @@ _CREDENTIALS = struct.Struct("3i")
 def acquire_lock(source: str, key: str) -> socket.socket:
     """Wait until no other request acts on a VM; closing the result releases the lock."""
     return _bind(_name("turn", source, key), lambda: None)
+
+
+def acquire_slot(source: str, slots: Iterable[int]) -> socket.socket:
+    """Wait until one of a source's slots for requests is free; closing the result frees it."""
+    slot = socket.socket(socket.AF_UNIX)
+    for number in itertools.cycle((*slots, None)):
+        if number is None:
+            time.sleep(PAUSE_S)
+            continue
+        try:
+            slot.bind(_name("slot", source, str(number)))
+            break
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+    return slot
 
 
 def hold_disks(source: str, key: str, release: Callable[[], None]) -> None:

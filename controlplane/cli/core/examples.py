@@ -202,7 +202,10 @@ EXAMPLES = {
     },
     "standby create": {"Replicate all VMs that have a label": "db --label role=db"},
     "standby start": {"Show which data a failover would lose": "db-1 --dry-run"},
-    "import source create": {"Connect a Proxmox VE host": "old proxmox://root@pve1 --target main"},
+    "import source create": {
+        "Connect a Proxmox VE host": "old proxmox://root@pve1 --target main",
+        "Connect a vCenter": "vc vsphere://importer@vsphere.local@vc1 --password-file pw",
+    },
     "import copy": {"Copy a VM, and map its bridge to a network": "old web --network vmbr0=prod"},
     "alert route create": {"Send alerts by email": "ops --mail ops@example.com"},
     "alert silence": {

@@ -102,8 +102,9 @@ def copy(
 ) -> None:
     """Copy VMs from a source while they keep running. Later runs copy only the changes.
 
-    VM is a name or key from `novacron import source vms`. If any named VM is refused, none is
-    copied. With --all, refused VMs are skipped.
+    VM is a name, path or key from `novacron import source vms`. If any named VM is refused, none is
+    copied. With --all, refused VMs are skipped. From vSphere, disks are copied only if the VM is
+    off; otherwise the import is only recorded.
     """
     vms = tuple(dict.fromkeys(vms))
     if every == bool(vms):
@@ -221,6 +222,8 @@ class _Copies:
         seen = self._invocation.client.get_as(ImportView, path_of("imports", operation.target))
         if self._output.form is Format.NAME:
             self._output.line(seen.name)
+        elif not (operation.details or {}).get("backup"):
+            self._output.line(f"{label} is recorded; cut over: novacron import start {seen.name}")
         elif seen.copy is not None:
             sent = f"{out.size(seen.copy.read_bytes)} in {duration(seen.copy.took_s or 0)}"
             self._output.line(f"{label} copied: {seen.copy.id}, {sent}")

@@ -77,10 +77,9 @@ def _times(plan: ImportPlanView) -> list[str]:
     down = f"about {duration(plan.down_s)}, with --at-once {duration(plan.down_at_once_s)}"
     if plan.action != COPY:
         return [f"the guest is down for {down}"]
-    return [
-        f"the copy takes about {duration(plan.copy_s)}, with no downtime",
-        f"at import start, the guest is down for {down}",
-    ]
+    copy = f"the copy takes about {duration(plan.copy_s)}, with no downtime"
+    is_skipped = bool(plan.path) and plan.power != "off"
+    return [*[copy] * (not is_skipped), f"at import start, the guest is down for {down}"]
 
 
 def _at_source(plan: ImportPlanView) -> Sequence[str]:

@@ -66,7 +66,7 @@ def remove(
 def _what_stays(seen: ImportView, source: ImportSourceView) -> list[str]:
     old = f"the source VM {seen.old_name} remains at {source.name}"
     if seen.phase in _LOCKED:
-        lock = "" if source.kind == "files" else ", locked"
+        lock = "" if source.kind in ("files", "vsphere") else ", locked"
         old += f"{lock}: keep it off, and delete it there when you no longer need it"
     lines = [old]
     if seen.vm is not None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from datetime import datetime
+from pathlib import Path
 
 import click
 import msgspec
@@ -23,6 +25,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.listing import show_created
 from controlplane.cli.core.named_resources import add_list_commands
 from controlplane.cli.core.output import Format, Table, printable
+from controlplane.cli.core.passwords import password_option, read_password
 from controlplane.cli.imports.options import (
     SOURCE_TIMEOUT_S,
     Pairs,
@@ -35,6 +38,7 @@ from controlplane.cli.imports.options import (
 from controlplane.cli.vm.options import option_hint
 from sdk.transport import Page
 from sdk.views.imports import HostKeyView, ImportPlanView, ImportSourceView
+from shared.parts.import_sources import CERTIFICATE_KEY
 
 SOURCES = "import-sources"
 _OPTION_OF_POINTER = {
@@ -44,13 +48,19 @@ _OPTION_OF_POINTER = {
     "/host_key": "--host-key",
     "/networks": "--network",
     "/pool": "--pool",
+    "/password": "--password-file",
 }
+_VSPHERE = "vsphere://"
+_CERTIFICATE_DIGEST = re.compile(r"[0-9A-Fa-f]{64}")
 
 
 def _check_fingerprint(_: click.Context, option: click.Parameter, text: str | None) -> str | None:
-    if text is not None and not text.startswith("SHA256:"):
-        raise click.BadParameter("expected SHA256:..., as printed by ssh-keygen -l", param=option)
-    return text
+    if text is None or text.startswith("SHA256:"):
+        return text
+    if _CERTIFICATE_DIGEST.fullmatch(digits := re.sub(r"[:\s]", "", text)):
+        return bytes.fromhex(digits).hex(":").upper()
+    expected = "SHA256:..., as printed by ssh-keygen -l, or a certificate's SHA-256 in hexadecimal"
+    raise click.BadParameter(f"expected {expected}", param=option)
 
 
 _fingerprint_option = click.option(
@@ -58,7 +68,7 @@ _fingerprint_option = click.option(
     "fingerprint",
     metavar="FINGERPRINT",
     callback=_check_fingerprint,
-    help="Accept the host key with this fingerprint, SHA256:..., without asking.",
+    help="Accept the host key or certificate with this SHA-256 fingerprint without asking.",
 )
 
 
@@ -74,6 +84,7 @@ def import_source() -> None:
 @click.option(
     "--target", metavar="TARGET", help="Backup target for the copies.  [default: the only one]"
 )
+@password_option
 @network_option
 @pool_option
 @_fingerprint_option
@@ -85,30 +96,36 @@ def create_source(
     name: str,
     url: str,
     target: str | None,
+    password_file: Path | None,
     networks: Pairs,
     pool: str | None,
     fingerprint: str | None,
     yes: bool,
     form: str | None,
 ) -> None:
-    """Add an import source. Asks you to confirm its host key, and prints a line for its
-    authorized_keys.
+    """Add an import source. Asks you to confirm its host key or certificate.
 
-    URL is proxmox://USER@HOST, libvirt://USER@HOST or files://USER@HOST/DIRECTORY. The target's
-    vault connects over SSH; the host needs python3 and qemu-nbd.
+    For proxmox://USER@HOST, libvirt://USER@HOST and files://USER@HOST/DIRECTORY, the target's vault
+    connects over SSH: the host needs python3, qemu-nbd, and the printed line in its
+    authorized_keys. vsphere://USER@HOST is a vCenter or an ESXi host, and needs a password.
     """
     output, place = invocation.output(form), given(url=url, target=target)
     with _naming_options():
         host_key = _confirmed_key(invocation, place, fingerprint, yes=yes)
         body = {"name": name, "host_key": host_key, **place, **remembered(networks, pool)}
+        if password_file is not None or url.startswith(_VSPHERE):
+            body["password"] = read_password(invocation.terminal, password_file)
         answer = invocation.client.post(path_of(SOURCES), body, (), SOURCE_TIMEOUT_S)
     show_created(output, answer, ImportSourceView, _place)
     if output.form is Format.JSON:
         return
     created, tell = answer.decode(ImportSourceView), invocation.terminal.tell
-    tell("add this line to the user's ~/.ssh/authorized_keys on the source (Proxmox VE: root's):")
-    (output.line if output.form is Format.TABLE else tell)(printable(created.authorized_line))
-    tell("it gives the vault access: remove it after ending the last import (novacron import rm)")
+    if created.authorized_line:
+        whose = "the user's ~/.ssh/authorized_keys"
+        tell(f"add this line to {whose} on the source (Proxmox VE: root's):")
+        (output.line if output.form is Format.TABLE else tell)(printable(created.authorized_line))
+        last = "the last import (novacron import rm)"
+        tell(f"it gives the vault access: remove it after ending {last}")
     tell(f"next: novacron import source vms {created.name}")
 
 
@@ -118,9 +135,10 @@ def create_source(
     "--confirm-host-key",
     "confirm_key",
     is_flag=True,
-    help="Show the source's current host key for confirmation.",
+    help="Show the source's current host key or certificate for confirmation.",
 )
 @_fingerprint_option
+@click.option("--password-file", type=Path, help="File with the new password; - reads stdin.")
 @network_option
 @pool_option
 @yes_option
@@ -131,17 +149,19 @@ def change_source(
     name: str,
     confirm_key: bool,
     fingerprint: str | None,
+    password_file: Path | None,
     networks: Pairs,
     pool: str | None,
     yes: bool,
     form: str | None,
 ) -> None:
-    """Change a source's host key, network mapping or pool."""
+    """Change a source's host key, password, network mapping or pool."""
     output, path, body = invocation.output(form), path_of(SOURCES, name), remembered(networks, pool)
+    if password_file is not None:
+        body["password"] = read_password(invocation.terminal, password_file)
     if not (body or confirm_key or fingerprint):
-        raise click.UsageError(
-            "nothing to change: add --confirm-host-key, --host-key, --network or --pool"
-        )
+        options = "--confirm-host-key, --host-key, --password-file, --network or --pool"
+        raise click.UsageError(f"nothing to change: add {options}")
     with _naming_options():
         if confirm_key or fingerprint:
             before = invocation.client.get_as(ImportSourceView, path)
@@ -160,10 +180,11 @@ def change_source(
 
 @import_source.command("vms")
 @click.argument("name", metavar="NAME")
+@click.option("--folder", help="Only the VMs below this folder of vSphere, by its name or path.")
 @tenant_option
 @output_option
 @pass_invocation
-def list_vms(invocation: Invocation, name: str, form: str | None) -> None:
+def list_vms(invocation: Invocation, name: str, folder: str | None, form: str | None) -> None:
     """List a source's VMs and whether they can be imported.
 
     \b
@@ -175,7 +196,7 @@ def list_vms(invocation: Invocation, name: str, form: str | None) -> None:
 
     Only the first reason is listed; `novacron import copy --dry-run` shows all details.
     """
-    output, answer = invocation.output(form), fetch_vms(invocation, name)
+    output, answer = invocation.output(form), fetch_vms(invocation, name, folder)
     plans = answer.decode(Page[ImportPlanView]).items
     if output.form is Format.JSON:
         output.json(answer.body)
@@ -196,6 +217,8 @@ def forget_sources(invocation: Invocation, names: tuple[str, ...], yes: bool) ->
     def forget(name: str) -> None:
         gone = invocation.client.delete(path_of(SOURCES, name)).decode(ImportSourceView)
         invocation.terminal.print(f"{name} deleted")
+        if not gone.authorized_line:
+            return
         invocation.terminal.tell(
             "remove this line from the host's authorized_keys, "
             "unless another source uses that login:"
@@ -205,8 +228,9 @@ def forget_sources(invocation: Invocation, names: tuple[str, ...], yes: bool) ->
     for_each(names, forget)
 
 
-def fetch_vms(invocation: Invocation, source: str) -> Response:
-    return invocation.client.get(path_of(SOURCES, source, "vms"), (), SOURCE_TIMEOUT_S)
+def fetch_vms(invocation: Invocation, source: str, folder: str | None = None) -> Response:
+    query = () if folder is None else (("folder", folder),)
+    return invocation.client.get(path_of(SOURCES, source, "vms"), query, SOURCE_TIMEOUT_S)
 
 
 def _confirmed_key(
@@ -218,11 +242,15 @@ def _confirmed_key(
     algorithm = shown.host_key.partition(" ")[0]
     kind = next((each for each in ("ecdsa", "rsa") if each in algorithm), "ed25519")
     compare = f"ssh-keygen -lf /etc/ssh/ssh_host_{kind}_key.pub"
-    shows = f"{place['url']} presents the host key {shown.fingerprint}"
+    what, example = "host key", "SHA256:..."
+    if algorithm == CERTIFICATE_KEY:
+        what, example = "certificate", "AB:CD:..."
+        compare = "the SHA-256 fingerprint that ESXi's console or the vSphere Client shows"
+    shows = f"{place['url']} presents the {what} {shown.fingerprint}"
     if fingerprint is None:
         invocation.terminal.tell(printable(shows))
         invocation.terminal.tell(f"compare it on that machine: {compare}")
-        confirm(invocation, "Accept this host key (in scripts: --host-key SHA256:...)?", yes=yes)
+        confirm(invocation, f"Accept this {what} (in scripts: --host-key {example})?", yes=yes)
     elif fingerprint != shown.fingerprint:
         raise CliError(f"{shows}, not {fingerprint}", f"on that machine: {compare}")
     return shown.host_key
@@ -242,7 +270,7 @@ def _vm_row(plan: ImportPlanView) -> tuple[str, ...]:
     reasons = reasons or [f"loses {loss.what}" for loss in plan.losses] or [out.NOTHING]
     more = f" (and {len(reasons) - 1} more)" if len(reasons) > 1 else ""
     return (
-        plan.old_name,
+        plan.path or plan.old_name,
         plan.key,
         f"{plan.kind} template" if plan.template else plan.kind or out.NOTHING,
         plan.power,
@@ -270,8 +298,8 @@ def _fields(seen: ImportSourceView) -> list[tuple[str, str]]:
         ("Id", seen.id),
         ("URL", seen.url),
         ("Target", seen.target_name),
-        ("Host key", seen.fingerprint),
-        ("For authorized_keys", seen.authorized_line),
+        ("Host key" if seen.authorized_line else "Certificate", seen.fingerprint),
+        *[("For authorized_keys", seen.authorized_line)] * bool(seen.authorized_line),
         ("Networks", out.labels(seen.networks)),
         ("Pool", seen.pool),
         ("Imports", str(seen.imports)),

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import base64
+import hashlib
 
 from msgspec.structs import replace
 
@@ -25,9 +26,10 @@ from shared.messages.source_calls import (
     VmsFound,
 )
 from shared.messages.source_vms import FoundVm, OldGuest, OldPower
-from shared.parts.import_sources import SourcePlace
+from shared.parts.import_sources import CERTIFICATE_KEY, SourcePlace
 
 AUTHORIZED_LINE = "restrict ssh-ed25519 c2ltdWxhdGVk novacron-vault"
+PASSWORD = "simulated"
 
 Question = ReadHostKey | ListVms | InspectGuests | ShutDownGuest | LockGuest | ReleaseGuest
 
@@ -69,11 +71,20 @@ class OldVm:
 
 
 class SimulatedSource:
-    """One machine. ``is_away``: it does not answer. ``is_unsure``: it cannot tell what runs."""
+    """One machine. ``is_away``: it does not answer. ``is_unsure``: it cannot tell what runs.
+
+    ``is_free``: a vSphere source that lets no program change a VM.
+    """
 
     def __init__(self, url: str) -> None:
         self.url = url
         self.host_key = f"ssh-ed25519 {base64.b64encode(url.encode()).decode()}"
+        self.authorized_line, self.password = AUTHORIZED_LINE, ""
+        if url.startswith("vsphere:"):
+            digest = base64.b64encode(hashlib.sha256(url.encode()).digest()).decode()
+            self.host_key, self.authorized_line = f"{CERTIFICATE_KEY} {digest}", ""
+            self.password = PASSWORD
+        self.is_free = False
         self.is_away = False
         self.is_unsure = False
         self.vms: dict[str, OldVm] = {}
@@ -91,6 +102,8 @@ class SimulatedSource:
             locked=vm.locked,
             stamp=str(vm.starts),
             autostart=vm.autostart,
+            by_hand="its licence is free" if self.is_free and vm.runs else "",
+            lockless=self.is_free,
         )
 
     def described(self, vm: OldVm) -> FoundVm:
@@ -110,13 +123,15 @@ class SimulatedSources:
     def answer(self, request: Question) -> SourceAnswer:
         """Raises SourceUnreachable, SourceFailed, StateConflict for an order that is too late."""
         if isinstance(request, ReadHostKey):
-            key = self._reached(request.url).host_key
-            return HostKeyRead(host_key=key, authorized_line=AUTHORIZED_LINE)
+            source = self._reached(request.url)
+            return HostKeyRead(host_key=source.host_key, authorized_line=source.authorized_line)
         if isinstance(request, ListVms):
             source, wanted = self.entered(request.place), request.wanted
             found = (source.described(vm) for vm in source.vms.values())
             return VmsFound(
-                vms=tuple(vm for vm in found if not wanted or {vm.key, vm.name} & {*wanted})
+                vms=tuple(
+                    vm for vm in found if not wanted or {vm.key, vm.name, vm.path} & {*wanted}
+                )
             )
         keys = request.keys if isinstance(request, InspectGuests) else (request.key,)
         for key in keys if request.decided is not None else ():
@@ -140,6 +155,8 @@ class SimulatedSources:
         source = self._reached(place.url)
         if source.host_key != place.host_key:
             raise SourceFailed(f"{place.url} presents a different host key")
+        if source.password != place.password:
+            raise SourceFailed(f"{place.url} has refused the password")
         return source
 
     def _reached(self, url: str) -> SimulatedSource:
@@ -150,7 +167,10 @@ class SimulatedSources:
 
 
 def _act(source: SimulatedSource, vm: OldVm, request: Question) -> None:
-    if isinstance(request, ShutDownGuest):
+    if source.is_free:
+        if isinstance(request, ReleaseGuest) and request.start and not vm.runs:
+            raise SourceFailed("its free licence lets no program start a guest")
+    elif isinstance(request, ShutDownGuest):
         vm.shut_down()
     elif isinstance(request, LockGuest) and source.guest(vm).power is OldPower.OFF:
         vm.locked, vm.autostart = True, False

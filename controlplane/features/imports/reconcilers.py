@@ -18,6 +18,7 @@ from controlplane.features.imports.commands.old_guests import (
     may_be_freed,
 )
 from controlplane.features.imports.commands.status import vm_of
+from controlplane.features.imports.places import place_of
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import (
     LeadershipLost,
@@ -31,6 +32,7 @@ from shared.messages.source_calls import Decided, GuestsSeen, InspectGuests
 from shared.messages.source_vms import OldGuest, OldPower
 from shared.messages.vault import VaultAnswer, VaultRequest
 from shared.model import Operation
+from shared.parts.import_sources import SourcePlace
 from shared.records.backups import BackupTarget, Vault
 from shared.records.imports import Import, ImportSource, Runs, SourceKind
 
@@ -68,8 +70,8 @@ class WatchOldGuests:
         source = self._term.state.find(ImportSource, records[0].source)
         if source is None:
             return
-        request = InspectGuests(place=source.place, keys=tuple(each.key for each in records))
         try:
+            request = InspectGuests(place=self._place(source), keys=tuple(r.key for r in records))
             await asyncio.gather(*(self._overtake_orders(source, each) for each in records))
             seen = await self._ask(source, request)
             assert isinstance(seen, GuestsSeen), "each request has one kind of answer"
@@ -114,10 +116,13 @@ class WatchOldGuests:
         vm, decided = vm_of(self._term.state, record), self._decided(record)
         if vm is None or not may_be_freed(vm) or decided is None or record.id in self._overtaken:
             return
-        request = InspectGuests(place=source.place, keys=(record.key,), decided=decided)
+        request = InspectGuests(place=self._place(source), keys=(record.key,), decided=decided)
         with contextlib.suppress(SourceUnreachable, SourceFailed):
             await self._ask(source, request)
         self._overtaken.add(record.id)
+
+    def _place(self, source: ImportSource) -> SourcePlace:
+        return place_of(self._term.state, self._term.encryptor, source)
 
     def _decided(self, record: Import) -> Decided | None:
         """Return the place of a request among all for an import; None if that has changed."""
@@ -130,7 +135,7 @@ class WatchOldGuests:
         """Check the old guest again, after any start order issued before the restore."""
         if (decided := self._decided(record)) is None:
             return False
-        request = InspectGuests(place=source.place, keys=(record.key,), decided=decided)
+        request = InspectGuests(place=self._place(source), keys=(record.key,), decided=decided)
         seen = await self._ask(source, request)
         assert isinstance(seen, GuestsSeen), "each request has one kind of answer"
         return all(guest.power is OldPower.OFF and guest.locked for guest in seen.guests.values())

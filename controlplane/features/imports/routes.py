@@ -17,8 +17,9 @@ ROUTES: tuple[Route, ...] = (
     patch(
         _SOURCE,
         sources.change_import_source,
-        "Change an import source: its host key, networks or pool",
+        "Change an import source: its host key, password, networks or pool",
         immutable=frozenset({"/name", "/url", "/target"}),
+        secrets=frozenset({"password"}),
     ),
     get(
         f"{_SOURCE}/vms",

@@ -19,8 +19,11 @@ SourceUrl = Annotated[
     str,
     Meta(
         max_length=1024,
-        pattern=r"^(proxmox|libvirt|files)://[^\x00-\x1f\x7f]+$",
-        description="proxmox://USER@HOST, libvirt://USER@HOST or files://USER@HOST/DIRECTORY",
+        pattern=r"^(proxmox|libvirt|vsphere|files)://[^\x00-\x1f\x7f]+$",
+        description=(
+            "proxmox://USER@HOST, libvirt://USER@HOST, vsphere://USER@HOST or "
+            "files://USER@HOST/DIRECTORY"
+        ),
     ),
 ]
 HostKey = Annotated[
@@ -28,12 +31,13 @@ HostKey = Annotated[
     Meta(
         max_length=2048,
         pattern=r"^[a-z0-9@.-]+ [A-Za-z0-9+/]+=*$",
-        description="a host key as in known_hosts, such as ssh-ed25519 AAAA…",
+        description="a host key as in known_hosts, such as ssh-ed25519 AAAA…, or x509-sha256 …",
     ),
 ]
 # The name of a network, a VM or a file at a source.
 Foreign = Annotated[str, Meta(min_length=1, max_length=1024, pattern=r"^[^\x00-\x1f\x7f]*$")]
 Networks = Annotated[dict[Foreign, Name | None], Meta(max_length=64)]
+Password = Annotated[str, Meta(min_length=1, max_length=1024, pattern=r"^[^\x00-\x1f]*$")]
 ShutdownSeconds = Annotated[int, Meta(ge=1, le=3600)]
 SHUTDOWN_S = 300
 
@@ -48,13 +52,15 @@ class PlaceOfSource(Struct, frozen=True, kw_only=True):
 
 
 class NewImportSource(PlaceOfSource, frozen=True, kw_only=True):
-    """``host_key`` is the expected SSH host key; ``actions/probe`` reads it.
+    """``host_key`` is the expected SSH host key, or certificate; ``actions/probe`` reads it.
 
     ``networks`` maps source networks to cluster networks; ``pool`` is the storage pool for disks.
+    vSphere needs the ``password`` of the URL's user, which is stored encrypted.
     """
 
     name: Name
     host_key: HostKey
+    password: Password | None = None
     networks: Networks = {}
     pool: Name = "default"
 
@@ -63,6 +69,7 @@ class ImportSourcePatch(Struct, frozen=True, kw_only=True):
     """Changes to an import source. In ``networks``, null removes a mapping."""
 
     host_key: HostKey | None = None
+    password: Password | None = None
     networks: Networks = {}
     pool: Name | None = None
 
@@ -70,7 +77,8 @@ class ImportSourcePatch(Struct, frozen=True, kw_only=True):
 class HostKeyView(Struct, frozen=True, kw_only=True):
     """A host's current SSH key: compare ``fingerprint`` with ``ssh-keygen -l`` on that host.
 
-    Add ``authorized_line`` to the host's ``authorized_keys`` to give the vault access.
+    Add ``authorized_line`` to the host's ``authorized_keys`` to give the vault access. For
+    vSphere it is empty, and ``fingerprint`` is the SHA-256 of the certificate.
     """
 
     host_key: str
@@ -170,6 +178,7 @@ class ImportPlanView(Struct, frozen=True, kw_only=True):
     and of the downtime, without and with ``at_once``. ``at_source`` lists all changes to the
     source, by the start or by a rollback; a copy only reads. ``networks`` maps source networks to
     cluster networks. A ``template`` is skipped when all VMs of a source are copied.
+    ``path`` is its place in vSphere's inventory.
     """
 
     action: str
@@ -182,6 +191,7 @@ class ImportPlanView(Struct, frozen=True, kw_only=True):
     import_id: str | None
     verdict: ImportVerdict
     template: bool = False
+    path: str = ""
     networks: dict[str, str] = {}
     parts: tuple[PartView, ...] = ()
     losses: tuple[Loss, ...] = ()
@@ -196,6 +206,12 @@ class ImportPlanView(Struct, frozen=True, kw_only=True):
     down_at_once_s: int = 0
     at_source: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+
+
+class SourceVmQuery(Struct, frozen=True, kw_only=True):
+    """``folder``: only the VMs below this folder of vSphere, by its name or path."""
+
+    folder: Foreign | None = None
 
 
 class SourceVmList(Struct, frozen=True, kw_only=True):

@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import replace
 
 from controlplane.commands.expiry import ExpiryOrder
 from controlplane.commands.vm.vm_patch import SpecPatch, VmPatch
@@ -345,6 +346,11 @@ class NewImage(Struct, frozen=True, kw_only=True):
     name: Name
     source: ImageSource | None = None
     catalog: Reference | None = None
+
+    def without_secrets(self) -> NewImage:
+        if self.source is None or self.source.password is None:
+            return self
+        return replace(self, source=replace(self.source, password=None))
 
 
 class ImagePatch(Struct, frozen=True, kw_only=True):

@@ -12,6 +12,7 @@ from shared.messages.source_vms import FoundDisk, FoundVm
 from shared.model import DEFAULT_TENANT
 from shared.records.identity import Role, Tenant
 from shared.records.imports import Runs
+from standalone.simulated_source import add_vcenter
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.samples.imports import change_import, machine_of, vault_of
@@ -85,6 +86,28 @@ def test_source_is_added_after_its_key_is_confirmed_and_removed(
     choose(page, "the source kvm", "Remove…")
     dialog.get_by_role("button", name="Remove").click()
     expect(page.get_by_role("row", name="kvm")).to_have_count(0)
+
+
+def test_vcenter_is_added_with_a_password_which_can_be_replaced(cell, open_page, expected):
+    expected.append("422 for GET")
+    vcenter = add_vcenter(vault_of(cell.world))
+    page = open_page(cell, "/imports")
+    dialog = page.get_by_role("dialog")
+    page.get_by_role("button", name="Add source").click()
+    dialog.get_by_label("Name").fill("vc")
+    dialog.get_by_label("URL").fill(vcenter.url)
+    dialog.get_by_label("Password").fill(vcenter.password)
+    dialog.get_by_role("button", name="Fetch host key").click()
+    expect(dialog).to_contain_text("presented this certificate")
+    dialog.get_by_role("button", name="Trust and add").click()
+    expect(page.get_by_text("/Berlin/vm/test/ledger")).to_be_visible()
+
+    vcenter.password = "changed"
+    page.get_by_role("button", name="Refresh").click()
+    page.get_by_role("button", name="Set password").click()
+    dialog.get_by_label("Password").fill("changed")
+    dialog.get_by_role("button", name="Save").click()
+    expect(page.get_by_text("refused the password")).to_have_count(0)
 
 
 def test_vms_are_listed_after_a_changed_host_key_is_confirmed(

@@ -46,7 +46,7 @@ _DOMAIN = """\
 </domain>
 """
 _DISK = """\
-<disk type='file'><driver type='qcow2'/><source file='{path}'/><target dev='vd{letter}'/></disk>"""
+<disk type='file'><driver type='{form}'/><source file='{path}'/><target dev='vd{letter}'/></disk>"""
 
 
 class OldHost:
@@ -103,13 +103,20 @@ class OldHost:
         (self.node.inside(_SSH_DIR) / "authorized_keys").write_text(f"{line}\n")
 
     def define(
-        self, name: str, *raws: Path, memory_mib: int = MEMORY_MIB, uefi: bool = False
+        self,
+        name: str,
+        *raws: Path,
+        memory_mib: int = MEMORY_MIB,
+        uefi: bool = False,
+        form: str = "qcow2",
     ) -> ObeyingGuest:
         """Start a VM with these contents of its disks, which also starts with its host."""
-        paths = [f"{POOLS['default']}/{name}-{number}.qcow2" for number in range(len(raws))]
+        paths = [f"{POOLS['default']}/{name}-{number}.{form}" for number in range(len(raws))]
         for raw, path in zip(raws, paths, strict=True):
-            run("qemu-img", "convert", "-f", "raw", "-O", "qcow2", raw, self.node.inside(path))
-        disks = (_DISK.format(path=path, letter="abcd"[n]) for n, path in enumerate(paths))
+            run("qemu-img", "convert", "-f", "raw", "-O", form, raw, self.node.inside(path))
+        disks = (
+            _DISK.format(path=path, form=form, letter="abcd"[n]) for n, path in enumerate(paths)
+        )
         xml = self.node.directory / f"{name}.xml"
         xml.write_text(
             _DOMAIN.format(
@@ -128,7 +135,7 @@ class OldHost:
         return ObeyingGuest(self.node, name)
 
     def disks_of(self, name: str) -> list[Path]:
-        return sorted(self.node.inside(POOLS["default"]).glob(f"{name}-*.qcow2"))
+        return sorted(self.node.inside(POOLS["default"]).glob(f"{name}-*"))
 
     def runs(self, name: str) -> bool:
         return virsh(self.node, "domstate", name).strip() == "running"

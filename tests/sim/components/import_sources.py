@@ -57,7 +57,7 @@ class OldMachine(OldVm):
         super().__init__(found, runs=runs)
         self.source = source
         self.name = name
-        self.autostart = self.had_autostart = source.url.startswith("libvirt:")
+        self.autostart = self.had_autostart = source.url.startswith(("libvirt:", "vsphere:"))
         self.by_person = False
         self.is_wanted = runs
         self.told_off: Disks | None = None

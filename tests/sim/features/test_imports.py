@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from functools import wraps
+from functools import partial, wraps
 from unittest.mock import patch
 
 from msgspec.structs import replace
@@ -33,6 +33,7 @@ from shared.errors import StateConflict
 from shared.journals.imports import Hold
 from shared.messages.source_vms import Obstacle
 from shared.model import OperationState, Power
+from shared.records.backups import BackupSeries
 from shared.records.imports import Import, Runs
 from tests.sim.bench import Bench
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
@@ -55,7 +56,7 @@ END_LIMIT_S = 900.0
 class ImportBench(Bench):
     """One node, and the old VM ``old``, which runs and has been copied."""
 
-    def __init__(self) -> None:
+    def __init__(self, kind: str = "libvirt") -> None:
         super().__init__()
         self.violations: list[str] = []
         shape = ClusterSettings(
@@ -69,7 +70,7 @@ class ImportBench(Bench):
         self.cluster = SimCluster(shape, self.cluster.part(), observe=self.observe)
         self.disaster = Disaster(self)
         self.witness = ImportWitness(self.cluster, self.judge.replay)
-        self.old = self.witness.hosts.add_machine("libvirt", NAME)
+        self.old = self.witness.hosts.add_machine(kind, NAME)
         self.host = self.old.source
 
     def observe(self, event: SimEvent) -> None:
@@ -89,7 +90,7 @@ class ImportBench(Bench):
         await add_vault(self.cluster)
         context, host = self.cluster.context(), self.host
         new = NewImportSource(name=NAME, url=host.url, target=TARGETS[0], host_key=host.host_key)
-        await create_import_source(context, ADMIN, new)
+        await create_import_source(context, ADMIN, replace(new, password=host.password or None))
         await self.ended(await copy_vm(context, ADMIN, NewImport(source=NAME, vm=NAME)))
 
     async def begin_start(self, phase: str = "place") -> OperationView:
@@ -127,13 +128,15 @@ class ImportBench(Bench):
         await self.disaster.until_recovered()
 
 
-def story(tell: Callable[[ImportBench], Awaitable[None]]) -> Callable[[], None]:
+def story(
+    tell: Callable[[ImportBench], Awaitable[None]], kind: str = "libvirt"
+) -> Callable[[], None]:
     """Make a test of a story, which breaks no invariant."""
 
     @wraps(tell, assigned=("__module__", "__name__", "__doc__"))
     def test() -> None:
         async def main() -> None:
-            bench = ImportBench()
+            bench = ImportBench(kind)
             try:
                 await bench.prepare()
                 await tell(bench)
@@ -424,3 +427,57 @@ async def test_old_guest_runs_again_if_its_tpm_becomes_unreadable(it: ImportBenc
 
     assert await it.end_of(start) is OperationState.FAILED
     assert it.old.runs
+
+
+in_vsphere = partial(story, kind="vsphere")
+
+
+def _has_copy(bench: ImportBench) -> bool:
+    return any(one.record.backups for one in bench.cluster.context().state.all_of(BackupSeries))
+
+
+@in_vsphere
+async def test_running_vsphere_guest_is_copied_only_at_its_start(bench: ImportBench) -> None:
+    assert not _has_copy(bench)
+    assert await bench.end_of(await bench.begin_start()) is OperationState.SUCCEEDED
+    assert (bench.old.runs, bench.old.locked, _has_copy(bench)) == (False, True, True)
+    assert await bench.end_of(await bench.begin_back()) is OperationState.SUCCEEDED
+    assert (bench.old.runs, bench.old.locked) == (True, False)
+
+
+@in_vsphere
+async def test_free_esxi_waits_for_a_person_both_ways(bench: ImportBench) -> None:
+    bench.host.is_free = True
+    operation = await bench.begin_start("stop")
+    await asyncio.sleep(1200)
+    assert "shut the source VM down yourself" in bench.witness.operation_of(bench.old).notes[0]
+    bench.old.stop()
+    assert await bench.end_of(operation) is OperationState.SUCCEEDED
+
+    operation = await bench.begin_back()
+    await asyncio.sleep(120)
+    assert "power 'web' on in vSphere" in bench.witness.operation_of(bench.old).notes[0]
+    bench.old.start()
+    assert await bench.end_of(operation) is OperationState.SUCCEEDED
+
+
+@in_vsphere
+async def test_start_of_a_guest_without_a_lock_fails_the_import(bench: ImportBench) -> None:
+    bench.host.is_free = True
+    operation = await bench.begin_start("stop")
+    await asyncio.sleep(10)
+    bench.old.stop()
+    await bench.until_phase("fetch")
+    bench.old.start_by_hand()
+    assert await bench.end_of(operation) is OperationState.FAILED
+    assert bench.record.runs is Runs.OLD
+
+
+@in_vsphere
+async def test_cancel_ends_the_wait_for_a_person_at_once(bench: ImportBench) -> None:
+    bench.host.is_free = True
+    operation = await bench.begin_start("stop")
+    await asyncio.sleep(10)
+    await bench.cancel(operation)
+    await bench.until(lambda: operation.id in bench.judge.replay.finished, 30)
+    assert (bench.old.runs, bench.record.runs) == (True, Runs.OLD)

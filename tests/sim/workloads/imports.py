@@ -42,7 +42,8 @@ from tests.sim.observers.import_witness import ImportWitness
 from tests.sim.observers.replay import Replay
 from tests.sim.workloads.backups import ADDRESS, TARGETS
 
-KINDS = ("proxmox", "libvirt", "files")
+# By the seed's remainder.
+KINDS = (("proxmox", "libvirt", "files"), ("proxmox", "vsphere", "files"))
 THINK_S = (0.5, 8.0)
 WRITE_S = (1.0, 6.0)
 # A guest takes so long to shut down: within its limit, after it, or for ever.
@@ -75,7 +76,7 @@ class Imports:
         self.witness = ImportWitness(cluster, replay)
         self.machines = [
             self.witness.hosts.add_machine(kind, f"old-{kind}", runs=self._rng.random() < 0.85)
-            for kind in KINDS
+            for kind in KINDS[seed % 2]
         ]
 
     def take(self, event: SimEvent) -> None:
@@ -153,7 +154,11 @@ class Imports:
             self._free(old)
         host = old.source
         new = NewImportSource(
-            name=old.name, url=host.url, target=TARGETS[0], host_key=host.host_key
+            name=old.name,
+            url=host.url,
+            target=TARGETS[0],
+            host_key=host.host_key,
+            password=host.password or None,
         )
 
         async def create(context: Context, who: Principal) -> None:

@@ -77,7 +77,7 @@ COPIED = Import(
     ),
 )
 IMPORTS = (
-    SOURCE,
+    replace(SOURCE, login="seed-1", bytes_per_s=100_000_000),
     replace(
         COPIED,
         for_tenant="acme",

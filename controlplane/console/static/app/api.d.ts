@@ -2898,7 +2898,8 @@ export interface HaSpec {
  * The part of a restore in which a VM takes over from its source VM. `touched`: the source VM
  * may have been asked to shut down, or locked. It has `shutdown_s` for that, and was last asked
  * at `asked_at`. `is_off`: it was seen off, with `stamp`. `confirmed`: a user has confirmed that
- * it is off. `without_source`: the source is dead, and an earlier copy is used.
+ * it is off. `without_source`: the source is dead, and an earlier copy is used. `by_hand` says
+ * why a person has to shut it down.
  */
 export interface Handover {
   shutdown_s: number;
@@ -2908,6 +2909,7 @@ export interface Handover {
   asked_at: string | null;
   is_off: boolean;
   stamp: string;
+  by_hand: string;
 }
 
 /**
@@ -3002,7 +3004,8 @@ export interface Hold {
 
 /**
  * A host's current SSH key: compare `fingerprint` with `ssh-keygen -l` on that host. Add
- * `authorized_line` to the host's `authorized_keys` to give the vault access.
+ * `authorized_line` to the host's `authorized_keys` to give the vault access. For vSphere it is
+ * empty, and `fingerprint` is the SHA-256 of the certificate.
  */
 export interface HostKeyView {
   host_key: string;
@@ -3130,7 +3133,7 @@ export type ImportPhase = "back" | "copied" | "copying" | "going-back" | "held" 
  * that it would get now. The times are estimates: of the copy, and of the downtime, without and
  * with `at_once`. `at_source` lists all changes to the source, by the start or by a rollback; a
  * copy only reads. `networks` maps source networks to cluster networks. A `template` is skipped
- * when all VMs of a source are copied.
+ * when all VMs of a source are copied. `path` is its place in vSphere's inventory.
  */
 export interface ImportPlanView {
   action: string;
@@ -3143,6 +3146,7 @@ export interface ImportPlanView {
   import_id: string | null;
   verdict: ImportVerdict;
   template: boolean;
+  path: string;
   networks: Record<string, string>;
   parts: PartView[];
   losses: Loss[];
@@ -3168,6 +3172,7 @@ export interface ImportSourceList {
 /** Changes to an import source. In `networks`, null removes a mapping. */
 export interface ImportSourcePatchInput {
   host_key?: string | null;
+  password?: string | null;
   networks?: Record<string, string | null>;
   pool?: string | null;
 }
@@ -4214,14 +4219,16 @@ export interface NewImportInput {
 }
 
 /**
- * `host_key` is the expected SSH host key; `actions/probe` reads it. `networks` maps source
- * networks to cluster networks; `pool` is the storage pool for disks.
+ * `host_key` is the expected SSH host key, or certificate; `actions/probe` reads it. `networks`
+ * maps source networks to cluster networks; `pool` is the storage pool for disks. vSphere needs
+ * the `password` of the URL's user, which is stored encrypted.
  */
 export interface NewImportSourceInput {
   url: string;
   target?: string | null;
   name: string;
   host_key: string;
+  password?: string | null;
   networks?: Record<string, string | null>;
   pool?: string;
 }
@@ -6611,7 +6618,7 @@ export interface SnapshotView {
   disks: string[];
 }
 
-export type SourceKind = "files" | "libvirt" | "proxmox" | "unknown";
+export type SourceKind = "files" | "libvirt" | "proxmox" | "unknown" | "vsphere";
 
 export interface SourceVmList {
   items: ImportPlanView[];

@@ -38,13 +38,14 @@ from shared.messages.source_vms import keys_in
 from shared.model import Operation, OperationState
 from shared.parts.cluster.settings import BackupSlots
 from shared.records.backups import BACKUPS_MAX, Backup, BackupSeries, BackupTarget, series_id
-from shared.records.imports import IMPORTS_MAX, Import, ImportSource
+from shared.records.imports import IMPORTS_MAX, Import, ImportSource, SourceKind
 
 
 class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
     """Begins a copy of a VM at a source; the first one makes its import.
 
     ``wanted`` is the import as it should be. The source remembers ``networks`` and ``pool``.
+    ``only_records``: the source has locked the disks, so the journal names no backup.
     Returns the operation's id, also that of the same copy in progress. Raises NotFound, NameTaken,
     StateConflict, UpgradeUnfinished.
     """
@@ -52,6 +53,7 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
     wanted: Import
     networks: dict[str, str | None] = {}
     pool: str | None = None
+    only_records: bool = False
     steps: tuple[str, ...]
     no_return: frozenset[str]
     by: Author
@@ -69,6 +71,7 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
         record = self._made(transaction) if known is None else self._renewed(transaction, known)
         if (remembering := with_defaults(source, self.networks, self.pool)) != source:
             transaction.put(remembering)
+        backup = "" if self.only_records else transaction.new_id("backup")
         operation = new_saga(
             transaction,
             COPY,
@@ -78,7 +81,7 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
             no_return=self.no_return,
             by=self.by,
             within=BACKUP_DEADLINE,
-            journal=BackupJournal(target=source.target, backup=transaction.new_id("backup")),
+            journal=BackupJournal(target=source.target, backup=backup),
         )
         open_saga(transaction, operation)
         transaction.put(replace(record, operation=operation.id, failure=""))
@@ -186,7 +189,11 @@ def add_copy(backup: Backup) -> Effect:
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
         record = transaction.resource(Import, import_id_of(operation))
-        target = source_of(transaction, record).target
+        source = source_of(transaction, record)
+        target = source.target
+        if source.kind is SourceKind.VSPHERE and backup.took_s > 0:
+            size_bytes = sum(disk.size_bytes for disk in record.blueprint.disks)
+            transaction.put(replace(source, bytes_per_s=round(size_bytes / backup.took_s)))
         series = series_of(transaction, record)
         others = () if series is None else (each for each in series.backups if each.id != backup.id)
         transaction.put(

@@ -11,6 +11,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from shared.derived.problems import named
 from shared.errors import InUse, NameTaken, StateConflict
 from shared.records.backups import BackupTarget
+from shared.records.cloud_init import SealedSeed
 from shared.records.imports import SOURCES_MAX, Import, ImportSource
 
 NETWORKS_MAX = 500
@@ -20,6 +21,7 @@ class CreateImportSource(Struct, frozen=True, kw_only=True, tag="create_import_s
     """Returns its id. Raises NameTaken, NotFound, StateConflict, UpgradeUnfinished."""
 
     source: ImportSource
+    login: SealedSeed | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -30,6 +32,8 @@ class CreateImportSource(Struct, frozen=True, kw_only=True, tag="create_import_s
             raise NameTaken(f"{same.url} is already import source {same.name!r}")
         if len(others) >= SOURCES_MAX:
             raise StateConflict(f"the limit of {SOURCES_MAX} import sources is reached: delete one")
+        if self.login is not None:
+            transaction.put(self.login)
         return make_named(transaction, self.source, self.by)
 
 
@@ -41,10 +45,15 @@ class ChangeImportSource(Struct, frozen=True, kw_only=True, tag="change_import_s
     authorized_line: str | None = None
     networks: dict[str, str | None] = {}
     pool: str | None = None
+    login: SealedSeed | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
         source = transaction.resource(ImportSource, self.source_id)
+        if self.login is not None:
+            transaction.delete(SealedSeed, source.login)
+            transaction.put(self.login)
+            source = replace(source, login=self.login.id)
         transaction.put(
             replace(
                 with_defaults(source, self.networks, self.pool),
@@ -70,6 +79,8 @@ class DeleteImportSource(Struct, frozen=True, kw_only=True, tag="delete_import_s
                 f"import source {source.name!r} has {named('imports', names)}: remove them first "
                 "(novacron import rm)"
             )
+        if source.login:
+            transaction.delete(SealedSeed, source.login)
         return delete_named(transaction, source, self.by)
 
 

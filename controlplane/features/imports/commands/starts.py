@@ -176,7 +176,9 @@ def note_initial_state(guest: OldGuest) -> Effect:
                 autostart=guest.autostart or (is_left and guest.locked and record.autostart),
             )
         )
-        return replace(_changed(operation, touched=True, stamp=guest.stamp), notes=())
+        return replace(
+            _changed(operation, touched=True, stamp=guest.stamp, by_hand=guest.by_hand), notes=()
+        )
 
     return effect
 

@@ -23,6 +23,10 @@ from shared.records.imports import Import, ImportSource, Runs, SourceKind
 COPY, START, BACK = "import.copy", "vm.import", "import.back"
 # Begins the note of an operation that waits for a source or a vault.
 NO_ANSWER = "no answer yet"
+NOT_COPIED_WHILE_ON = (
+    "ESXi locks the disks of a running guest, so only the import is recorded; novacron import "
+    "start copies them after the shutdown"
+)
 # Obstacles that are one for the old host, too.
 _KEEP_FROM_STARTING = frozenset({"locked", "missing", "no_disk", "unreadable"})
 
@@ -91,6 +95,11 @@ def deletion_of(records: Records, vm: Vm) -> str:
     """Return the command that deletes a VM, and not one of its name in another tenant."""
     tenant = None if vm.tenant == DEFAULT_TENANT else records.find(Tenant, vm.tenant)
     return f"novacron {'' if tenant is None else f'--tenant {tenant.name} '}vm rm {vm.name}"
+
+
+def has_locked_disks(source: ImportSource, guest: OldGuest) -> bool:
+    """Return whether a source cannot read a VM's disks now, because its guest is not off."""
+    return source.kind is SourceKind.VSPHERE and guest.power is not OldPower.OFF
 
 
 def why_unstoppable(

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 
-from controlplane.commands.sagas import note_delay
+from controlplane.commands.sagas import note_delay, unchanged
 from controlplane.features.backups.commands.backups import journal_of
 from controlplane.features.imports.commands.copies import (
     add_copy,
@@ -15,7 +15,7 @@ from controlplane.features.imports.commands.copies import (
     note_failure,
     take_slot,
 )
-from controlplane.features.imports.commands.status import COPY
+from controlplane.features.imports.commands.status import COPY, NOT_COPIED_WHILE_ON
 from controlplane.features.imports.sagas.source_jobs import SourceCalls, await_source, is_waiting
 from controlplane.sagas.context import Done, Outcome, Saga, Step, StepContext, StepFailed, Writes
 from controlplane.sagas.vault_jobs import poll_again
@@ -29,6 +29,8 @@ UNREACHABLE_LIMIT = timedelta(minutes=15)
 
 async def _admit(context: StepContext) -> Outcome:
     """Wait until the source and the vault have a slot."""
+    if not journal_of(context.operation).backup:
+        return Done(unchanged)
     state, cluster = context.state, context.state.cluster()
     operations = (state.operations[each].record for each in state.saga_ids())
     slots = BackupSlots() if cluster is None else cluster.backups
@@ -42,12 +44,14 @@ async def _give_up(context: StepContext) -> Outcome:
 
 
 async def _copy(context: StepContext) -> Outcome:
-    return await await_copy(
-        context, journal_of(context.operation).backup, UNREACHABLE_LIMIT, at_rest=False
-    )
+    if not (backup := journal_of(context.operation).backup):
+        return Done(note_delay(NOT_COPIED_WHILE_ON))
+    return await await_copy(context, backup, UNREACHABLE_LIMIT, at_rest=False)
 
 
 async def _end(context: StepContext) -> Outcome:
+    if not journal_of(context.operation).backup:
+        return Done(unchanged)
     return await end_copy(context, journal_of(context.operation).backup)
 
 

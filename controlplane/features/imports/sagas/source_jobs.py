@@ -20,10 +20,11 @@ from controlplane.features.imports.commands.status import (
     import_id_of,
     source_of,
 )
+from controlplane.features.imports.places import place_of
 from controlplane.sagas.context import Outcome, StepContext, StepFailed, Writes
 from controlplane.sagas.vault_jobs import ask_vault, poll_again, vault_of
-from shared.derived.problems import problem
-from shared.errors import NovacronError, StateConflict
+from shared.derived.problems import problem, problem_of
+from shared.errors import NovacronError, RecordUnreadable, StateConflict
 from shared.messages.protocol import MigrationProgress
 from shared.messages.source_calls import (
     CopyDisks,
@@ -38,6 +39,7 @@ from shared.messages.source_calls import (
 from shared.messages.source_vms import FoundVm, OldGuest, OldPower
 from shared.messages.vault import Accepted, EndJob, Stage, VaultAnswer, VaultJobState, VaultRequest
 from shared.model import StepState
+from shared.parts.import_sources import SourcePlace
 from shared.records.imports import Import, ImportSource
 from shared.runtime.codec import to_json
 
@@ -65,21 +67,26 @@ class SourceCalls:
         self.source: ImportSource = source_of(state, record)
         self.decided: Decided = (cluster.epoch, stored.revision)
 
+    @property
+    def place(self) -> SourcePlace:
+        try:
+            return place_of(self._context.state, self._context.parts.encryptor, self.source)
+        except RecordUnreadable as error:
+            raise StepFailed(problem_of(error)) from error
+
     async def ask(self, request: VaultRequest, kind: type[A]) -> A:
         vault = vault_of(self._context, self.source.target)
         return await ask_vault(self._context, vault, request, kind)
 
     async def poll_guest(self) -> OldGuest:
         """Return the old guest's state, once no earlier request for the guest is in progress."""
-        request = InspectGuests(
-            place=self.source.place, keys=(self.record.key,), decided=self.decided
-        )
+        request = InspectGuests(place=self.place, keys=(self.record.key,), decided=self.decided)
         return self.guest_in(await self.ask(request, GuestsSeen))
 
     async def release(self, *, start: bool) -> OldGuest:
         """Unlock the old VM; with ``start``, also start its guest if it is off."""
         request = ReleaseGuest(
-            place=self.source.place,
+            place=self.place,
             key=self.record.key,
             decided=self.decided,
             start=start,
@@ -115,7 +122,7 @@ class SourceCalls:
         if (tpm := self.record.blueprint.tpm_state) is not None:
             record = replace(record, tpm_state=decrypt_tpm(self._context.parts.encryptor, tpm))
         request = CopyDisks(
-            place=self.source.place,
+            place=self.place,
             key=self.record.key,
             target=self.source.target,
             vm=self.record.id,

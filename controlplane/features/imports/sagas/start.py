@@ -64,6 +64,8 @@ UNREACHABLE_LIMIT = timedelta(minutes=2)
 # The shutdown request is repeated: a booting guest ignores the power button, and Windows only wakes
 # its screen at the first press.
 SHUTDOWN_RETRY = timedelta(seconds=20)
+# How long a person has to shut down a guest that its source cannot.
+BY_HAND_LIMIT = timedelta(hours=1)
 # Once the disks are on the node, the user has this long to confirm that an unreachable source is
 # off.
 CONFIRM_LIMIT = timedelta(minutes=10)
@@ -103,7 +105,7 @@ async def _stop(context: StepContext) -> Outcome:
             guest = await calls.poll_guest()
             _check_stoppable(calls, handover, guest)
             return Writes(note_initial_state(guest))
-        if calls.record.was_running and handover.asked_at is None:
+        if calls.record.was_running and handover.asked_at is None and not handover.by_hand:
             return await _ask_to_shut_down(calls)
         return await _lock_when_off(context, calls, handover)
     except Unavailable as unavailable:
@@ -140,7 +142,7 @@ async def _start_old(context: StepContext) -> Outcome:
         return Done(note_old_released("", has_run=guest.stamp != handover.stamp))
     if handover.is_off or guest.stamp != handover.stamp:
         return Done(note_old_released("the source VM was started again"))
-    if context.is_over_limit(WATCH_LIMIT):
+    if handover.by_hand or context.is_over_limit(WATCH_LIMIT):
         return Done(note_old_released("the source VM was never stopped"))
     watching = "the source VM is still running; if it stops within 10 minutes, it will be restarted"
     if watching not in context.operation.notes:
@@ -220,7 +222,7 @@ def _is_off(calls: SourceCalls, handover: Handover, guest: OldGuest) -> bool:
     """Return whether the old guest is off and locked. For files, the user must confirm it."""
     if calls.source.kind is SourceKind.FILES:
         return handover.confirmed and guest.power in (OldPower.OFF, OldPower.UNKNOWN)
-    return guest.power is OldPower.OFF and guest.locked
+    return guest.power is OldPower.OFF and (guest.locked or guest.lockless)
 
 
 def _check_stoppable(calls: SourceCalls, handover: Handover, guest: OldGuest) -> None:
@@ -230,13 +232,13 @@ def _check_stoppable(calls: SourceCalls, handover: Handover, guest: OldGuest) ->
 
 
 async def _ask_to_shut_down(calls: SourceCalls) -> Outcome:
-    request = ShutDownGuest(place=calls.source.place, key=calls.record.key, decided=calls.decided)
+    request = ShutDownGuest(place=calls.place, key=calls.record.key, decided=calls.decided)
     return Writes(note_shutdown_request(calls.guest_in(await calls.ask(request, GuestsSeen))))
 
 
 async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Handover) -> Outcome:
     """Try to lock the old VM; until its guest is off, repeat the shutdown request and poll."""
-    request = LockGuest(place=calls.source.place, key=calls.record.key, decided=calls.decided)
+    request = LockGuest(place=calls.place, key=calls.record.key, decided=calls.decided)
     found = await calls.vm(request)
     if _is_off(calls, handover, found.guest):
         _check_unchanged(calls.record, found)
@@ -244,6 +246,8 @@ async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Han
     if found.guest.power is OldPower.OFF and found.obstacles:
         # The guest is off, but the source refuses the lock: fail with the reported obstacles.
         _check_unchanged(calls.record, found)
+    if handover.by_hand:
+        return await _await_person(context, handover)
     if is_waiting(context):
         return Writes(note_delay(""))
     if handover.asked_at is None:
@@ -257,6 +261,13 @@ async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Han
     if context.parts.clock.now() - handover.asked_at > SHUTDOWN_RETRY:
         return await _ask_to_shut_down(calls)
     return await poll_again("the source VM is shutting down")
+
+
+async def _await_person(context: StepContext, handover: Handover) -> Outcome:
+    note = f"shut the source VM down yourself, because {handover.by_hand}"
+    if context.is_over_limit(max(BY_HAND_LIMIT, timedelta(seconds=handover.shutdown_s))):
+        raise StepFailed(problem("old_guest_runs", f"nobody has shut the source VM down: {note}"))
+    return await poll_again(note) if note in context.operation.notes else Writes(note_delay(note))
 
 
 def _final_firmware(context: StepContext, record: Import, found: FoundVm) -> EncryptedFirmware:

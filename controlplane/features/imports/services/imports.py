@@ -21,12 +21,14 @@ from controlplane.features.imports.commands.starts import StartImport
 from controlplane.features.imports.commands.status import (
     BACK,
     START,
+    has_locked_disks,
     series_of,
     source_of,
     vm_of,
     why_old_cannot_start,
     why_unstoppable,
 )
+from controlplane.features.imports.places import place_of
 from controlplane.features.imports.sagas.copy import COPYING
 from controlplane.features.imports.sagas.rollback import ROLLING_BACK
 from controlplane.features.imports.sagas.start import STARTING
@@ -148,6 +150,7 @@ async def _copy(
         wanted=wanted,
         networks=networks,
         pool=new.pool,
+        only_records=has_locked_disks(source, found.guest),
         steps=COPYING.names,
         no_return=COPYING.no_return,
         by=principal.author,
@@ -284,6 +287,10 @@ async def plan_rollback(
     found = next((vm for vm in vms if vm.key == record.key), None)
     if found is not None:
         plan = replace(plan, power=found.guest.power)
+    if source.kind is SourceKind.VSPHERE and found is not None:
+        by_api = ("its autostart is restored, its note is deleted, and it is powered on",)
+        by_hand = ("it waits for you to power the guest on: the source lets no program do that",)
+        plan = replace(plan, at_source=by_hand if found.guest.lockless else by_api)
     if source.kind is SourceKind.FILES:
         plan = replace(plan, notes=(*plan.notes, f"afterwards, {to_start(source, record)}"))
     elif found is None:
@@ -360,7 +367,11 @@ async def _old_power(
 ) -> OldPower | None:
     """Return the power of an old guest now; None if its VM is gone. Raises as ``ask_vault``."""
     source = source_of(context.state, record)
-    request = InspectGuests(place=source.place, keys=(record.key,), decided=decided)
+    request = InspectGuests(
+        place=place_of(context.state, context.encryptor, source),
+        keys=(record.key,),
+        decided=decided,
+    )
     guest = (await ask_vault(context, source.target, request, GuestsSeen)).guests.get(record.key)
     return None if guest is None else guest.power
 

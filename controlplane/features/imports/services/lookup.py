@@ -42,13 +42,18 @@ async def find_vm_to_copy(
 
 def _matches(listed: Sequence[FoundVm], wanted: str) -> list[FoundVm]:
     single = (vm for vm in listed if KEY_SEPARATOR not in vm.key)
-    return [vm for vm in listed if vm.key == wanted] or [vm for vm in single if vm.name == wanted]
+    return [vm for vm in listed if wanted in (vm.key, vm.path)] or [
+        vm for vm in single if vm.name == wanted
+    ]
 
 
 def _ambiguous(pointer: str, matches: Sequence[FoundVm]) -> FieldError:
-    keys = ", ".join(vm.key for vm in matches)
+    keys, what = (
+        ", ".join(vm.path or vm.key for vm in matches),
+        "path" if matches[0].path else "key",
+    )
     called = f"{len(matches)} VMs at the source are named {matches[0].name!r}"
-    return FieldError(pointer, "ambiguous", f"{called}: select one by its key ({keys})")
+    return FieldError(pointer, "ambiguous", f"{called}: select one by its {what} ({keys})")
 
 
 def _only(listed: Sequence[FoundVm], source: ImportSource, wanted: str) -> FoundVm:

@@ -20,7 +20,7 @@ from shared.derived.source_commands import to_start
 from shared.journals.backups import BackupJournal
 from shared.journals.imports import Hold
 from shared.model import Operation
-from shared.records.imports import Import, Runs
+from shared.records.imports import Import, Runs, SourceKind
 
 
 def phase_of(state: ClusterState, record: Import) -> ImportPhase:
@@ -68,6 +68,8 @@ def advice(state: ClusterState, record: Import, phase: ImportPhase) -> str:
         )
     if phase is ImportPhase.BACK and vm is not None:
         return f"to retry, delete the imported VM first ({deletion_of(state, vm)})"
+    if phase is ImportPhase.NOT_COPIED and source.kind is SourceKind.VSPHERE:
+        phase = ImportPhase.COPIED  # An earlier copy would not shorten its downtime.
     key = shlex.quote(record.key)
     return {
         ImportPhase.NOT_COPIED: f"copy it: novacron import copy {source.name} {key}",

@@ -11,6 +11,8 @@ from controlplane.encryption import Encryptor, encrypt_tpm
 from controlplane.features.imports.commands.copies import why_disk_in_use
 from controlplane.features.imports.commands.status import (
     COPY,
+    NOT_COPIED_WHILE_ON,
+    has_locked_disks,
     series_of,
     why_already_imported,
     why_different_vm,
@@ -32,7 +34,7 @@ from shared.errors import FieldError
 from shared.messages.source_vms import FoundVm
 from shared.parts.tpm import FirmwareState
 from shared.records.backups import Backup, BackupMode, BackupTarget
-from shared.records.imports import Blueprint, Choices, Import, ImportSource
+from shared.records.imports import Blueprint, Choices, Import, ImportSource, SourceKind
 from shared.text.units import GIB, MIB
 
 # Where no copy tells: a link of 1 Gbit/s, and disks that are read and compared at the source.
@@ -131,12 +133,15 @@ def plan_vm(
         parts=made.parts,
         losses=made.losses,
         faults=made.faults,
-        at_source=to_stop(source, found.key, found.name),
+        at_source=to_stop(source, found),
+        path=found.path,
         notes=made.notes,
     )
     if made.blueprint is not None:
         series = None if known is None else series_of(state, known)
         view = _measured(view, found, made.blueprint, () if series is None else series.backups)
+        if source.kind is SourceKind.VSPHERE:
+            view = _offline(view, source, found)
         view = _with_target_space(
             view, state.find(BackupTarget, source.target), is_first=series is None
         )
@@ -209,6 +214,22 @@ def _measured(
         copy_s=round(again_s if copies else whole_s),
         down_s=round(RESTART_S + final_copy_s + whole_s),
         down_at_once_s=round(RESTART_S + final_copy_s),
+    )
+
+
+def _offline(view: ImportPlanView, source: ImportSource, found: FoundVm) -> ImportPlanView:
+    """Return a plan for a source from which every copy reads whole disks, with the guest off."""
+    speed = source.bytes_per_s or SENT_BYTES_PER_S
+    copy_s, fetch_s = view.copy_bytes / speed, view.copy_bytes / SENT_BYTES_PER_S
+    how = "as last measured at this source" if source.bytes_per_s else "until a copy is measured"
+    notes = [f"the times assume {speed / MIB:.0f} MiB/s, {how}"]
+    is_skipped = view.action == COPY and has_locked_disks(source, found.guest)
+    return replace(
+        view,
+        copy_s=0 if is_skipped else round(copy_s),
+        down_s=round(RESTART_S + copy_s + fetch_s),
+        down_at_once_s=round(RESTART_S + copy_s),
+        notes=(*view.notes, *[NOT_COPIED_WHILE_ON] * is_skipped, *notes),
     )
 
 

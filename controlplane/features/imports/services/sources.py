@@ -7,11 +7,12 @@ import base64
 import binascii
 import hashlib
 import itertools
+from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.features.backups.services.backup_list import ask_vault
 from controlplane.features.imports.commands.sources import (
     ChangeImportSource,
@@ -19,6 +20,7 @@ from controlplane.features.imports.commands.sources import (
     DeleteImportSource,
     with_defaults,
 )
+from controlplane.features.imports.places import place_of, place_with
 from controlplane.features.imports.schemas import (
     HostKeyView,
     ImportSourceList,
@@ -28,24 +30,32 @@ from controlplane.features.imports.schemas import (
     NewImportSource,
     PlaceOfSource,
     SourceVmList,
+    SourceVmQuery,
 )
 from controlplane.features.imports.services.plans import options_for, plan_vm
+from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs, shown
+from controlplane.services.spec.cloud_init import seal
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned
-from shared.errors import FieldError, ValidationFailed
+from shared.errors import FieldError, NotFound, SourceFailed, ValidationFailed
 from shared.messages.source_calls import HostKeyRead, ListVms, ReadHostKey, VmsFound
 from shared.messages.source_vms import KEY_SEPARATOR, FoundVm, keys_in
+from shared.model import DEFAULT_TENANT
+from shared.parts.import_sources import CERTIFICATE_KEY
 from shared.records.backups import BackupTarget
-from shared.records.imports import Import, ImportSource
+from shared.records.cloud_init import SealedSeed, Seed
+from shared.records.imports import Import, ImportSource, SourceKind
 
 # Clients and proxies wait a minute for an answer. Proxmox VE takes seconds for each question.
 LIST_LIMIT_S = 50.0
 # What people call the network of a NIC that is in none there.
 UNNAMED = "unnamed"
+_VSPHERE = "vsphere://"
+_PRIVILEGE_CODES = ("missing_privileges", "cannot_control")
 
 
 @needs(write_permission(ImportSource))
@@ -60,7 +70,7 @@ async def probe_import_source(
     read = await ask_vault(context, target.id, ReadHostKey(url=place.url), HostKeyRead)
     return HostKeyView(
         host_key=read.host_key,
-        fingerprint=_fingerprint(read.host_key),
+        fingerprint=fingerprint_of(read.host_key),
         authorized_line=read.authorized_line,
     )
 
@@ -69,14 +79,14 @@ async def probe_import_source(
 async def create_import_source(
     context: Context, principal: Principal, new: NewImportSource
 ) -> ImportSourceView:
-    """Create a source, which need not let the vault in yet.
+    """Create a source, which need not let the vault in yet; a password is tried once.
 
     Raises what ``probe_import_source`` raises, NameTaken, and what committing raises.
     """
-    target = _checked_target(context.state, new, [*name_faults(new.name)])
-    url = new.url.rstrip("/")
+    faults = [*name_faults(new.name), *_password_faults(new.url, new.password, is_new=True)]
+    target, url = _checked_target(context.state, new, faults), new.url.rstrip("/")
     source = ImportSource(
-        id="",
+        id=context.new_id(RESOURCES[ImportSource]),
         name=new.name,
         created_at=context.clock.now(),
         url=url,
@@ -84,9 +94,9 @@ async def create_import_source(
         host_key=new.host_key,
         authorized_line=await _line_for(context, target.id, url, new.host_key),
     )
-    command = CreateImportSource(
-        source=with_defaults(source, new.networks, new.pool), by=principal.author
-    )
+    login = None if new.password is None else await _tried_login(context, source, new.password)
+    source = replace(with_defaults(source, new.networks, new.pool), login=login.id if login else "")
+    command = CreateImportSource(source=source, login=login, by=principal.author)
     return item_after(context, IMPORT_SOURCES, await context.execute(command))
 
 
@@ -96,10 +106,16 @@ async def change_import_source(
 ) -> ImportSourceView:
     """Change a source. Raises Forbidden, NotFound, ValidationFailed, what committing raises."""
     source = find_item(context, principal, IMPORT_SOURCES, reference).record
-    line = None
+    if faults := tuple(_password_faults(source.url, patch.password, is_new=False)):
+        raise ValidationFailed(faults)
+    line = login = None
     if patch.host_key is not None:
         line = await _line_for(context, source.target, source.url, patch.host_key)
+    if patch.password is not None:
+        changed = replace(source, host_key=patch.host_key or source.host_key)
+        login = await _tried_login(context, changed, patch.password)
     command = ChangeImportSource(
+        login=login,
         source_id=source.id,
         host_key=patch.host_key,
         authorized_line=line,
@@ -111,13 +127,17 @@ async def change_import_source(
 
 
 @needs(write_permission(Import))
-async def list_source_vms(context: Context, principal: Principal, reference: str) -> SourceVmList:
+async def list_source_vms(
+    context: Context, principal: Principal, reference: str, query: SourceVmQuery
+) -> SourceVmList:
     """Return the VMs of a source, each with the plan of a copy for the request's tenant.
 
     Raises Forbidden, NotFound, Unavailable, SourceFailed.
     """
     source = find_item(context, principal, IMPORT_SOURCES, reference).record
     found = await source_vms(context, source)
+    if query.folder is not None:
+        found = _in_folder(source, found, query.folder)
     imports = (stored.record for stored in context.state.all_of(Import))
     known = {each.key: each for each in imports if each.source == source.id}
     # The source lists each bare disk alone, also those that an import has joined to one VM.
@@ -137,9 +157,40 @@ async def list_source_vms(context: Context, principal: Principal, reference: str
 
 async def source_vms(context: Context, source: ImportSource, *wanted: str) -> tuple[FoundVm, ...]:
     """Return all VMs of a source, or those of some names or keys. Raises as ``ask_vault``."""
-    request = ListVms(place=source.place, wanted=wanted)
+    request = ListVms(place=place_of(context.state, context.encryptor, source), wanted=wanted)
     found = await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)
     return tuple(map(_with_named_networks, found.vms))
+
+
+def _in_folder(source: ImportSource, vms: tuple[FoundVm, ...], folder: str) -> tuple[FoundVm, ...]:
+    """Raises ValidationFailed, NotFound."""
+    if source.kind is not SourceKind.VSPHERE:
+        raise ValidationFailed((FieldError("/folder", "not_allowed", "only vSphere has folders"),))
+    if inside := tuple(vm for vm in vms if f"/{folder.strip('/')}/" in vm.path):
+        return inside
+    raise NotFound(f"{source.name!r} has no VM in a folder {shown(folder)}")
+
+
+def _password_faults(url: str, password: str | None, *, is_new: bool) -> Iterator[FieldError]:
+    if not url.startswith(_VSPHERE) and password is not None:
+        message = "is for vSphere only: the vault logs in with its SSH key"
+        yield FieldError("/password", "not_allowed", message)
+    elif url.startswith(_VSPHERE) and password is None and is_new:
+        yield FieldError("/password", "missing", "is required for vSphere (--password-file)")
+
+
+async def _tried_login(context: Context, source: ImportSource, password: str) -> SealedSeed:
+    """Return a password encrypted, once the source has accepted it, and lets its user import.
+
+    Raises SourceFailed, Unavailable.
+    """
+    login = seal(context, DEFAULT_TENANT, Seed(hostname="", env={"password": password}))
+    request = ListVms(place=place_with(replace(source, login=login.id), password))
+    vms = (await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)).vms
+    lacks = [[o.message for o in vm.obstacles if o.code in _PRIVILEGE_CODES] for vm in vms]
+    if vms and all(lacks):
+        raise SourceFailed(f"no VM there can be imported; {vms[0].name}: {'; '.join(lacks[0])}")
+    return login
 
 
 def _with_named_networks(vm: FoundVm) -> FoundVm:
@@ -155,12 +206,15 @@ def _checked_target(
 ) -> BackupTarget:
     """Return the target for a source. Raises ValidationFailed, UpgradeUnfinished."""
     require_level(state, STORAGE_LEVEL, "imports")
+    if place.url.startswith(_VSPHERE):
+        require_level(state, TOPOLOGY_LEVEL, "imports from vSphere")
     try:
         has_password = urlsplit(place.url).password is not None
     except ValueError as error:
         faults.append(FieldError("/url", "bad_format", str(error)))
     else:
-        message = "must not contain a password: the vault logs in with its SSH key"
+        login = "give it with --password-file" if _VSPHERE in place.url else "SSH needs none"
+        message = f"must not contain a password: {login}"
         faults += (FieldError("/url", "not_allowed", message),) * has_password
     every = sorted(stored.record.name for stored in state.all_of(BackupTarget))
     wanted = every[0] if place.target is None and len(every) == 1 else place.target
@@ -187,19 +241,21 @@ async def _line_for(context: Context, target_id: str, url: str, host_key: str) -
     read = await ask_vault(context, target_id, ReadHostKey(url=url), HostKeyRead)
     if read.host_key != host_key:
         message = (
-            f"the host presents the key {_fingerprint(read.host_key)}, not "
-            f"{_fingerprint(host_key)}: verify the fingerprint on that host"
+            f"the host presents the key {fingerprint_of(read.host_key)}, not "
+            f"{fingerprint_of(host_key)}: verify the fingerprint on that host"
         )
         raise ValidationFailed((FieldError("/host_key", "not_allowed", message),))
     return read.authorized_line
 
 
-def _fingerprint(host_key: str) -> str:
-    """Return a key as ``ssh-keygen -l`` shows it."""
+def fingerprint_of(host_key: str) -> str:
+    """Return a key as ``ssh-keygen -l`` shows it, and a certificate as browsers do."""
     try:
         blob = base64.b64decode(host_key.partition(" ")[2])
     except binascii.Error:
         return "(not a key)"
+    if host_key.startswith(CERTIFICATE_KEY):
+        return blob.hex(":").upper()
     return "SHA256:" + base64.b64encode(hashlib.sha256(blob).digest()).decode().rstrip("=")
 
 
@@ -210,7 +266,7 @@ def _view(context: Context, versioned: Versioned[ImportSource]) -> ImportSourceV
         ImportSourceView,
         source,
         target_name="" if target is None else target.name,
-        fingerprint=_fingerprint(source.host_key),
+        fingerprint=fingerprint_of(source.host_key),
         imports=sum(stored.record.source == source.id for stored in state.all_of(Import)),
     )
 
@@ -223,5 +279,6 @@ IMPORT_SOURCES = ResourceKind(
     delete=lambda source_id, by: DeleteImportSource(source_id=source_id, by=by),
     deletes="Remove an import source that has no imports; the source host is not changed",
     create=create_import_source,
-    creates="Create an import source: a Proxmox VE or libvirt host, or a directory of files",
+    creates="Create an import source: vSphere, a Proxmox VE or libvirt host, or a directory",
+    secrets=frozenset({"password"}),
 )

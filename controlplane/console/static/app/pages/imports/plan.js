@@ -63,12 +63,13 @@ function Faults({ plan }) {
 function factsOf(plan) {
   const { free_bytes: free, node_name: node, down_s: down } = plan;
   const isMeasured = down > 0;
+  const isSkipped = !!plan.path && plan.power !== "off";
   const room = free === null ? "" : `; the target has ${bytes(free)} free`;
   return [
     ["Source VM", `${plan.old_name}, ${powerInWords(plan.power)}`],
     ["Imported VM", `${plan.name}${node ? `, planned on ${node}` : ""}`],
     ["Size", isMeasured && `${bytes(plan.copy_bytes)} of data in ${gib(plan.size_gib)}${room}`],
-    ["Copy time", isMeasured && plan.action === "import.copy" && about(plan.copy_s)],
+    ["Copy time", isMeasured && plan.action === "import.copy" && !isSkipped && about(plan.copy_s)],
     ["Downtime", isMeasured && `${about(down)}; ${about(plan.down_at_once_s)} with live import`],
   ];
 }

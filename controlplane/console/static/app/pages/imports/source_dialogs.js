@@ -2,6 +2,7 @@
 
 import { h, useEffect, useState } from "../../../vendor/ui.js";
 import { ApiProblem, segment, send } from "../../core/api.js";
+import { sentence } from "../../core/format.js";
 import { setQuery } from "../../core/router.js";
 import { Button, Copy } from "../../parts/button.js";
 import { choices, openForm } from "../../parts/form.js";
@@ -14,20 +15,32 @@ import { useOrder } from "./order.js";
 /** @typedef {import("../../parts/form.js").FormField} FormField */
 
 const PROBE = "/import-sources/actions/probe";
+/** @type {FormField} */
+const PASSWORD = { name: "password", label: "Password", type: "password", required: true };
+
+/** @param {string} url */
+const isVsphere = (url) => url.trim().startsWith("vsphere://");
+/** Name what identifies a source. @param {{url: string}} source */
+export const identityOf = ({ url }) => (isVsphere(url) ? "certificate" : "host key");
 
 export function addSource() {
   openForm({
     title: "Add source",
     verb: "Fetch host key",
-    text: "The target's vault connects over SSH. The source host needs python3 and qemu-nbd.",
+    text:
+      "The target's vault connects to vSphere over HTTPS, and to other hosts over SSH; these " +
+      "need python3 and qemu-nbd.",
     fields: [
       { name: "name", label: "Name", required: true },
       {
         name: "url",
         label: "URL",
-        hint: "proxmox://root@HOST, libvirt://root@HOST or files://USER@HOST/DIRECTORY",
+        hint:
+          "proxmox://root@HOST, libvirt://root@HOST, vsphere://USER@HOST or " +
+          "files://USER@HOST/DIRECTORY",
         required: true,
       },
+      { ...PASSWORD, when: (values) => isVsphere(values.url ?? "") },
       {
         name: "target",
         label: "Backup target for the copies",
@@ -38,7 +51,8 @@ export function addSource() {
     send: async (values, key) => {
       const target = values.target || choices("backup-target")[0]?.value;
       const place = { url: values.url.trim(), target };
-      const wanted = { ...place, name: values.name.trim() };
+      const login = isVsphere(place.url) ? { password: values.password } : {};
+      const wanted = { ...place, ...login, name: values.name.trim() };
       return { wanted, shown: await send("POST", PROBE, place, { key }) };
     },
     after: (found) => void openDialog((close) => h(NewKeyDialog, { ...found, close })),
@@ -54,12 +68,13 @@ function NewKeyDialog({ wanted, shown, close }) {
     const order = { ...wanted, host_key: shown.host_key };
     const source = await send("POST", "/import-sources", order, { key });
     close();
-    showLine(source);
+    if (source.authorized_line) showLine(source);
+    else setQuery({ source: source.name, import: "" });
   });
   return h(
     Dialog,
     {
-      title: `Confirm the host key of ${wanted.name}`,
+      title: `Confirm the ${identityOf(wanted)} of ${wanted.name}`,
       onClose: close,
       actions: [
         h(Button, { onClick: close, autofocus: true }, "Cancel"),
@@ -67,7 +82,7 @@ function NewKeyDialog({ wanted, shown, close }) {
       ],
     },
     h(ProblemBand, { problem }),
-    h("p", null, h("code", null, wanted.url), " presented this key:"),
+    h("p", null, h("code", null, wanted.url), ` presented this ${identityOf(wanted)}:`),
     h(Fingerprint, { shown }),
   );
 }
@@ -76,8 +91,13 @@ function NewKeyDialog({ wanted, shown, close }) {
 function Fingerprint({ shown }) {
   const kind = ["ecdsa", "rsa"].find((each) => shown.host_key.split(" ")[0]?.includes(each));
   const command = `ssh-keygen -lf /etc/ssh/ssh_host_${kind ?? "ed25519"}_key.pub`;
+  const fingerprint = h("p", { key: "key", class: "secret" }, h("code", null, shown.fingerprint));
+  if (!shown.authorized_line) {
+    const how = "Compare it with the SHA-256 that ESXi's console or the vSphere Client shows.";
+    return [fingerprint, h("p", { key: "how" }, how)];
+  }
   return [
-    h("p", { key: "key", class: "secret" }, h("code", null, shown.fingerprint)),
+    fingerprint,
     h("p", { key: "how" }, "Compare it with the output of this command on the source host:"),
     h(
       "p",
@@ -125,6 +145,19 @@ export function showLine(source) {
   });
 }
 
+/** @param {ImportSourceView} source @param {() => void} [after] */
+export function setPassword(source, after) {
+  openForm({
+    title: `Password for ${source.name}`,
+    verb: "Save",
+    text: "It is tried once, and stored encrypted if the source accepts it.",
+    fields: [PASSWORD],
+    send: ({ password }, key) =>
+      send("PATCH", `/import-sources/${segment(source.id)}`, { password }, { key }),
+    after,
+  });
+}
+
 /** @param {ImportSourceView} source */
 export function checkHostKey(source) {
   openDialog((close) => h(ChangedKeyDialog, { source, close }));
@@ -136,6 +169,7 @@ function ChangedKeyDialog({ source, close }) {
   const probe = () =>
     send("POST", PROBE, { url: source.url, target: source.target }).then(setShown, setShown);
   useEffect(() => void probe(), []);
+  const what = identityOf(source);
   const other = shown instanceof Error || shown?.host_key === source.host_key ? null : shown;
   const { problem, run } = useOrder(async (key) => {
     const order = { host_key: other?.host_key };
@@ -145,7 +179,7 @@ function ChangedKeyDialog({ source, close }) {
   return h(
     Dialog,
     {
-      title: `Host key of ${source.name}`,
+      title: `${sentence(what)} of ${source.name}`,
       onClose: close,
       actions: [
         h(Button, { onClick: close, autofocus: true }, other ? "Cancel" : "Close"),
@@ -153,15 +187,15 @@ function ChangedKeyDialog({ source, close }) {
       ],
     },
     h(ProblemBand, { problem }),
-    !shown && h(Band, { look: "info" }, "Fetching the current host key…"),
+    !shown && h(Band, { look: "info" }, `Fetching the current ${what}…`),
     shown instanceof ApiProblem
       ? h(ProblemBand, { problem: shown, retry: probe })
-      : shown && !other && h(Band, { look: "good" }, "The host key matches the trusted key."),
+      : shown && !other && h(Band, { look: "good" }, `The ${what} matches the trusted key.`),
     other && [
       h(
         Band,
         { look: "warn" },
-        "The host key has changed. Either the host was reinstalled, or a different host is " +
+        `The ${what} has changed. Either the host was reinstalled, or a different host is ` +
           "responding.",
       ),
       h(Fingerprint, { shown: other }),

@@ -12,7 +12,13 @@ import { Table } from "../../parts/table.js";
 import { planCopy } from "./copy.js";
 import { copyMany } from "./copy_many.js";
 import { faultsInWords, unmappedNetworks } from "./networks.js";
-import { changeDefaults, checkHostKey, showLine } from "./source_dialogs.js";
+import {
+  changeDefaults,
+  checkHostKey,
+  identityOf,
+  setPassword,
+  showLine,
+} from "./source_dialogs.js";
 import { PhaseOfImport, powerInWords, Verdict } from "./words.js";
 
 /** @import { ImportPlanView, ImportSourceView, ImportView } from "../../api" */
@@ -35,7 +41,7 @@ export function SourceVms({ source }) {
     Card,
     { title: h("span", { ref: top }, `VMs on ${source.name}`), class: "source-vms", actions },
     isAsking && h(Band, { look: "info" }, `Querying ${source.name}. This can take a minute.`),
-    problem && h(Failure, { source, problem }),
+    problem && h(Failure, { source, problem, ask }),
     plans?.length === 0 && h(Empty, null, "No VMs found on this source."),
     !!plans?.length && h(VmTable, { source, plans, ask }),
   );
@@ -72,8 +78,8 @@ function useVms(source) {
   return { ...answer, ask: () => setRound((before) => before + 1) };
 }
 
-/** @param {{source: ImportSourceView, problem: ApiProblem}} props */
-function Failure({ source, problem }) {
+/** @param {{source: ImportSourceView, problem: ApiProblem, ask: () => void}} props */
+function Failure({ source, problem, ask }) {
   const not = forbidden("import-sources:write");
   return [
     h(ProblemBand, { key: "problem", problem, title: `Cannot list the VMs on ${source.name}` }),
@@ -81,8 +87,10 @@ function Failure({ source, problem }) {
       h(
         "p",
         { key: "remedies", class: "buttons" },
-        h(Button, { onClick: () => showLine(source) }, "Show SSH public key…"),
-        h(Button, { not, onClick: () => checkHostKey(source) }, "Check host key…"),
+        source.authorized_line
+          ? h(Button, { onClick: () => showLine(source) }, "Show SSH public key…")
+          : h(Button, { not, onClick: () => setPassword(source, ask) }, "Set password…"),
+        h(Button, { not, onClick: () => checkHostKey(source) }, `Check ${identityOf(source)}…`),
       ),
   ];
 }
@@ -195,7 +203,7 @@ function Row({ source, vm, isSelected, select }) {
     h(
       "td",
       { class: "whole" },
-      [plan.kind, plan.template && "template", !record && powerInWords(plan.power)]
+      [plan.path || plan.kind, plan.template && "template", !record && powerInWords(plan.power)]
         .filter(Boolean)
         .join(", "),
     ),

@@ -11,7 +11,14 @@ import { ask, openMenu } from "../../parts/overlay.js";
 import { Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
 import { answerOf } from "../backups/answer.js";
-import { addSource, changeDefaults, checkHostKey, showLine } from "./source_dialogs.js";
+import {
+  addSource,
+  changeDefaults,
+  checkHostKey,
+  identityOf,
+  setPassword,
+  showLine,
+} from "./source_dialogs.js";
 
 /** @import { ImportSourceView } from "../../api" */
 
@@ -99,8 +106,10 @@ function Row({ source }) {
 function itemsFor(source, imports) {
   const not = forbidden(WRITES);
   return [
-    { label: "Show SSH public key…", run: () => showLine(source) },
-    { label: "Check host key…", not, run: () => checkHostKey(source) },
+    source.authorized_line
+      ? { label: "Show SSH public key…", run: () => showLine(source) }
+      : { label: "Set password…", not, run: () => setPassword(source) },
+    { label: `Check ${identityOf(source)}…`, not, run: () => checkHostKey(source) },
     { label: "Networks and pool…", not, run: () => changeDefaults(source) },
     {
       label: "Remove…",
@@ -117,9 +126,10 @@ function remove(source) {
   const key = newKey();
   ask({
     title: `Remove the source ${source.name}?`,
-    text:
-      "The source host is not changed. Afterwards, remove the vault's key from its " +
-      "authorized_keys.",
+    text: source.authorized_line
+      ? "The source host is not changed. Afterwards, remove the vault's key from its " +
+        "authorized_keys."
+      : "The source is not changed, and its stored password is deleted.",
     verb: "Remove",
     run: () => send("DELETE", `/import-sources/${segment(source.id)}`, undefined, { key }),
   });

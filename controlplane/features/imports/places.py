@@ -1,0 +1,21 @@
+"""Tells a vault where an import source is, with its password if it has one."""
+
+from __future__ import annotations
+
+from controlplane.encryption import Encryptor
+from controlplane.seeds import values_in
+from controlplane.state import ClusterState
+from shared.parts.import_sources import SourcePlace
+from shared.records.imports import ImportSource
+
+
+def place_of(state: ClusterState, encryptor: Encryptor | None, source: ImportSource) -> SourcePlace:
+    """Raises Unavailable, RecordUnreadable."""
+    return place_with(source, values_in(state, encryptor, source.login).get("password", ""))
+
+
+def place_with(source: ImportSource, password: str) -> SourcePlace:
+    url, key = source.url, source.host_key
+    return SourcePlace(
+        source=source.id, url=url, host_key=key, password=password, login=source.login
+    )

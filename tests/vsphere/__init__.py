@@ -1,0 +1,1 @@
+"""Tests imports from vSphere against govmomi's simulator."""

@@ -1,0 +1,269 @@
+"""Asks and directs the VMs of a vCenter or an ESXi host.
+
+vSphere has no lock against a start. An import turns autostart off and puts a note on the VM. A key
+is the VM's id with the beginning of its UUID, since ESXi uses ids again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any
+from urllib.parse import unquote
+
+from pyVmomi import vim, vmodl
+
+from vault.importer import programs
+from vault.importer.formats.described import Described, Image
+from vault.importer.frames import SourceRequestFailed
+from vault.importer.host import OFF, PAUSED, RUNNING, UNKNOWN, Host, VmState, unreadable
+from vault.importer.libvirt_host import NOTE, NOTE_WITH_AUTOSTART
+from vault.vsphere import definition
+from vault.vsphere.flat_file import FlatFile
+from vault.vsphere.inventory import Inventory
+from vault.vsphere.session import Properties, Session
+
+TASK_LIMIT_S = 120.0
+TASK_POLL_S = 0.25
+VM_PRIVILEGES = (
+    "VirtualMachine.Interact.PowerOff",
+    "VirtualMachine.Interact.PowerOn",
+    "VirtualMachine.Config.Annotation",
+)
+AUTOSTART_PRIVILEGE = "Host.Config.AutoStart"
+_KEY = re.compile(r"([a-z-]*\d+)\.[0-9a-f]{8}")
+_NAMES = ["name", "parent", "parentVApp"]
+_ALL = [
+    *_NAMES,
+    *("config", "runtime", "snapshot", "datastore", "effectiveRole", "recentTask"),
+    "guest.toolsRunningStatus",
+]
+_OF_HOST = ["config.autoStart", "configManager.autoStartManager", "effectiveRole"]
+_POWERS = {"poweredOn": RUNNING, "suspended": PAUSED, "poweredOff": OFF}
+_STARTS = ["VmPoweredOnEvent", "DrsVmPoweredOnEvent", "VmRestartedOnAlternateHostEvent"]
+_FREE = "the free licence of ESXi lets no program stop or start a guest"
+_NO_TOOLS = "VMware Tools are not running in it"
+
+
+class VsphereHost(Host):
+    uses_qemu_nbd = False
+    poll_s = 1.0
+
+    def __init__(self, order: Mapping[str, Any]) -> None:
+        self._session = Session(order)
+        self._vms: dict[str, tuple[Any, Properties]] = {}
+        self._hosts: dict[Any, Properties] = {}
+
+    @cached_property
+    def _inventory(self) -> Inventory:
+        return Inventory(self._session)
+
+    @property
+    def _is_free(self) -> bool:
+        return self._inventory.is_free or self._session.mark("restricted").exists()
+
+    def close(self) -> None:
+        self._session.log_out()
+
+    def states(self, wanted: Sequence[str]) -> dict[str, VmState]:
+        with self._explained():
+            try:
+                return self._states(wanted)
+            except vim.fault.NotAuthenticated:  # The session has expired during a copy.
+                self._session.log_in()
+                return self._states(wanted)
+
+    def describe(self, key: str) -> Described:
+        return definition.describe(key, self._vms[key][1], self._inventory)
+
+    def is_gone(self, key: str) -> bool:
+        """A VM that was unregistered, or that the user may no longer see, can still run."""
+        return False
+
+    def open_disk(self, image: Image) -> FlatFile:
+        return FlatFile(self._session, image.options)
+
+    def shut_down(self, key: str) -> None:
+        vm, properties = self._vms[key]
+        if not self._by_hand(properties):
+            # Tools stop before their guest does.
+            with self._changing(), contextlib.suppress(vim.fault.ToolsUnavailable):
+                vm.ShutdownGuest()
+
+    def lock(self, key: str, state: VmState) -> None:
+        if not state.lockless:
+            self._set_note(key, NOTE_WITH_AUTOSTART if state.autostart else NOTE)
+            self._set_autostart(key, "none")
+
+    def unlock(self, key: str, state: VmState, autostart: bool) -> None:
+        if autostart and not state.lockless:
+            self._set_autostart(key, "powerOn")
+        if state.has_lock and not state.lockless:
+            self._set_note(key, "")
+
+    def start(self, key: str) -> None:
+        if self._is_free:
+            raise SourceRequestFailed(_FREE)
+        with self._changing():
+            self._await(self._vms[key][0].PowerOn())
+
+    def _states(self, wanted: Sequence[str]) -> dict[str, VmState]:
+        found = {_key(vm, one): (vm, one) for vm, one in self._read_vms(wanted).items()}
+        self._vms.update(found)
+        hosts = {one["runtime"].host for _, one in found.values() if "runtime" in one} - {None}
+        self._hosts.update(self._session.read(list(hosts), {vim.HostSystem: _OF_HOST}))
+        chosen = {key: pair for key, pair in found.items() if self._is_wanted(*pair, wanted)}
+        # Stamps cost three requests for each VM, and no list needs them.
+        return {key: self._state(*pair, stamped=bool(wanted)) for key, pair in chosen.items()}
+
+    def _read_vms(self, wanted: Sequence[str]) -> dict[Any, Properties]:
+        session, paths = self._session, {vim.VirtualMachine: _ALL}
+        if not wanted:
+            return session.read_all(paths)
+        vms = [session.managed(vim.VirtualMachine, m[1]) for m in map(_KEY.fullmatch, wanted) if m]
+        if len(vms) < len(wanted):
+            named = session.read_all({vim.VirtualMachine: _NAMES})
+            vms += [vm for vm, one in named.items() if self._is_wanted(vm, one, wanted)]
+        found: dict[Any, Properties] = {}
+        for vm in vms:
+            with contextlib.suppress(vmodl.fault.ManagedObjectNotFound):
+                found |= session.read([vm], paths)
+        return found
+
+    def _is_wanted(self, vm: Any, one: Properties, wanted: Sequence[str]) -> bool:
+        if not wanted or _key(vm, one) in wanted:
+            return True
+        return "name" in one and any(
+            unquote(name) in wanted for name in (one["name"], self._inventory.path_of(one))
+        )
+
+    def _state(self, vm: Any, one: Properties, *, stamped: bool) -> VmState:
+        name, runtime = unquote(one.get("name", vm._moId)), one.get("runtime")
+        # vCenter goes on showing the last power state of a host that it has lost.
+        if runtime is None or "config" not in one or runtime.connectionState != "connected":
+            why = "hidden from the user" if runtime is None else runtime.connectionState
+            return unreadable(name, SourceRequestFailed(f"it is {why}"))
+        power, stamp = _POWERS.get(runtime.powerState, UNKNOWN), ""
+        if power == OFF and self._is_starting(vm, one):
+            power = RUNNING
+        if stamped:  # after the power: a start in between must show in the stamp
+            stamp = self._last_start(vm)
+        note, autostarts = one["config"].annotation or "", self._autostart_of(vm, one) is not None
+        has_note = NOTE in note or NOTE_WITH_AUTOSTART in note
+        return VmState(
+            name=name,
+            power=power,
+            stamp=stamp,
+            locked=has_note and not autostarts,
+            autostart=autostarts or NOTE_WITH_AUTOSTART in note,
+            is_stopped=power == OFF,
+            has_lock=has_note,
+            obstacles=tuple(self._obstacles(one, autostarts=autostarts)),
+            by_hand=self._by_hand(one) if power == RUNNING else "",
+            lockless=self._is_free or bool(one["config"].template),
+        )
+
+    def _obstacles(self, one: Properties, *, autostarts: bool) -> Iterator[tuple[str, str]]:
+        if self._is_free and autostarts:
+            yield "restarts_itself", "its host would start it again: turn its autostart off there"
+        if one["runtime"].faultToleranceState not in (None, "notConfigured"):
+            yield "managed_by_ha", "it has a second instance: turn Fault Tolerance off"
+        lacking = [] if self._is_free else self._inventory.lacking(one, *VM_PRIVILEGES)
+        if autostarts and not self._is_free:
+            lacking += self._inventory.lacking(self._host_of(one), AUTOSTART_PRIVILEGE)
+        if lacking:
+            yield "cannot_control", f"the user lacks {', '.join(lacking)} for it"
+
+    def _by_hand(self, one: Properties) -> str:
+        has_tools = one.get("guest.toolsRunningStatus") in (
+            "guestToolsRunning",
+            "guestToolsExecutingScripts",
+        )
+        return _FREE if self._is_free else "" if has_tools else _NO_TOOLS
+
+    def _is_starting(self, vm: Any, one: Properties) -> bool:
+        """Return whether a start is queued, perhaps by an importer that was killed, or is done."""
+        starts = []
+        for task in one.get("recentTask", ()):
+            with contextlib.suppress(vmodl.fault.ManagedObjectNotFound):
+                starts += [info for info in (task.info,) if "poweron" in info.descriptionId.lower()]
+        if any(info.state in ("queued", "running") for info in starts):
+            return True
+        return bool(starts) and vm.runtime.powerState != "poweredOff"
+
+    def _last_start(self, vm: Any) -> str:
+        """Return the number of the last event of a start. ESXi has collectors, but no queries."""
+        spec = vim.event.EventFilterSpec
+        wanted = spec(entity=spec.ByEntity(entity=vm, recursion="self"), eventTypeId=_STARTS)
+        collector = self._session.content.eventManager.CreateCollectorForEvents(wanted)
+        page = self._session.read([collector], {type(collector): ["latestPage"]})
+        collector.Remove()
+        events = page[collector].get("latestPage", ())
+        last = max(events, key=lambda event: (event.createdTime, event.key), default=None)
+        return "" if last is None else f"{last.key}@{last.createdTime:%Y%m%dT%H%M%S}"
+
+    def _host_of(self, one: Properties) -> Properties:
+        return self._hosts.get(one["runtime"].host, {})
+
+    def _autostart_of(self, vm: Any, one: Properties, action: str = "poweron") -> Any:
+        config = self._host_of(one).get("config.autoStart")
+        entries = () if config is None else config.powerInfo
+        return next((e for e in entries if e.key == vm and e.startAction.lower() == action), None)
+
+    def _set_autostart(self, key: str, action: str) -> None:
+        """Change only the action, so that the VM keeps its place in the host's order."""
+        vm, one = self._vms[key]
+        entry = self._autostart_of(vm, one, "poweron" if action == "none" else "none")
+        if entry is None and action != "none" and self._autostart_of(vm, one) is None:
+            defaults = {"startOrder": -1, "startDelay": -1, "stopDelay": -1}
+            entry = vim.host.AutoStartManager.AutoPowerInfo(
+                key=vm, waitForHeartbeat="systemDefault", stopAction="systemDefault", **defaults
+            )
+        if entry is not None:
+            entry.startAction = action
+            manager = self._host_of(one)["configManager.autoStartManager"]
+            with self._changing():
+                manager.Reconfigure(vim.host.AutoStartManager.Config(powerInfo=[entry]))
+
+    def _set_note(self, key: str, note: str) -> None:
+        vm, one = self._vms[key]
+        own = one["config"].annotation or ""
+        for ours in (NOTE, NOTE_WITH_AUTOSTART):
+            own = own.replace(f"{ours}\n", "").replace(ours, "")
+        text = f"{note}\n{own}" if note and own else note or own
+        with self._changing():
+            self._await(vm.Reconfigure(vim.vm.ConfigSpec(annotation=text)))
+
+    def _await(self, task: Any) -> None:
+        until_s = time.monotonic() + TASK_LIMIT_S
+        while (info := task.info).state in ("queued", "running"):
+            if time.monotonic() > until_s:
+                raise SourceRequestFailed("its task has not ended: it may be asking a question")
+            time.sleep(TASK_POLL_S)
+        if info.error is not None:
+            raise info.error
+
+    @contextlib.contextmanager
+    def _changing(self) -> Iterator[None]:
+        with programs.changing(), self._explained():
+            yield
+
+    @contextlib.contextmanager
+    def _explained(self) -> Iterator[None]:
+        try:
+            yield
+        except vim.fault.RestrictedVersion:
+            self._session.mark("restricted").touch()
+            raise SourceRequestFailed(f"{_FREE}: try again, and do that by hand") from None
+        except vim.fault.NoPermission as fault:
+            raise SourceRequestFailed(f"the user lacks {fault.privilegeId}") from None
+        except vmodl.MethodFault as fault:
+            raise SourceRequestFailed(fault.msg or type(fault).__name__) from None
+
+
+def _key(vm: Any, one: Properties) -> str:
+    uuid = (one["config"].uuid if "config" in one else None) or "0" * 8
+    return f"{vm._moId}.{uuid[:8].lower()}"
