@@ -214,6 +214,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.images.contents",
         "controlplane.images.sources",
         "controlplane.images.catalog",
+        "controlplane.images.oci.reference",
         # The port and the adapter that signs what a use case has let in.
         "controlplane.issuer",
         "controlplane.rules",

@@ -240,7 +240,8 @@ def _order(request: JobRequest) -> dict[str, Any]:
     """Return the importer's order for a request."""
     match request:
         case ListVms():
-            return {"do": "list", "wanted": request.wanted}
+            narrowed = {"folder": request.folder, "at_most": request.at_most}
+            return {"do": "list", "wanted": request.wanted, **narrowed}
         case InspectGuests():
             return {"do": "look", "keys": request.keys, "is_decided": request.decided is not None}
         case ShutDownGuest():

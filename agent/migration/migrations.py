@@ -290,7 +290,7 @@ class Migrations:
         ]
         if by_file and differing:
             raise HypervisorError(
-                f"disk {differing[0]!r} would have another backing file on {target.node_name}: "
+                f"disk {differing[0]!r} may get another backing file on {target.node_name}: "
                 "take a snapshot, or delete all snapshots, and migrate again"
             )
         return not differing

@@ -26,10 +26,15 @@ class ReadHostKey(Struct, frozen=True, kw_only=True, tag="read_host_key"):
 
 
 class ListVms(Struct, frozen=True, kw_only=True, tag="list_source_vms"):
-    """Answered with ``VmsFound``: all, or those whose key or name is in ``wanted``."""
+    """Answered with ``VmsFound``: all, or those whose key or name is in ``wanted``.
+
+    vSphere can narrow all to those below a ``folder``, and to ``at_most`` so many.
+    """
 
     place: SourcePlace
     wanted: tuple[str, ...] = ()
+    folder: str = ""
+    at_most: int = 0
 
 
 class InspectGuests(Struct, frozen=True, kw_only=True, tag="look_at_guests"):

@@ -75,8 +75,8 @@ class Source:
         login = {"password": PASSWORD, "login": "seed-1", "source": f"source-{next(_numbers)}"}
         self.place = SourcePlace(url=site.url, host_key=shown, **login)
 
-    def listed(self, *wanted):
-        return ask(self.vault, ListVms(place=self.place, wanted=wanted), VmsFound).vms
+    def listed(self, *wanted, **more):
+        return ask(self.vault, ListVms(place=self.place, wanted=wanted, **more), VmsFound).vms
 
     def found(self):
         (vm,) = self.listed(self.key)
@@ -216,6 +216,19 @@ def test_missing_privileges_are_named_before_a_shutdown(source):
         source.order(ShutDownGuest)
 
 
+def test_host_that_cannot_be_read_might_start_the_guest(source):
+    source.proxy.rewrites = {rb'(<obj type="HostSystem">[^<]*</obj>).*</objects>': rb"\1</objects>"}
+    assert "System.Read on its host" in str(source.found().obstacles)
+    assert not source.order(LockGuest).locked
+
+
+def test_start_that_the_source_forgets_during_the_copy_is_no_new_one(source):
+    done(source.vm.PowerOn()), done(source.vm.PowerOff())
+    assert source.guest().stamp
+    source.proxy.before_file = lambda: source.proxy.rewrites.update({b"latestPage": b"forgotten"})
+    assert source.is_copied()
+
+
 def test_guest_without_tools_is_left_to_a_person(source):
     done(source.vm.PowerOn())
     source.site.set(source.vm, "guest.toolsRunningStatus", "guestToolsNotRunning")
@@ -257,4 +270,5 @@ def test_namesakes_have_paths_and_distributed_port_groups_their_names(source):
     assert (found.nics[0].network, found.nics[0].slot) == (group.name, 192)
     assert (found.vcpus, found.sockets, found.firmware.value) == (4, 2, "uefi")
     assert [obstacle.code for obstacle in found.obstacles] == ["snapshots"]
-    assert paths <= {vm.path for vm in source.listed()}
+    assert [vm.path for vm in source.listed(folder="shop")] == [path]
+    assert len(source.listed(at_most=1)) == 1

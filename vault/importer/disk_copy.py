@@ -72,7 +72,9 @@ def _is_off(host: Host, state: VmState) -> bool:
 
 
 def _stayed_off(host: Host, before: VmState, after: VmState) -> bool:
-    return _is_off(host, after) and after.stamp == before.stamp
+    # ESXi keeps few events, and may forget the last start during a long copy.
+    is_forgotten = not (host.uses_qemu_nbd or after.stamp)
+    return _is_off(host, after) and (after.stamp == before.stamp or is_forgotten)
 
 
 def _options(images: Dict[str, Image]) -> Dict[str, Any]:

@@ -13,7 +13,7 @@ import socket
 import struct
 import threading
 import time
-from typing import Callable, Iterable
+from typing import Callable, List
 
 from vault.importer.frames import SourceRequestFailed
 
@@ -29,15 +29,23 @@ def acquire_lock(source: str, key: str) -> socket.socket:
     return _bind(_name("turn", source, key), lambda: None)
 
 
-def acquire_slot(source: str, slots: Iterable[int]) -> socket.socket:
-    """Wait until one of a source's slots for requests is free; closing the result frees it."""
+def acquire_slot(source: str, slots: range) -> socket.socket:
+    """Wait until one of a source's slots for requests is free; closing the result frees it.
+
+    One process at a time tries them, so that nobody takes a slot back from those who wait.
+    """
+    with _bind_any([_name("queue", source, str(slots))]):
+        return _bind_any([_name("slot", source, str(number)) for number in slots])
+
+
+def _bind_any(names: List[bytes]) -> socket.socket:
     slot = socket.socket(socket.AF_UNIX)
-    for number in itertools.cycle((*slots, None)):
-        if number is None:
+    for name in itertools.cycle((*names, None)):
+        if name is None:
             time.sleep(PAUSE_S)
             continue
         try:
-            slot.bind(_name("slot", source, str(number)))
+            slot.bind(name)
             break
         except OSError as error:
             if error.errno != errno.EADDRINUSE:

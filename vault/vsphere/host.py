@@ -28,6 +28,7 @@ from vault.vsphere.session import Properties, Session
 
 TASK_LIMIT_S = 120.0
 TASK_POLL_S = 0.25
+AUTOSTART_POLLS = 60
 VM_PRIVILEGES = (
     "VirtualMachine.Interact.PowerOff",
     "VirtualMachine.Interact.PowerOn",
@@ -54,6 +55,7 @@ class VsphereHost(Host):
 
     def __init__(self, order: Mapping[str, Any]) -> None:
         self._session = Session(order)
+        self._folder, self._at_most = order.get("folder", ""), order.get("at_most", 0)
         self._vms: dict[str, tuple[Any, Properties]] = {}
         self._hosts: dict[Any, Properties] = {}
 
@@ -66,7 +68,7 @@ class VsphereHost(Host):
         return self._inventory.is_free or self._session.mark("restricted").exists()
 
     def close(self) -> None:
-        self._session.log_out()
+        self._session.close()
 
     def states(self, wanted: Sequence[str]) -> dict[str, VmState]:
         with self._explained():
@@ -74,7 +76,9 @@ class VsphereHost(Host):
                 return self._states(wanted)
             except vim.fault.NotAuthenticated:  # The session has expired during a copy.
                 self._session.log_in()
-                return self._states(wanted)
+            except vmodl.fault.ManagedObjectNotFound:
+                pass  # A VM was deleted between two queries.
+            return self._states(wanted)
 
     def describe(self, key: str) -> Described:
         return definition.describe(key, self._vms[key][1], self._inventory)
@@ -89,8 +93,9 @@ class VsphereHost(Host):
     def shut_down(self, key: str) -> None:
         vm, properties = self._vms[key]
         if not self._by_hand(properties):
-            # Tools stop before their guest does.
-            with self._changing(), contextlib.suppress(vim.fault.ToolsUnavailable):
+            # The request is repeated while the guest goes down, and its Tools stop before it does.
+            busy = (vim.fault.ToolsUnavailable, vim.fault.InvalidState, vim.fault.TaskInProgress)
+            with self._changing(), contextlib.suppress(*busy):
                 vm.ShutdownGuest()
 
     def lock(self, key: str, state: VmState) -> None:
@@ -122,7 +127,7 @@ class VsphereHost(Host):
     def _read_vms(self, wanted: Sequence[str]) -> dict[Any, Properties]:
         session, paths = self._session, {vim.VirtualMachine: _ALL}
         if not wanted:
-            return session.read_all(paths)
+            return session.read(self._listed(), paths)
         vms = [session.managed(vim.VirtualMachine, m[1]) for m in map(_KEY.fullmatch, wanted) if m]
         if len(vms) < len(wanted):
             named = session.read_all({vim.VirtualMachine: _NAMES})
@@ -132,6 +137,18 @@ class VsphereHost(Host):
             with contextlib.suppress(vmodl.fault.ManagedObjectNotFound):
                 found |= session.read([vm], paths)
         return found
+
+    def _listed(self) -> list[Any]:
+        """Choose the VMs of a list by their names alone, since definitions are large."""
+        named = self._session.read_all({vim.VirtualMachine: [*_NAMES, "effectiveRole"]})
+        inventory, folder = self._inventory, f"/{self._folder.strip('/')}/".replace("//", "/")
+        vms = [
+            vm
+            for vm, one in named.items()
+            if "name" in one and folder in unquote(inventory.path_of(one))
+        ]
+        vms.sort(key=lambda vm: len(inventory.lacking(named[vm], *VM_PRIVILEGES)))
+        return vms[: self._at_most or None]
 
     def _is_wanted(self, vm: Any, one: Properties, wanted: Sequence[str]) -> bool:
         if not wanted or _key(vm, one) in wanted:
@@ -153,15 +170,16 @@ class VsphereHost(Host):
             stamp = self._last_start(vm)
         note, autostarts = one["config"].annotation or "", self._autostart_of(vm, one) is not None
         has_note = NOTE in note or NOTE_WITH_AUTOSTART in note
+        had_autostart = autostarts or NOTE_WITH_AUTOSTART in note
         return VmState(
             name=name,
             power=power,
             stamp=stamp,
             locked=has_note and not autostarts,
-            autostart=autostarts or NOTE_WITH_AUTOSTART in note,
+            autostart=had_autostart,
             is_stopped=power == OFF,
             has_lock=has_note,
-            obstacles=tuple(self._obstacles(one, autostarts=autostarts)),
+            obstacles=tuple(self._obstacles(one, autostarts=had_autostart)),
             by_hand=self._by_hand(one) if power == RUNNING else "",
             lockless=self._is_free or bool(one["config"].template),
         )
@@ -172,10 +190,12 @@ class VsphereHost(Host):
         if one["runtime"].faultToleranceState not in (None, "notConfigured"):
             yield "managed_by_ha", "it has a second instance: turn Fault Tolerance off"
         lacking = [] if self._is_free else self._inventory.lacking(one, *VM_PRIVILEGES)
-        if autostarts and not self._is_free:
-            lacking += self._inventory.lacking(self._host_of(one), AUTOSTART_PRIVILEGE)
+        # A host that cannot be read may start the VM at its next boot.
+        on_host = ("System.Read", *[AUTOSTART_PRIVILEGE] * (autostarts and not self._is_free))
+        host = self._host_of(one)
+        lacking += (f"{name} on its host" for name in self._inventory.lacking(host, *on_host))
         if lacking:
-            yield "cannot_control", f"the user lacks {', '.join(lacking)} for it"
+            yield "cannot_control", f"the user lacks {', '.join(lacking)}"
 
     def _by_hand(self, one: Properties) -> str:
         has_tools = one.get("guest.toolsRunningStatus") in (
@@ -224,9 +244,22 @@ class VsphereHost(Host):
             )
         if entry is not None:
             entry.startAction = action
-            manager = self._host_of(one)["configManager.autoStartManager"]
+            manager = self._host_of(one).get("configManager.autoStartManager")
+            if manager is None:
+                raise SourceRequestFailed("the user may not read its host")
             with self._changing():
                 manager.Reconfigure(vim.host.AutoStartManager.Config(powerInfo=[entry]))
+                self._await_autostart(vm, one, action)
+
+    def _await_autostart(self, vm: Any, one: Properties, action: str) -> None:
+        """vCenter shows a copy of its host's configuration, which may follow a moment later."""
+        for _ in range(AUTOSTART_POLLS):
+            self._hosts.update(
+                self._session.read([one["runtime"].host], {vim.HostSystem: _OF_HOST})
+            )
+            if (self._autostart_of(vm, one) is None) == (action == "none"):
+                return
+            time.sleep(TASK_POLL_S)
 
     def _set_note(self, key: str, note: str) -> None:
         vm, one = self._vms[key]

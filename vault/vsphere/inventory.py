@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections import Counter
 from typing import Any
 from urllib.parse import unquote
@@ -37,10 +38,12 @@ class Inventory:
         self._roles = {
             role.roleId: set(role.privilege) for role in content.authorizationManager.roleList
         }
-        is_host = content.about.apiType == "HostAgent"
-        self.is_free = is_host and any(
-            found.editionKey.startswith(_FREE_EDITIONS) for found in content.licenseManager.licenses
-        )
+        self.is_free = False
+        if content.about.apiType == "HostAgent":
+            # Otherwise the first refused change tells it.
+            with contextlib.suppress(vim.fault.NoPermission):
+                editions = [found.editionKey for found in content.licenseManager.licenses]
+                self.is_free = any(edition.startswith(_FREE_EDITIONS) for edition in editions)
 
     def path_of(self, properties: Properties) -> str:
         """Return an inventory path, such as ``/Berlin/vm/shop/web``."""

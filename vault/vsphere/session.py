@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import http.client
 import ssl
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
@@ -50,6 +51,7 @@ class Session:
         self._stub: _Stub | None = None
         self._content: Any = None
         self._is_logged_in = False
+        self._logging_in = threading.Lock()
 
     @property
     def content(self) -> Any:
@@ -68,7 +70,7 @@ class Session:
         """Log in, also again after a session has expired."""
         self._is_logged_in, refused, user = False, self.mark("refused"), self._place["user"]
         # One at a time, so that a wrong password is sent once.
-        with mutex.acquire_lock(self._place["source"], "login"):
+        with mutex.acquire_lock(self._place["source"], "login"), self._logging_in:
             if not refused.exists():
                 self._stub = self._connect()
                 self._content = vim.ServiceInstance("ServiceInstance", self._stub).RetrieveContent()
@@ -85,6 +87,11 @@ class Session:
             f"it has refused the password of {user}, which is not tried again, since that would "
             f"lock the account: check both, and give it anew ({_NEW_PASSWORD})"
         )
+
+    def close(self) -> None:
+        """Wait for a login in progress, allow no other, and log out."""
+        self._logging_in.acquire()
+        self.log_out()
 
     def log_out(self) -> None:
         if self._is_logged_in:

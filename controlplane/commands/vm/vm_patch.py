@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from controlplane.commands.container_checks import container_faults, with_pending_image
 from controlplane.commands.expiry import ExpiryPatch, with_changed_expiry
 from controlplane.commands.operations import delete_unused_seeds, put_vm
+from controlplane.commands.placement_errors import placement_faults
 from controlplane.commands.shared_objects import Records, usable
 from controlplane.commands.tpm import switch_tpm
 from controlplane.commands.transaction import Author, Transaction
@@ -28,7 +29,6 @@ from controlplane.commands.upgrade import (
     require_level,
 )
 from controlplane.commands.vm.next_size import NextSizePatch, with_next_size, with_size
-from controlplane.commands.vm.placement_errors import placement_faults
 from controlplane.commands.vm.vms import check_name_free
 from shared.derived.states import check_local, vm_phase
 from shared.derived.vm_properties import may_run_elsewhere, unknown_node, with_next_settings

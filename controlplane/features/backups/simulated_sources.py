@@ -127,7 +127,8 @@ class SimulatedSources:
             return HostKeyRead(host_key=source.host_key, authorized_line=source.authorized_line)
         if isinstance(request, ListVms):
             source, wanted = self.entered(request.place), request.wanted
-            found = (source.described(vm) for vm in source.vms.values())
+            folder = f"/{request.folder.strip('/')}/" if request.folder else ""
+            found = (source.described(vm) for vm in source.vms.values() if folder in vm.found.path)
             return VmsFound(
                 vms=tuple(
                     vm for vm in found if not wanted or {vm.key, vm.name, vm.path} & {*wanted}

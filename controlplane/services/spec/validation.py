@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 
 from controlplane.commands.expiry import check_expiry_level
+from controlplane.commands.placement_errors import placement_faults
 from controlplane.commands.resources.ovn_networks import NO_NODE_HAS_OVN
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.upgrade import IMAGES_LEVEL, check_spec, require_level
 from controlplane.commands.vm.cpu import node_cpus, unknown_model
-from controlplane.commands.vm.placement_errors import placement_faults
 from controlplane.commands.vm.vm_allocation import parts_of, unknown_network
 from controlplane.commands.vm.vm_patch import partial_hugepages, too_many_labels, uneven_sockets
 from controlplane.services.schemas.requests import CloudInit, NewVm

@@ -28,9 +28,10 @@ trap 'echo stopping; exit 0' USR1
 [ ! -e /tmp/earlier ] || exit 9
 touch /tmp/earlier
 echo >>/data/starts
-mkdir /tmp/w
-echo "$(cat /version) $TOKEN ${OLD:--} $(cat /data/seed) $(wc -l </data/starts)" >/tmp/w/index.html
-httpd -f -h /tmp/w &
+mkdir /tmp/site
+cd /tmp/site
+echo "$(cat /version) $TOKEN ${OLD:--} $(cat /data/seed) $(wc -l </data/starts)" >index.html
+httpd -f -h /tmp/site &
 wait
 """
 

@@ -135,9 +135,11 @@ async def list_source_vms(
     Raises Forbidden, NotFound, Unavailable, SourceFailed.
     """
     source = find_item(context, principal, IMPORT_SOURCES, reference).record
-    found = await source_vms(context, source)
-    if query.folder is not None:
-        found = _in_folder(source, found, query.folder)
+    if query.folder and source.kind is not SourceKind.VSPHERE:
+        raise ValidationFailed((FieldError("/folder", "not_allowed", "only vSphere has folders"),))
+    found = await source_vms(context, source, folder=query.folder or "")
+    if query.folder and not found:
+        raise NotFound(f"{source.name!r} has no VM in a folder {shown(query.folder)}")
     imports = (stored.record for stored in context.state.all_of(Import))
     known = {each.key: each for each in imports if each.source == source.id}
     # The source lists each bare disk alone, also those that an import has joined to one VM.
@@ -155,20 +157,15 @@ async def list_source_vms(
     return SourceVmList(items=tuple(plans))
 
 
-async def source_vms(context: Context, source: ImportSource, *wanted: str) -> tuple[FoundVm, ...]:
+async def source_vms(
+    context: Context, source: ImportSource, *wanted: str, folder: str = ""
+) -> tuple[FoundVm, ...]:
     """Return all VMs of a source, or those of some names or keys. Raises as ``ask_vault``."""
-    request = ListVms(place=place_of(context.state, context.encryptor, source), wanted=wanted)
+    request = ListVms(
+        place=place_of(context.state, context.encryptor, source), wanted=wanted, folder=folder
+    )
     found = await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)
     return tuple(map(_with_named_networks, found.vms))
-
-
-def _in_folder(source: ImportSource, vms: tuple[FoundVm, ...], folder: str) -> tuple[FoundVm, ...]:
-    """Raises ValidationFailed, NotFound."""
-    if source.kind is not SourceKind.VSPHERE:
-        raise ValidationFailed((FieldError("/folder", "not_allowed", "only vSphere has folders"),))
-    if inside := tuple(vm for vm in vms if f"/{folder.strip('/')}/" in vm.path):
-        return inside
-    raise NotFound(f"{source.name!r} has no VM in a folder {shown(folder)}")
 
 
 def _password_faults(url: str, password: str | None, *, is_new: bool) -> Iterator[FieldError]:
@@ -185,7 +182,7 @@ async def _tried_login(context: Context, source: ImportSource, password: str) ->
     Raises SourceFailed, Unavailable.
     """
     login = seal(context, DEFAULT_TENANT, Seed(hostname="", env={"password": password}))
-    request = ListVms(place=place_with(replace(source, login=login.id), password))
+    request = ListVms(place=place_with(replace(source, login=login.id), password), at_most=10)
     vms = (await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)).vms
     lacks = [[o.message for o in vm.obstacles if o.code in _PRIVILEGE_CODES] for vm in vms]
     if vms and all(lacks):
