@@ -132,7 +132,7 @@ class SourceRoutes:
             raise ValidationFailed((FieldError("/host_key", "bad_format", message),))
         self._directory.mkdir(mode=0o700, exist_ok=True)
         # It gets nothing of the environment, in which a copy's engine has the target's passphrase.
-        packages = f"PYTHONPATH={Path(__file__).parents[1]}"
+        packages = f"PYTHONPATH={os.pathsep.join(map(os.path.abspath, sys.path))}"
         login = {"user": url.user, "password": place.password, "login": place.login}
         server = {"address": url.address, "port": str(url.port), "host_key": place.host_key}
         return {

@@ -15,6 +15,7 @@ from tests.lab.guests.guest_image import INITRD_NAME, KERNEL_NAME
 from tests.lab.guests.numbered_blocks import FIRST_MIB
 from tests.lab.guests.obeying_guest import CMDLINE
 from tests.lab.layout import STATE_DIR
+from tests.machine_cache import cached
 
 _CONFIG = (
     f"DEFAULT guest\nLABEL guest\nKERNEL kernel\nINITRD initrd\nAPPEND {CMDLINE} nova.no_count\n"
@@ -37,11 +38,17 @@ def make_boot_disk(
             (scratch / "config", "syslinux.cfg"),
         ):
             run("mcopy", "-i", str(path), str(source), f"::{target}")
-        download = ("apt-get", "-q", "-o", "APT::Sandbox::User=root", "download", "syslinux")
-        subprocess.run(
-            download, cwd=scratch, capture_output=True, timeout=COMMAND_LIMIT_S, check=True
-        )
-        (package,) = scratch.glob("syslinux_*.deb")
-        run("dpkg", "-x", str(package), name)
+        run("dpkg", "-x", str(download_syslinux()), name)
         run(str(scratch / "usr/bin/syslinux"), "--install", str(path))
     return path
+
+
+def download_syslinux() -> Path:
+    """Cache the boot loader's package, so that a disk can be made without a network."""
+
+    def download(entry: Path) -> None:
+        command = ("apt-get", "-q", "-o", "APT::Sandbox::User=root", "download", "syslinux")
+        subprocess.run(command, cwd=entry, capture_output=True, timeout=COMMAND_LIMIT_S, check=True)
+
+    (package,) = cached("syslinux", ["syslinux"], download).glob("syslinux_*.deb")
+    return package

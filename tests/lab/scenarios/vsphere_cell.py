@@ -6,7 +6,9 @@ import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
+from tests.contract.agent_guest import download_agent_guest
 from tests.lab.commands import attempt
+from tests.lab.guests.boot_disk import download_syslinux
 from tests.lab.link import wait_until
 from tests.lab.observers.audit import virsh
 from tests.lab.own_network import own_network
@@ -44,5 +46,7 @@ class VsphereCell:
 @contextlib.contextmanager
 def vsphere_cell(directory: Path) -> Iterator[VsphereCell]:
     built_simulator()
+    download_syslinux()
+    download_agent_guest()
     with own_network(), import_cell() as cell, running_site("esxi", directory) as site:
         yield VsphereCell(cell, site, directory)

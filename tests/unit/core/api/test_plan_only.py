@@ -25,6 +25,7 @@ COMPUTATIONS = {
     "POST /placement-plans",
     "POST /capacity/fit",
     "POST /placement-rules/actions/check",
+    "POST /admission-rules/actions/check",
 }
 SECRET_READS = {
     "GET /cluster/backup",

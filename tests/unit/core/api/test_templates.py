@@ -195,6 +195,7 @@ def test_every_part_of_a_spec_can_be_said_within_the_same_limits(whole: Any, par
     assert {name for name in own if not _same(own[name], limits[name])} <= {
         # Objects are merged part by part, and what is merged is held to its length afterwards.
         *("boot", "placement", "ha", "migration", "guest", "hardware", "node_labels"),
+        "container",
         # Their sizes may be left out.
         "disks",
     }

@@ -195,7 +195,7 @@ def test_the_slowest_expressions_hold_the_interpreter_for_moments_only(term: str
     spent = []
     for _ in range(3):
         began = time.thread_time()
-        assert expression._evaluate(facts) is None
+        assert expression.evaluate(facts) is None
         spent.append(time.thread_time() - began)
     assert min(spent) < 0.1, "20 ms were measured; a leader's term ends after 5 s without a word"
 

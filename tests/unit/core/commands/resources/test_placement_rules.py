@@ -51,9 +51,9 @@ async def test_a_rule_decides_where_a_new_vm_goes() -> None:
 async def test_binding_a_vm_finds_the_answers_of_its_plan(monkeypatch: pytest.MonkeyPatch) -> None:
     """The transaction is on the leader's loop, which slow rules must not hold."""
     asked: list[Any] = []
-    evaluate = Expression._evaluate
+    evaluate = Expression.evaluate
     monkeypatch.setattr(
-        Expression, "_evaluate", lambda *given: (asked.append(given), evaluate(*given))[1]
+        Expression, "evaluate", lambda *given: (asked.append(given), evaluate(*given))[1]
     )
     term = Term()
     rule = a_rule("vm.spec.vcpus < 3 && node.inventory.cpus > 0")
@@ -130,7 +130,7 @@ async def test_an_expression_can_be_tried_before_it_is_a_rule() -> None:
         bad = {"expression": "vm.name == 'a'", "vm": "web-1"}
         answer = await client.post(f"{RULES}/actions/check", json=bad)
         assert answer.status_code == 422
-        assert "column 3" in answer.text
+        assert "column 1: there is no field vm.name" in answer.text
 
 
 async def test_invalid_placement_rule_is_refused_with_all_faults() -> None:
