@@ -9,13 +9,14 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+import re
 from datetime import datetime
 from http import HTTPStatus
 
 from msgspec import Struct
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from controlplane.api.answer import EXCHANGE, Exchange, Response, send_answer
+from controlplane.api.answer import EXCHANGE, WRITE_WHOLE, Exchange, Response, send_answer
 from controlplane.api.client_address import client_address, resolve_client
 from controlplane.api.problems import answer_to_error
 from controlplane.api.rate_limits import RateLimiter
@@ -45,6 +46,9 @@ SECURITY_HEADERS: tuple[tuple[bytes, bytes], ...] = (
     (b"content-security-policy", b"default-src 'none'; frame-ancestors 'none'"),
     (b"strict-transport-security", b"max-age=0"),
 )
+_SECURITY_LINES = b"".join(b"%b: %b\r\n" % header for header in SECURITY_HEADERS)
+_SECURITY_NAMES = frozenset(name for name, _ in SECURITY_HEADERS)
+_CONTROL = re.compile(rb"[\x00-\x1f\x7f]")
 
 
 class AccessLine(Struct, frozen=True, kw_only=True):
@@ -91,8 +95,7 @@ class AccessLayer:
         self._metrics = metrics
         self._tracing = context.ports[Tracing]
         self._ids = (f"{id_prefix}-{number}" for number in itertools.count(1))
-        self._seen = (-1, -1)
-        self._revision_header = (b"x-novacron-revision", b"")
+        self._seen, self._seen_text = (-1, -1), b""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] == "lifespan":
@@ -126,6 +129,8 @@ class AccessLayer:
 
         try:
             await self._app(scope, receive, send_dressed)
+            if (answer := exchange.answer) and not self._write_whole(scope, exchange, answer):
+                await send_answer(send_dressed, answer, with_body=scope["method"] != "HEAD")
         except Exception as error:
             if exchange.status:
                 log.error(
@@ -155,13 +160,40 @@ class AccessLayer:
                 return answer_to_error(refusal, exchange.request_id)
         return answer
 
+    def _write_whole(self, scope: Scope, exchange: Exchange, answer: Response) -> bool:
+        """Send a usual answer the short way, with the headers of ``_dressed``; False for others."""
+        write, lines = scope.get(WRITE_WHOLE), b""
+        if write is None or not answer.content_type or scope["method"] == "HEAD":
+            return False
+        for name, value in answer.headers + exchange.headers:
+            if name in _SECURITY_NAMES or _CONTROL.search(value):
+                return False
+            lines += b"%b: %b\r\n" % (name, value)
+        lines += (
+            b"content-type: %b\r\ncontent-length: %d\r\n%b"
+            b"x-request-id: %b\r\ntraceparent: %b\r\nx-novacron-revision: %b\r\n"
+        ) % (
+            answer.content_type,
+            len(answer.body),
+            _SECURITY_LINES,
+            exchange.request_id.encode(),
+            exchange.traceparent.encode(),
+            self._revision(),
+        )
+        if not write(scope, answer.status, lines, answer.body):
+            return False
+        exchange.status, exchange.sent_bytes = answer.status, len(answer.body)
+        return True
+
+    def _revision(self) -> bytes:
+        state = self._context.state
+        if (seen := (state.revision, state.last_seq)) != self._seen:
+            self._seen, self._seen_text = seen, cluster_revision(state).encode()
+        return self._seen_text
+
     def _dressed(
         self, headers: list[tuple[bytes, bytes]], exchange: Exchange
     ) -> list[tuple[bytes, bytes]]:
-        state = self._context.state
-        if (state.revision, state.last_seq) != self._seen:
-            self._seen = (state.revision, state.last_seq)
-            self._revision_header = (b"x-novacron-revision", cluster_revision(state).encode())
         own = dict(headers)
         return [
             *headers,
@@ -169,7 +201,7 @@ class AccessLayer:
             *[header for header in SECURITY_HEADERS if header[0] not in own],
             (b"x-request-id", exchange.request_id.encode()),
             (TRACEPARENT, exchange.traceparent.encode()),
-            self._revision_header,
+            (b"x-novacron-revision", self._revision()),
         ]
 
     def _note_refusal(self, scope: Scope, exchange: Exchange, status: int, reason: str) -> None:

@@ -11,7 +11,6 @@ from msgspec import Struct
 from starlette.types import Receive, Send
 
 from shared.runtime.codec import to_json
-from shared.text.units import KIB
 
 JSON = b"application/json"
 TEXT = "text/plain; charset=utf-8"
@@ -20,11 +19,9 @@ BYTES = "application/octet-stream"
 PNG = "image/png"
 JSON_LINES = "application/x-ndjson"
 EXCHANGE = "novacron.exchange"
-# The key of the server's function that takes a scope and returns a context manager: within it, the
-# head and the body of that request's answer go out in one write.
-ONE_WRITE = "novacron.one_write"
-# The content of a TLS record. A larger body needs several anyway, and is not worth copying.
-ONE_WRITE_BYTES_MAX = 16 * KIB
+# The key of the server's function ``(scope, status, header lines, body)``, which sends an answer
+# in one write, unless it returns False.
+WRITE_WHOLE = "novacron.write_whole"
 
 Headers = tuple[tuple[bytes, bytes], ...]
 # Without it nginx holds back the pieces of a stream until its buffer is full.
@@ -45,7 +42,7 @@ class Exchange(Struct):
     ``traceparent`` is the answered header of W3C Trace Context. ``is_counted``: the pacer has seen
     the request. ``error`` is the code of its problem. ``waits``: it takes long by the client's
     choice, as a stream or a long poll does. ``span`` belongs to ``Tracing``. ``headers`` are added
-    to its answer, also to an error.
+    to its answer, also to an error. The access layer sends ``answer``, if an endpoint leaves one.
     """
 
     request_id: str
@@ -61,6 +58,7 @@ class Exchange(Struct):
     waits: bool = False
     span: object = None
     headers: Headers = ()
+    answer: Response | None = None
 
 
 def json_answer(status: int, view: object, headers: Headers = ()) -> Response:

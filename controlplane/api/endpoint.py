@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Awaitable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from typing import Any, TypeVar
 
 from msgspec import UNSET, Struct
@@ -19,8 +19,7 @@ from starlette.types import Receive, Scope, Send
 from controlplane.api import hub_access, plan_only
 from controlplane.api.answer import (
     EXCHANGE,
-    ONE_WRITE,
-    ONE_WRITE_BYTES_MAX,
+    JSON,
     Exchange,
     Headers,
     Response,
@@ -62,6 +61,7 @@ from controlplane.services.schemas.requests import (
 )
 from controlplane.services.schemas.views import OperationView, VmView
 from controlplane.services.scope import authorize
+from controlplane.services.vm.view_cache import encoded
 from controlplane.telemetry.exporter import Metrics
 from shared.derived.states import OPERATION_ENDS
 from shared.errors import (
@@ -255,9 +255,7 @@ class Endpoint:
             read = prepared.body.form if route.form else prepared.body.body
             body = _document(raw, sent) if route.document else read(raw)
             answer = await self._write(request, raw, body)
-        is_joined = ONE_WRITE in scope and len(answer.body) <= ONE_WRITE_BYTES_MAX
-        with scope[ONE_WRITE](scope) if is_joined else nullcontext():
-            await send_answer(send, answer, with_body=method != "HEAD")
+        exchange.answer = answer
 
     async def _hand_on(
         self,
@@ -312,20 +310,23 @@ class Endpoint:
 
     async def _read(self, request: _Request) -> Response:
         body = request.prepared.body.body(b"")
-        handling = self._tagged(request.route.handler(self._call(self._context, request, body)))
-        if isinstance(request.query, WaitQuery):
-            request.scope[EXCHANGE].waits |= request.query.wait > 0
-            handling = self._streams.unless_closing(handling)
-        result, etag = await handling
+        route, query = request.prepared.route, request.query
+        handling = route.handler(self._call(self._context, request, body))
+        if isinstance(query, WaitQuery):
+            request.scope[EXCHANGE].waits |= query.wait > 0
+            result, etag = await self._streams.unless_closing(self._tagged(handling))
+            if query.wait:
+                self._check_login(request)
+        else:
+            result = await handling
+            etag = etag_of(self._context.state, result)
         rows = getattr(result, "items", result)
         if isinstance(rows, (tuple, list)):
             self._limiter.count_rows(request.scope[EXCHANGE], request.principal.address, len(rows))
-        if isinstance(request.query, WaitQuery) and request.query.wait:
-            self._check_login(request)
         known = request.sent.if_none_match
         if etag is not None and known is not None and is_known(etag, known.decode("latin-1")):
             return Response(304, b"", b"", ((b"etag", etag.encode()),))
-        return _answer(request.route, result, etag)
+        return _answer(route, result, etag)
 
     def _check_login(self, request: _Request) -> None:
         """Raise Unauthenticated if the login has ended while the request waited."""
@@ -544,4 +545,4 @@ def _answer(route: Route, result: object, etag: str | None) -> Response:
     headers: Headers = () if etag is None else ((b"etag", etag.encode()),)
     if route.status == 202 and isinstance(result, OperationView):
         headers = (*headers, (b"location", f"{BASE}/operations/{result.id}".encode()))
-    return json_answer(route.status, result, headers)
+    return Response(route.status, JSON, encoded(result), headers)

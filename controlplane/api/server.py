@@ -15,11 +15,11 @@ from pathlib import Path
 import uvicorn
 from msgspec import Struct
 from starlette.applications import Starlette
-from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
+from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
 from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
 from websockets.http11 import Request
 
-from controlplane.api.answer import ONE_WRITE
+from controlplane.api.answer import WRITE_WHOLE
 from controlplane.api.endpoint import ABORT
 from shared.errors import ConfigInvalid, FieldError
 from shared.text.units import KIB
@@ -36,6 +36,8 @@ SOCKET_MESSAGE_BYTES_MAX = 256 * KIB
 # Time for open requests at a stop: more than a write waits for a leader (6 s), and so more than any
 # request but a long poll, which is ended.
 STOP_S = 8
+# The content of a TLS record. A larger body needs several anyway, and is not worth copying.
+ONE_WRITE_BYTES_MAX = 16 * KIB
 
 
 class ApiServerSettings(Struct, frozen=True, kw_only=True):
@@ -103,40 +105,6 @@ class _Server(uvicorn.Server):
         yield
 
 
-class _OneWrite:
-    """Stands in for the transport of an answer, and holds its head back until its body follows.
-
-    uvicorn writes each by itself, which costs a second TLS record, system call and packet.
-    """
-
-    def __init__(self, cycle: RequestResponseCycle) -> None:
-        self._cycle = cycle
-        self._transport = cycle.transport
-        self._head = b""
-
-    def __enter__(self) -> None:
-        self._cycle.transport = self  # type: ignore[assignment]
-
-    def __exit__(self, *_: object) -> None:
-        self._cycle.transport = self._transport
-        self._flush()
-
-    def write(self, data: bytes) -> None:
-        if self._head:
-            self._flush(data)
-        else:
-            self._head = data
-
-    def close(self) -> None:
-        self._flush()
-        self._transport.close()
-
-    def _flush(self, body: bytes = b"") -> None:
-        if self._head:
-            self._transport.write(self._head + body)
-            self._head = b""
-
-
 class _Protocol(HttpToolsProtocol):
     """Adds to uvicorn: limits for a request's headers, an abort, and answers in one write."""
 
@@ -163,29 +131,49 @@ class _Protocol(HttpToolsProtocol):
     def data_received(self, data: bytes) -> None:
         began_in_head = self._in_head
         super().data_received(data)
-        if not (began_in_head and self._in_head):
+        if not self._in_head:
             return
-        self._head_bytes += len(data)
+        # Most heads arrive in one piece, and need no timer.
+        if self._head_timer is None:
+            self._head_timer = self.loop.call_later(HEAD_TIMEOUT_S, self._give_up)
+        self._head_bytes += len(data) if began_in_head else 0
         if self._head_bytes > HEAD_BYTES_MAX:
             self._give_up()
 
     def on_message_begin(self) -> None:
         super().on_message_begin()
         self.scope[ABORT] = self.transport.abort  # type: ignore[literal-required]
-        self.scope[ONE_WRITE] = self._one_write  # type: ignore[literal-required]
+        self.scope[WRITE_WHOLE] = self._write_whole  # type: ignore[literal-required]
         self._in_head = True
         self._head_bytes = 0
-        if self._head_timer is None:
-            self._head_timer = self.loop.call_later(HEAD_TIMEOUT_S, self._give_up)
 
     def on_headers_complete(self) -> None:
         self._in_head = False
         self._stop_timer()
         super().on_headers_complete()
 
-    def _one_write(self, scope: object) -> contextlib.AbstractContextManager[None]:
+    def _write_whole(self, scope: object, status: int, lines: bytes, body: bytes) -> bool:
+        """Do what uvicorn's ``send`` does for two messages, without parsing each header again.
+
+        It would also write head and body apart, which costs a second TLS record and packet.
+        """
+        cycle = self.cycle
         # With pipelining, ``cycle`` is that of a later request.
-        return _OneWrite(self.cycle) if self.cycle.scope is scope else contextlib.nullcontext()
+        if cycle.scope is not scope or cycle.disconnected or self.flow.write_paused:
+            return False
+        own = b"".join([b"%b: %b\r\n" % header for header in cycle.default_headers])
+        end = b"\r\n" if cycle.keep_alive else b"connection: close\r\n\r\n"
+        is_small = len(body) <= ONE_WRITE_BYTES_MAX
+        cycle.response_started = cycle.response_complete = True
+        cycle.waiting_for_100_continue = False
+        self.transport.write(b"".join((STATUS_LINE[status], own, lines, end, body * is_small)))
+        if not is_small:
+            self.transport.write(body)
+        cycle.message_event.set()
+        if not cycle.keep_alive:
+            self.transport.close()
+        cycle.on_response()
+        return True
 
     def _give_up(self) -> None:
         self._head_timer = None

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 
 SOCKET = "/run/systemd/journal/socket"
 
-_STDERR_FD = 2
+STDERR_FD = 2
 
 _TOO_LONG = (errno.EMSGSIZE, errno.ENOBUFS)
 _READ_ONLY = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE | fcntl.F_SEAL_SEAL
@@ -24,31 +24,42 @@ _READ_ONLY = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE | fcnt
 
 def is_stderr(environ: Mapping[str, str]) -> bool:
     """Return whether stderr leads to journald: systemd.exec(5) describes this check."""
-    stderr = os.fstat(_STDERR_FD)
+    stderr = os.fstat(STDERR_FD)
     return environ.get("JOURNAL_STREAM") == f"{stderr.st_dev}:{stderr.st_ino}"
 
 
+def open_sender() -> socket.socket:
+    return socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+
+
 def send(
-    fields: Mapping[str, str | tuple[str, ...]], address: str = SOCKET, *, wait: bool = True
+    fields: Mapping[str, str | tuple[str, ...]],
+    address: str = SOCKET,
+    *,
+    wait: bool = True,
+    sender: socket.socket | None = None,
 ) -> None:
     """Send an entry; the names of its fields are sent in capitals. Raises OSError.
 
     A tuple holds several values of one field. Without ``wait``, BlockingIOError says that journald
-    is too slow.
+    is too slow. Whoever sends many entries keeps a ``sender``.
     """
+    if sender is None:
+        with open_sender() as own:
+            own.setblocking(wait)
+            send(fields, address, sender=own)
+        return
     entry = b"".join(
         _field(name, value)
         for name, values in fields.items()
         for value in ((values,) if isinstance(values, str) else values)
     )
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
-        sender.setblocking(wait)
-        try:
-            sender.sendto(entry, address)
-        except OSError as error:
-            if error.errno not in _TOO_LONG:
-                raise
-            _send_as_file(sender, entry, address)
+    try:
+        sender.sendto(entry, address)
+    except OSError as error:
+        if error.errno not in _TOO_LONG:
+            raise
+        _send_as_file(sender, entry, address)
 
 
 def _send_as_file(sender: socket.socket, entry: bytes, address: str) -> None:

@@ -10,6 +10,8 @@ from __future__ import annotations
 
 import functools
 import logging
+import os
+import socket
 import sys
 from collections.abc import Mapping
 from datetime import UTC, datetime
@@ -42,11 +44,39 @@ class JsonFormatter(logging.Formatter):
 class JournalHandler(logging.Handler):
     """Sends a record to journald, with each ``extra`` value in a field of its own."""
 
+    def __init__(self) -> None:
+        super().__init__()
+        self._sender: socket.socket | None = None
+
     def emit(self, record: logging.LogRecord) -> None:
         try:
-            journal.send(journal_entry(record))
+            self._sender = self._sender or journal.open_sender()
+            journal.send(journal_entry(record), sender=self._sender)
         except Exception:
             self.handleError(record)
+
+    def close(self) -> None:
+        if self._sender is not None:
+            self._sender, sender = None, self._sender
+            sender.close()
+        super().close()
+
+
+class LineHandler(logging.Handler):
+    """Writes messages that are whole lines already, each at once, with one system call."""
+
+    def __init__(self, descriptor: int) -> None:
+        super().__init__()
+        self._descriptor = descriptor
+
+    def handle(self, record: logging.LogRecord) -> bool:
+        try:
+            line = f"{record.msg}\n".encode()
+            while line:
+                line = line[os.write(self._descriptor, line) :]
+        except OSError:
+            self.handleError(record)
+        return True
 
 
 def add_context(record: logging.LogRecord) -> bool:
@@ -103,8 +133,7 @@ def set_up_logging(level: str, environ: Mapping[str, str]) -> None:
     root.handlers[:] = [JournalHandler() if in_journal else _stderr(JsonFormatter())]
     set_log_level(level)
     access = logging.getLogger(ACCESS_LOGGER)
-    plain = logging.Formatter("%(message)s")
-    access.handlers[:] = [JournalHandler() if in_journal else _stderr(plain)]
+    access.handlers[:] = [JournalHandler() if in_journal else LineHandler(journal.STDERR_FD)]
     access.propagate = False
     for handler in (*root.handlers, *access.handlers):
         handler.addFilter(add_context)

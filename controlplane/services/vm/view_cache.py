@@ -1,7 +1,6 @@
 """Builds the views and rows of VMs, and keeps the last ones for the next lists and followers.
 
-Building a view takes twice as long as encoding it. A cached view is used only for the same records
-that it was built from.
+A cached view is used only for the same records that it was built from. Its JSON is kept with it.
 """
 
 from __future__ import annotations
@@ -9,28 +8,31 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-from msgspec import Struct
+from msgspec import Raw, Struct
+from msgspec.structs import replace
 
 from controlplane.services.schemas.rows import VmRow, vm_row
-from controlplane.services.schemas.views import VmView, vm_view
+from controlplane.services.schemas.views import VmList, VmView, vm_view
 from controlplane.state import ClusterState, Versioned
 from shared.model import Node, Vm
+from shared.runtime.codec import to_json
 
 V = TypeVar("V")
 
-# Some 5 MB; consoles and monitoring list far fewer VMs again and again.
+# Some 12 MB; consoles and monitoring list far fewer VMs again and again.
 CACHED_MAX = 5_000
 # Some 20 MB: a console lists all VMs, and a row is small.
 ROWS_CACHED_MAX = 50_000
 
 
-class _Cached(Struct, Generic[V], frozen=True, gc=False):
-    """A view, and the records that it was built from."""
+class _Cached(Struct, Generic[V], gc=False):
+    """A view, the records that it was built from, and its JSON once that has been sent."""
 
     vm: Versioned[Vm]
     node: Versioned[Node] | None
     epoch: int
     view: V
+    json: Raw | None = None
 
 
 class _ViewCache(Generic[V]):
@@ -53,6 +55,14 @@ class _ViewCache(Generic[V]):
         self._cache[vm.record.id] = _Cached(vm, node, epoch, view)
         return view
 
+    def json_of(self, vm_id: str, view: V) -> Raw:
+        cached = self._cache.get(vm_id)
+        if cached is None or cached.view is not view:
+            return Raw(to_json(view))
+        if cached.json is None:
+            cached.json = Raw(to_json(view))
+        return cached.json
+
 
 _views = _ViewCache(vm_view, CACHED_MAX)
 _rows = _ViewCache(vm_row, ROWS_CACHED_MAX)
@@ -66,3 +76,12 @@ def view_of(state: ClusterState, vm: Versioned[Vm], epoch: int) -> VmView:
 def row_of(state: ClusterState, vm: Versioned[Vm], epoch: int) -> VmRow:
     """Return the row of a VM with what its node's record adds."""
     return _rows.of(state, vm, epoch)
+
+
+def encoded(result: object) -> bytes:
+    """Return any view as JSON; a cached VM is encoded only once."""
+    if type(result) is VmView:
+        return bytes(_views.json_of(result.id, result))
+    if type(result) is VmList:
+        result = replace(result, items=[_views.json_of(vm.id, vm) for vm in result.items])
+    return to_json(result)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
@@ -98,12 +98,13 @@ async def _page(context: Context, principal: Principal, query: VmQuery) -> _Page
     start = 0 if here.last is None else bisect_right(ids, here.last)
     page: list[Versioned[Vm]] = []
     more: str | None = None
+    matches = _matcher(principal, query, node_id)
     for position in range(start, len(ids)):
         if position % SCAN_STEP == SCAN_STEP - 1:
             await asyncio.sleep(0)
             then = records(state, Vm, here.at)
         versioned = then.get(ids[position])
-        if versioned is None or not _matches(versioned.record, principal, query, node_id):
+        if versioned is None or not matches(versioned.record):
             continue
         if len(page) == query.limit:
             more = here.cursor(page[-1].record.id)
@@ -225,6 +226,13 @@ def ids_in_scope(state: ClusterState, scope: Scope, then: RecordsAt[Vm]) -> Sequ
     if scope.every or len(own) * SORTED_PART > len(state.vms):
         return then.ids()
     return sorted({*then.before, *own})
+
+
+def _matcher(principal: Principal, query: VmQuery, node_id: str | None) -> Callable[[Vm], bool]:
+    if query.label or (query.name, query.phase, node_id) != (None, None, None):
+        return lambda vm: _matches(vm, principal, query, node_id)
+    every, tenant = principal.scope.every, principal.scope.tenant
+    return lambda vm: (every or vm.tenant == tenant) and not is_deleted(vm)
 
 
 def _matches(vm: Vm, principal: Principal, query: VmQuery, node_id: str | None) -> bool:

@@ -20,6 +20,7 @@ from starlette.applications import Starlette
 
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.pki import issue, key_pem, make_authority, new_key
+from shared.runtime.log import LineHandler
 from shared.transport.tls import Identity, ProcessRole
 from tests.running_vms import running_vm
 from tests.worlds.api.world import BORN, CELL, World
@@ -33,7 +34,8 @@ CONNECTIONS = 4
 @contextmanager
 def access_log(directory: Path) -> Iterator[None]:
     """Write the access log to a file, as a replica does."""
-    handler = logging.FileHandler(directory / "access.log")
+    file = (directory / "access.log").open("ab")
+    handler = LineHandler(file.fileno())
     access = logging.getLogger("access")
     level, propagates = access.level, access.propagate
     access.addHandler(handler)
@@ -45,7 +47,7 @@ def access_log(directory: Path) -> Iterator[None]:
         access.removeHandler(handler)
         access.setLevel(level)
         access.propagate = propagates
-        handler.close()
+        file.close()
 
 
 @asynccontextmanager

@@ -89,6 +89,18 @@ async def test_head_and_body_go_out_in_one_write_also_before_a_close(monkeypatch
     assert [each.partition(b"\r\n\r\n")[2] for each in answers] == bodies
 
 
+async def test_short_way_of_an_answer_has_the_headers_of_the_long_one() -> None:
+    world = World()
+    world.join("n1")
+    async with serving(world) as server, connected(server) as connection:
+        short, long = [
+            (await answer(connection, get(world, "/api/v1/nodes/n1", method)))[1]
+            for method in ("GET", "HEAD")
+        ]
+    varying = dict.fromkeys(("date", "x-request-id", "traceparent"))
+    assert (short.keys(), short | varying) == (long.keys(), long | varying)
+
+
 async def test_pipelined_requests_are_answered_in_order() -> None:
     world = World()
     requests = (get(world, "/api/v1/me"), get(world, "/api/v1/vms/none"), get(world, "/api/v1/vms"))

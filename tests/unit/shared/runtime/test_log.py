@@ -11,7 +11,13 @@ import zipfile
 from pathlib import Path
 from typing import Any
 
-from shared.runtime.log import JournalHandler, JsonFormatter, journal_entry, set_up_logging
+from shared.runtime.log import (
+    JournalHandler,
+    JsonFormatter,
+    LineHandler,
+    journal_entry,
+    set_up_logging,
+)
 from shared.runtime.logger_names import EARLIER_LOGGERS
 from tests.previous_release import ARCHIVE, VERSION
 from tests.source_tree import PACKAGES, files, module_name, text
@@ -118,4 +124,6 @@ def test_only_what_leads_to_the_journal_is_taken_for_it() -> None:
     ):
         set_up_logging("info", environ)
         assert type(logging.getLogger().handlers[0]) is kind
-        assert type(logging.getLogger("access").handlers[0]) is kind
+        assert type(logging.getLogger("access").handlers[0]) is (
+            kind if kind is JournalHandler else LineHandler
+        )
