@@ -22,7 +22,6 @@ from agent.agent_metrics import AgentMetrics
 from agent.app import Agent, AgentPorts, GuestPorts
 from agent.append_log import FileLog
 from agent.config import AgentConfig, check_devices, check_identity, check_pools
-from agent.docstrings import free_docstrings
 from agent.drivers import Driver, open_driver
 from agent.enrolment.identity_files import IdentityFiles
 from agent.enrolment.renewal import CertificateRenewal
@@ -47,6 +46,7 @@ from agent.telemetry.uploader import SampleUploader
 from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.config import load_config
 from shared.runtime.daemon import Command, CommandFunctions, Verb, VerbFunctions, run_daemon
+from shared.runtime.docstrings import free_docstrings
 from shared.runtime.executor import Offload, ThreadOffload
 from shared.runtime.log import set_log_level, set_up_logging
 from shared.runtime.reload import Reload

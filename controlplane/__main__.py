@@ -7,6 +7,7 @@ import gc
 import logging
 import os
 import random
+import sys
 import uuid
 from collections.abc import Callable
 from datetime import datetime
@@ -83,6 +84,7 @@ from shared.relay.credentials import TlsFiles
 from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.config import load_config
 from shared.runtime.daemon import run_daemon
+from shared.runtime.docstrings import free_docstrings
 from shared.runtime.executor import ThreadOffload
 from shared.runtime.log import set_log_level, set_up_logging
 from shared.runtime.reload import Reload
@@ -121,6 +123,7 @@ def _load(path: Path) -> ControlPlaneConfig:
 
 def _run(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfig]) -> None:
     set_up_logging(config.log_level, os.environ)
+    free_docstrings(tuple(sys.modules.values()))
     with only_process(config.data_dir):
         asyncio.run(serve(config, load))
 

@@ -20,6 +20,9 @@ ENVIRONMENT = {
     "LANG": "C.UTF-8",
     "HOME": "/",
     "PYTHONFAULTHANDLER": "1",
+    # As in the units, these save memory.
+    "MALLOC_ARENA_MAX": "1",
+    "PYTHONNODEBUGRANGES": "1",
     timeouts.VARIABLE: str(timeouts.TIMEOUT_FACTOR),
 }
 

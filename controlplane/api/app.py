@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable
 from contextlib import asynccontextmanager
+from functools import partial
 
 from starlette.applications import Starlette
 from starlette.routing import WebSocketRoute, compile_path
@@ -17,7 +19,6 @@ from controlplane.api.client_address import client_address
 from controlplane.api.console_pages import ConsolePages
 from controlplane.api.console_socket import CONSOLE_PATH, ConsoleSocket
 from controlplane.api.endpoint import Endpoint
-from controlplane.api.openapi import build_document
 from controlplane.api.problems import WrongMethod
 from controlplane.api.rate_limits import RateLimiter
 from controlplane.api.route import BASE, Route
@@ -48,7 +49,7 @@ def build_app(context: Context, metrics: Metrics, routes: tuple[Route, ...]) -> 
         yield
         streams.close()
 
-    document = _Document(_document(context.version, routes), pacer)
+    document = _Document(context, routes, pacer)
     endpoints: dict[str, ASGIApp] = {
         path: Endpoint(path, group, context, metrics, streams, authenticator, pacer)
         for path, group in _by_path(routes).items()
@@ -96,6 +97,8 @@ def _resource(path: str) -> str:
 
 def _document(version: str, routes: tuple[Route, ...]) -> bytes:
     """Return the OpenAPI document; it is slow to build, so all apps of a process share it."""
+    from controlplane.api.openapi import build_document
+
     key = (version, *((route.method, route.path) for route in routes))
     if key not in _documents:
         _documents[key] = to_json(build_document(version, routes))
@@ -103,11 +106,16 @@ def _document(version: str, routes: tuple[Route, ...]) -> bytes:
 
 
 class _Document:
-    """Serves the OpenAPI document, to everyone."""
+    """Serves the OpenAPI document, to everyone.
 
-    def __init__(self, document: bytes, pacer: RateLimiter) -> None:
+    It takes 6 MiB to build, so that waits for a request.
+    """
+
+    def __init__(self, context: Context, routes: tuple[Route, ...], pacer: RateLimiter) -> None:
         self._limiter = pacer
-        self._answer = Response(200, JSON, document)
+        self._build = partial(context.offload, partial(_document, context.version, routes))
+        self._document = b""
+        self._building = asyncio.Lock()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange: Exchange = scope[EXCHANGE]
@@ -116,7 +124,9 @@ class _Document:
         if method not in ("GET", "HEAD"):
             raise WrongMethod(method, ("GET", "HEAD"))
         await self._limiter.admit(exchange, client_address(scope))
-        await send_answer(send, self._answer, with_body=method == "GET")
+        async with self._building:
+            self._document = self._document or await self._build()
+        await send_answer(send, Response(200, JSON, self._document), with_body=method == "GET")
 
 
 def _by_path(routes: tuple[Route, ...]) -> dict[str, tuple[Route, ...]]:

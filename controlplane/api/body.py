@@ -11,6 +11,7 @@ import asyncio
 import re
 from collections.abc import AsyncGenerator, Iterator
 from datetime import datetime
+from functools import cached_property
 from typing import Annotated, Any, Generic, TypeVar
 from urllib.parse import parse_qsl
 
@@ -59,11 +60,24 @@ class Reader(Generic[T]):
     def __init__(self, kind: type[T], immutable: frozenset[str] = frozenset()) -> None:
         self.kind = kind
         self._immutable = immutable
-        schema = input_schema(kind)
-        self._validator = _Validator(schema)
-        self._properties: dict[str, Schema] = schema["$defs"][kind.__name__]["properties"]
-        self._empty = None if schema["$defs"][kind.__name__]["required"] else kind()
         self._queries: dict[bytes, T] = {}
+
+    # Most routes of a replica never get a request.
+    @cached_property
+    def _schema(self) -> Schema:
+        return input_schema(self.kind)
+
+    @cached_property
+    def _validator(self) -> Any:
+        return _Validator(self._schema)
+
+    @cached_property
+    def _properties(self) -> dict[str, Schema]:
+        return dict(self._schema["$defs"][self.kind.__name__]["properties"])
+
+    @cached_property
+    def _empty(self) -> T | None:
+        return None if self._schema["$defs"][self.kind.__name__]["required"] else self.kind()
 
     def body(self, raw: bytes) -> T:
         """Return the Struct in a body; an empty body counts as an empty object.

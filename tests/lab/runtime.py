@@ -31,7 +31,6 @@ AGENT_TUNING = {
     "GLIBC_TUNABLES": (
         "glibc.malloc.tcache_count=0:glibc.malloc.mxfast=0:glibc.pthread.stack_cache_size=0"
     ),
-    "PYTHONNODEBUGRANGES": "1",
 }
 
 
@@ -89,8 +88,9 @@ def environment(home: Path, release: Release = Release.PRESENT) -> dict[str, str
         "HOME": str(home),
         "PYTHONPATH": f"{release.source_dir}:{PACKAGES_DIR}",
         "PYTHONDONTWRITEBYTECODE": "1",
-        # As in the agent's unit.
+        # As in the units.
         "MALLOC_ARENA_MAX": "1",
+        "PYTHONNODEBUGRANGES": "1",
     }
     if not _is_system_python():
         chosen["LD_LIBRARY_PATH"] = str(PYTHON_DIR / "lib")

@@ -8,7 +8,6 @@ from collections.abc import Iterator, Mapping
 
 from controlplane.encryption import Encryptor
 from controlplane.features.alerts.chat import chat_body
-from controlplane.features.alerts.mail import Mailer, composed
 from controlplane.features.alerts.messages import (
     Message,
     chat_line,
@@ -38,7 +37,11 @@ class ConfiguredReceivers:
         self._settings = settings
         self._encryptor = encryptor
         self._webhooks = WebhookClient(tls, clock, "route")
-        self._mailer = None if settings.mail is None else Mailer(settings.mail, tls)
+        self._mailer = None
+        if settings.mail is not None:
+            from controlplane.features.alerts.mail import Mailer
+
+            self._mailer = Mailer(settings.mail, tls)
 
     def faults(self, route: AlertRoute) -> Iterator[FieldError]:
         """Yield why this replica cannot send to a route at all, with what to change."""
@@ -80,6 +83,8 @@ class ConfiguredReceivers:
     async def _mail(self, route: AlertRoute, message: Message) -> str:
         if self._mailer is None or self._settings.mail is None:
             raise DeliveryFailed(_NO_MAIL)
+        from controlplane.features.alerts.mail import composed
+
         mail = composed(
             self._settings.mail.sender,
             route.mail,

@@ -16,11 +16,9 @@ import re
 from collections.abc import Iterator
 
 import msgspec
-import yaml
 from msgspec.structs import replace
 
 from controlplane.services.schemas.requests import USER_DATA_MAX, CloudInit
-from controlplane.services.spec.yaml_errors import LOADER, YamlFault, check_yaml
 from shared.errors import FieldError, TextUnreadable
 from shared.text.documents import FENCE
 from shared.text.text_files import decode_as_is, unpacked, with_line_feeds, without_boms
@@ -71,7 +69,7 @@ def cloud_init_faults(given: CloudInit) -> Iterator[FieldError]:
         try:
             if text:
                 check(text)
-        except (YamlFault, TextUnreadable) as error:
+        except TextUnreadable as error:
             yield FieldError(f"/cloud_init/{name}", "unreadable", str(error))
 
 
@@ -117,9 +115,19 @@ def _check_user_data(text: str) -> None:
         if not _kind_of(rest):
             raise TextUnreadable(_why_ignored(rest, text[: len(text) - len(rest)].count("\n")))
     elif kind in ("mapping", "list"):
-        check_yaml(text, kind)
+        _check_yaml(text, kind)
     elif not kind:
         raise TextUnreadable(_why_ignored(text, 0))
+
+
+def _check_yaml(text: str, kind: str) -> frozenset[str]:
+    """The parser takes a megabyte, which a cluster without cloud-init data does not need."""
+    from controlplane.services.spec.yaml_errors import YamlFault, check_yaml
+
+    try:
+        return check_yaml(text, kind)
+    except YamlFault as fault:
+        raise TextUnreadable(str(fault)) from fault
 
 
 def _why_ignored(text: str, lines_before: int) -> str:
@@ -147,7 +155,7 @@ def _why_ignored(text: str, lines_before: int) -> str:
 
 
 def _check_network_config(text: str) -> None:
-    keys = check_yaml(text, "mapping")
+    keys = _check_yaml(text, "mapping")
     if keys and not keys & {"version", "config", "network"}:
         raise TextUnreadable("has no version: write version: 2 above ethernets")
 
@@ -157,10 +165,14 @@ def _network_config(text: str) -> str:
 
     Before 24.1 cloud-init accepts only the part below this key.
     """
+    import yaml
+
+    from controlplane.services.spec.yaml_errors import LOADER
+
     try:
-        if check_yaml(text, "mapping") != {"network"} or re.search(r"[*&]", text):
+        if _check_yaml(text, "mapping") != {"network"} or re.search(r"[*&]", text):
             return text
         inner = yaml.load(text, Loader=LOADER)["network"]
         return msgspec.json.encode(inner).decode() + "\n" if isinstance(inner, dict) else text
-    except (YamlFault, yaml.YAMLError, ValueError, TypeError, RecursionError):
+    except (TextUnreadable, yaml.YAMLError, ValueError, TypeError, RecursionError):
         return text

@@ -6,7 +6,7 @@ from types import ModuleType
 
 import msgspec
 
-from agent.docstrings import free_docstrings
+from shared.runtime.docstrings import free_docstrings
 
 SOURCE = '''
 from msgspec import Struct

@@ -1,6 +1,6 @@
-"""Frees the docstrings and function annotations of loaded modules, which the agent never reads.
+"""Frees the docstrings and function annotations of loaded modules, which a daemon never reads.
 
-``python -OO`` would drop the docstrings too, but also the agent's assertions.
+``python -OO`` would drop the docstrings too, but also the assertions.
 """
 
 from __future__ import annotations
