@@ -394,12 +394,13 @@ class ClusterState:
         before = table.get(record.id)
         if type(record) in LISTED and (before is None or before.revision != revision):
             self.past.note(type(record), record.id, before)
+        table[record.id] = Versioned(record, revision)
         if before is None:
             self._sorted_ids.pop(type(record), None)
-        else:
+            self._index(record)
+        elif not (isinstance(record, Vm) and self._vm_index.put_status(before.record, record)):
             self._unindex(before.record)
-        table[record.id] = Versioned(record, revision)
-        self._index(record)
+            self._index(record)
         self._note_change(None if before is None else before.record, record)
 
     def remove(self, kind: type[Record], record_id: str) -> None:
@@ -454,8 +455,7 @@ class ClusterState:
     def _note_change(self, before: Record | None, after: Record | None) -> None:
         kind = type(after or before)
         if kind in COUNTED:
-            self._count(before, -1)
-            self._count(after, 1)
+            self._recount(before, after)
         if kind in IDENTITY:
             self.identity_version += 1
         if kind is Vm:
@@ -466,7 +466,7 @@ class ClusterState:
 
     def _note_owner(self, before: Any, after: Any) -> None:
         """Note the tenant of a VM that is new, deleted or given to another tenant."""
-        old, new = (None if vm is None else vm.tenant for vm in (before, after))
+        old, new = before and before.tenant, after and after.tenant
         if old != new:
             if old is not None:
                 del self._vms_of[old][before.id]
@@ -474,19 +474,22 @@ class ClusterState:
                 self._vms_of.setdefault(new, {})[after.id] = None
 
     def _note_size(self, before: Any, after: Any) -> None:
-        old, new = (None if vm is None or vm.cloud else vm.spec for vm in (before, after))
-        self._sizes.note(old, new)
+        old = None if before is None or before.cloud else before.spec
+        self._sizes.note(old, None if after is None or after.cloud else after.spec)
 
-    def _count(self, record: Any, sign: int) -> None:
-        """Add what a record uses to its tenant's usage, or subtract it."""
-        if record is None:
+    def _recount(self, before: Any, after: Any) -> None:
+        """Apply a record's change to the usage of its tenant."""
+        old, new = amounts_of(before), amounts_of(after)
+        if before and after and (before.tenant, old) == (after.tenant, new):
             return
-        change = added if sign > 0 else subtracted
-        usage = change(self.usage(record.tenant), amounts_of(record))
-        if usage == NOTHING:
-            self._usage.pop(record.tenant, None)
-        else:
-            self._usage[record.tenant] = usage
+        for record, change, amounts in ((before, subtracted, old), (after, added, new)):
+            if record is None:
+                continue
+            usage = change(self.usage(record.tenant), amounts)
+            if usage == NOTHING:
+                self._usage.pop(record.tenant, None)
+            else:
+                self._usage[record.tenant] = usage
 
     def _index(self, record: Record) -> None:
         if isinstance(record, NAMED):

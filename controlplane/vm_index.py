@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from shared.derived.vm_properties import (
     group_names,
     held_addresses,
@@ -52,6 +54,25 @@ class VmIndex:
         self._add_parts(vm)
 
     def remove(self, vm: Vm) -> None:
+        self._remove_status(vm)
+        self._remove_parts(vm)
+
+    def put_status(self, before: Vm, after: Vm) -> bool:
+        """Update a VM of which only the status has changed, as in most writes; False for others."""
+        same = replace(before, status=after.status, updated_at=after.updated_at)
+        # An adopted VM holds the addresses in its status.
+        if after.adoption is not None or same != after:
+            return False
+        self._remove_status(before)
+        self._add_status(after)
+        # A twin that had the same addresses may be gone by now.
+        for port in ports_of(after.id, after.spec, after.ports):
+            self.by_mac[port.mac] = after.id
+        for held in held_addresses(after):
+            self.by_address.setdefault(held, after.id)
+        return True
+
+    def _remove_status(self, vm: Vm) -> None:
         self.unbound.discard(vm.id)
         self.to_start.discard(vm.id)
         self.claimed.discard(vm.id)
@@ -64,7 +85,6 @@ class VmIndex:
         if vm.status.attempt is not None:
             attempt = vm.status.attempt
             discard_member(self.open_attempts, (attempt.node, attempt.boot_id), vm.id)
-        self._remove_parts(vm)
 
     def _add_status(self, vm: Vm) -> None:
         attempt = vm.status.attempt

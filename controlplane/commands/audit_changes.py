@@ -58,6 +58,8 @@ _LEFT_OUT |= {LedgerHead, TpmState, SavedFirmware, HubCopy}
 CHANGES_MAX = 40
 VALUE_CHARS_MAX = 200
 
+_NUMBERS, _COLLECTIONS = (int, float), (tuple, list, frozenset, set)
+
 Pair = tuple[Record | None, Record | None]
 
 
@@ -145,14 +147,16 @@ def _shown(name: str, value: Any) -> Any:
     plain = _plain(name, value)
     if isinstance(plain, str):
         return plain if len(plain) <= VALUE_CHARS_MAX else plain[:VALUE_CHARS_MAX] + "…"
-    if isinstance(plain, int | float):
+    if isinstance(plain, _NUMBERS):
         return plain
     text = to_json(plain).decode()
     return plain if len(text) <= VALUE_CHARS_MAX else text[:VALUE_CHARS_MAX] + "…"
 
 
 def _plain(name: str, value: Any) -> Any:
-    if value is None or isinstance(value, int | float):
+    if value is None or isinstance(value, _NUMBERS):
+        return value
+    if type(value) is str and name not in SECRET and name != "webhook":
         return value
     if isinstance(value, bytes) or name in SECRET:
         return HIDDEN if value else None
@@ -168,6 +172,6 @@ def _plain(name: str, value: Any) -> Any:
         return {each: _plain(each, it) for each, it, default in fields if it != default}
     if isinstance(value, dict):
         return {str(_plain("", key)): _plain(str(key), each) for key, each in value.items()}
-    if isinstance(value, tuple | list | frozenset | set):
+    if isinstance(value, _COLLECTIONS):
         return [_plain("", each) for each in value]
     return str(value)

@@ -116,7 +116,7 @@ class RecordView:
     def by_name(self, kind: type[R], name: str, tenant: str = "") -> R | None:
         """Return the record with a name; cluster-scoped records have no tenant."""
         for record in self._changed(kind):
-            if name_of(record) == (kind, tenant, name):
+            if getattr(record, "name", None) == name and name_of(record) == (kind, tenant, name):
                 return record
         record_id = self._state.id_by_name(kind, name, tenant)
         found = None if record_id is None else self.find(kind, record_id)
@@ -169,8 +169,9 @@ class RecordView:
 
     def vm_id_by_mac(self, mac: str) -> str | None:
         for vm in self._changed(Vm):
-            if any(port.mac == mac for port in vm.ports):
-                return vm.id
+            for port in vm.ports:
+                if port.mac == mac:
+                    return vm.id
         return self._unless_deleted(self._state.vm_id_by_mac(mac))
 
     def vm_by_domain(self, domain_uuid: str) -> Vm | None:
@@ -270,7 +271,7 @@ class RecordView:
 
     def has_quotas(self) -> bool:
         """Return whether any tenant may have a quota."""
-        return self._state.has_quotas() or any(kind is Tenant for kind, _ in self._changes)
+        return self._state.has_quotas() or Tenant in self._kinds
 
     def usage(self, tenant: str) -> Amounts:
         """Return what a tenant uses of its quota, with this transaction's changes."""

@@ -26,7 +26,7 @@ Refuses = Callable[[PlacementRequest, "Nodes"], Mask | None]
 Measure = Callable[[PlacementRequest, "Nodes"], Floats]
 
 # Rows of the array of figures: of vCPUs and then of memory what is taken, and their limits; CPUs.
-_VCPUS, _MEMORY, _ALLOCATED, _LIMITS, _CPUS = 0, 1, slice(0, 2), slice(2, 4), 4
+_VCPUS, _MEMORY, _VCPUS_LIMIT, _MEMORY_LIMIT, _CPUS = range(5)
 # Rows of each pool's array: its own free space, what a shared one's follows from, and the fraction
 # of its size that is really free.
 _FREE, _CAPACITY, _NEW_DISKS_MAX, _IS_SHARED, _UNUSED = range(5)
@@ -252,7 +252,8 @@ class Columns:
             if nodes:
                 self._repelling[group] = nodes
         if group in self._counts:
-            self._counts[group][:, row] = count.members, count.repelling
+            counts = self._counts[group]
+            counts[_MEMBERS, row], counts[_REPELLING, row] = count.members, count.repelling
 
 
 class Nodes:
@@ -267,35 +268,52 @@ class Nodes:
     def __init__(self, columns: Columns, request: PlacementRequest) -> None:
         self._columns = columns
         self._request = request
-        self._needed = np.array([[request.vcpus], [request.memory_needed_mib]], dtype=np.float64)
-        self._free_gib: dict[str, Floats] = {}
+        self._vcpus = np.array(float(request.vcpus))
+        self._memory_mib = np.array(float(request.memory_needed_mib))
+        self._disks_gib = {pool: np.array(float(size)) for pool, size in request.disks_gib.items()}
+        self._left_gib: dict[str, Floats] = {}
         # The first reasons against the nodes, as far as they are known.
         self.first: npt.NDArray[np.int64] = np.empty(0, np.int64)
         self.refresh_rows(None)
 
     def refresh_rows(self, rows: Rows | None) -> None:
         """Read the present figures of some nodes, or of all."""
-        figures = self._columns.figures(rows)
-        # CPU and memory in one step each: on few nodes, the number of steps is what costs.
-        after, limits = figures[_ALLOCATED] + self._needed, figures[_LIMITS]
-        used = np.minimum(after / limits, ONE)
+        # On few nodes, the number of numpy's steps is what costs, and broadcasting is a slow one.
+        self._figures = figures = self._columns.figures(rows)
         self._rows = rows
-        self._free_gib.clear()
-        self.cpus, self.vcpus_limit, self.memory_limit_mib = figures[_CPUS], limits[0], limits[1]
-        self.vcpus_after, self.memory_after_mib = after[0], after[1]
-        self.allocated_after, self.limits = after, limits
-        self.cpu_used, self.memory_used = used[0], used[1]
+        self._left_gib.clear()
+        self.vcpus_after = figures[_VCPUS] + self._vcpus
+        self.memory_after_mib = figures[_MEMORY] + self._memory_mib
+        self.vcpus_limit, self.memory_limit_mib = figures[_VCPUS_LIMIT], figures[_MEMORY_LIMIT]
+        self.cpu_used = np.minimum(self.vcpus_after / self.vcpus_limit, ONE)
+        self.memory_used = np.minimum(self.memory_after_mib / self.memory_limit_mib, ONE)
+
+    @property
+    def cpus(self) -> Floats:
+        return self._figures[_CPUS]
+
+    @property
+    def allocated_after(self) -> Floats:
+        return np.array((self.vcpus_after, self.memory_after_mib))
+
+    @property
+    def limits(self) -> Floats:
+        return self._figures[_VCPUS_LIMIT : _MEMORY_LIMIT + 1]
 
     def free_gib(self, pool: str) -> Floats:
         """Return the allocatable space in a pool; infinite on nodes without the pool."""
-        if pool not in self._free_gib:
-            self._free_gib[pool] = self._of_these(self._columns.free_gib(pool))
-        return self._free_gib[pool]
+        return self._of_these(self._columns.free_gib(pool))
 
-    def free_fraction(self, pool: str, size_gib: int) -> Floats:
-        """Return the fraction of a pool that is neither allocated nor used, with one more disk."""
+    def left_gib(self, pool: str) -> Floats:
+        """Return what the request's disks would leave of that; negative where they do not fit."""
+        if (left := self._left_gib.get(pool)) is None:
+            left = self._left_gib[pool] = self.free_gib(pool) - self._disks_gib[pool]
+        return left
+
+    def free_fraction(self, pool: str) -> Floats:
+        """Return the fraction of a pool that is neither allocated nor used, with the new disks."""
         figures = self._columns.pool(pool)
-        fraction: Floats = (self.free_gib(pool) - size_gib) / self._of_these(figures[_CAPACITY])
+        fraction: Floats = self.left_gib(pool) / self._of_these(figures[_CAPACITY])
         if self._columns.overcommitted[pool]:
             fraction = np.minimum(fraction, self._of_these(figures[_UNUSED]))
         return fraction

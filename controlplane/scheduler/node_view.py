@@ -228,7 +228,7 @@ def with_load(view: NodeView, load: Load, sign: int) -> NodeView:
     if load.groups:
         groups = dict(groups)
         for group, repels in load.groups.items():
-            count = _count(groups.pop(group, GroupCount()), repels, sign)
+            count = _count(groups.pop(group, _NO_VMS), repels, sign)
             if count.members > 0:
                 groups[group] = count
     return replace(
@@ -270,3 +270,6 @@ def _with_device_allocations(
 
 def _count(count: GroupCount, repels: bool, sign: int) -> GroupCount:
     return GroupCount(count.members + sign, count.repelling + sign * repels)
+
+
+_NO_VMS = GroupCount()

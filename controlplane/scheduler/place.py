@@ -19,7 +19,7 @@ from controlplane.scheduler.planner import ordered
 from controlplane.scheduler.policies import decided, policy_of
 from controlplane.scheduler.reasons import Check, PlacementContext, Reason, ReasonCode, context_of
 from controlplane.scheduler.request import PlacementRequest
-from controlplane.scheduler.scores import HARDWARE, SCORE_DIGITS, scores_for, total
+from controlplane.scheduler.scores import HARDWARE, SCORE_DIGITS, Total, scores_for
 from controlplane.scheduler.snapshot import Snapshot
 from shared.parts.placement_policies import PlacementPolicy
 
@@ -129,7 +129,7 @@ def _candidates(snapshot: Snapshot, request: PlacementRequest) -> list[Candidate
     if not columns.views:
         return []
     nodes, scores = Nodes(columns, request), scores_for(request, columns)
-    totals = (total(request, nodes, scores) / 10**SCORE_DIGITS).tolist()
+    totals = (Total(scores).of(request, nodes) / 10**SCORE_DIGITS).tolist()
     terms = [score.measure(request, nodes).tolist() for score in scores]
     found = []
     for row, view in enumerate(columns.views):

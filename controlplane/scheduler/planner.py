@@ -28,7 +28,7 @@ from controlplane.scheduler.request import (
     domain_labels,
     load_of_request,
 )
-from controlplane.scheduler.scores import Score, scores_for, total
+from controlplane.scheduler.scores import Total, scores_for
 from controlplane.scheduler.snapshot import Snapshot
 from shared.derived.vm_sizes import CommonSizes
 from shared.model import Node, Vm
@@ -43,6 +43,7 @@ Codes = npt.NDArray[np.int64]
 _PLACE = 1000
 _REASONS = tuple(ReasonCode)
 _REASON_NUMBERS = {code: number for number, code in enumerate(_REASONS)}
+_FITS, _REFUSES = np.array(FITS), np.array(-1.0)
 # Results are cached for this many request shapes: at 10,000 nodes they take 40 MB.
 SHAPES_MAX = 256
 # More than any node has.
@@ -93,7 +94,7 @@ class _Answer(Struct):
     nodes: Nodes
     settled: Codes
     array_checks: list[tuple[int, Refuses]]
-    scores: list[Score]
+    total: Total
     is_whole: bool
     facts: Codes
     seen: int = 0
@@ -144,12 +145,12 @@ class Planner:
 
     def place(self, request: PlacementRequest) -> Placement:
         """Return the best node for a VM; equal ones go by their names."""
-        if not self._columns.views:
+        if not (views := self._columns.views):
             return Placement(None, {})
         answer = self._answer(request)
-        row = int(answer.rank.argmax())
-        if answer.rank[row] >= 0:
-            return Placement(self._columns.views[row].id, answer.refusals)
+        row = answer.rank.argmax()
+        if answer.rank.item(row) >= 0:
+            return Placement(views[row].id, answer.refusals)
         if not self._lost:
             return Placement(None, answer.refusals)
         lost = Counter(answer.first[self._lost_rows()].tolist())
@@ -362,7 +363,7 @@ class Planner:
             nodes=nodes,
             settled=settled,
             array_checks=changing,
-            scores=scores_for(request, self._columns),
+            total=Total(scores_for(request, self._columns)),
             is_whole=bool(request.affinity)
             or shares_pool
             or self._columns.depends_on_domains(request),
@@ -386,7 +387,7 @@ class Planner:
         answer.seen = self._changes
         first, rank = self._evaluate(answer, request, rows)
         before = answer.first.take(rows)
-        answer.rank[rows] = rank
+        answer.rank.put(rows, rank)
         if before.tobytes() != first.tobytes():
             answer.first[rows] = first
             # A node may have changed more than once.
@@ -404,8 +405,8 @@ class Planner:
         for code, refuses in answer.array_checks:
             answer.nodes.first = first
             first = _refuse(first, refuses(request, answer.nodes), code)
-        rank = total(request, answer.nodes, answer.scores)
-        rank[first != FITS] = -1.0
+        rank = answer.total.of(request, answer.nodes)
+        np.putmask(rank, first != _FITS, _REFUSES)
         return first, rank
 
     def _lasting_answers(
@@ -453,7 +454,7 @@ def _places(request: PlacementRequest) -> list[tuple[int, Filter]]:
 
 def _refuse(first: Codes, refused: Mask | None, code: int) -> Codes:
     """Return the first reasons against nodes, some of which refuse with ``code`` as well."""
-    if refused is None or not np.count_nonzero(refused):
+    if refused is None or 1 not in refused.tobytes():
         return first
     return np.minimum(first, np.where(refused, code, FITS))
 

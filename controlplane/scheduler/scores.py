@@ -116,7 +116,7 @@ def groups(request: PlacementRequest, nodes: Nodes) -> Floats:
                 allowed = nodes.least_members(rule.group, rule.label) + rule.max_skew - 1
                 too_many = np.maximum(too_many - allowed, ZERO)
             terms.append(nodes.is_in_domain(rule.label) / (ONE + too_many))
-    return functools.reduce(np.add, terms) / len(terms)
+    return terms[0] if len(terms) == 1 else functools.reduce(np.add, terms) / len(terms)
 
 
 def taints(request: PlacementRequest, nodes: Nodes) -> Floats:
@@ -131,23 +131,30 @@ def hardware(request: PlacementRequest, nodes: Nodes) -> Floats:
 
 def pool_room(request: PlacementRequest, nodes: Nodes) -> Floats:
     """Prefer free space in the fullest pool of the VM's disks."""
-    shares = [nodes.free_fraction(name, size_gib) for name, size_gib in request.disks_gib.items()]
-    return np.maximum(functools.reduce(np.minimum, shares), ZERO)
+    return np.maximum(
+        functools.reduce(np.minimum, map(nodes.free_fraction, request.disks_gib)), ZERO
+    )
 
 
 def scores_for(request: PlacementRequest, columns: Columns) -> list[Score]:
     return [score for score in SCORES if score.concerns(request) and score.is_used(columns)]
 
 
-def total(request: PlacementRequest, nodes: Nodes, scores: list[Score]) -> Floats:
-    """Return each node's total, as a whole number of the last digit that counts."""
-    first, *others = scores
-    found = first.weight * first.measure(request, nodes)
-    weights = first.weight
-    for score in others:
-        found += score.weight * score.measure(request, nodes)
-        weights += score.weight
-    return np.rint(found * (10**SCORE_DIGITS / weights))
+class Total:
+    """The weighted mean of some scores, as a whole number of the last digit that counts."""
+
+    def __init__(self, scores: list[Score]) -> None:
+        # numpy takes an array without dimensions faster than a number.
+        self._first, *self._others = [(score.measure, np.array(score.weight)) for score in scores]
+        self._scale = np.array(10**SCORE_DIGITS / sum(score.weight for score in scores))
+
+    def of(self, request: PlacementRequest, nodes: Nodes) -> Floats:
+        measure, weight = self._first
+        found = weight * measure(request, nodes)
+        for measure, weight in self._others:
+            found += weight * measure(request, nodes)
+        found *= self._scale
+        return np.rint(found, found)
 
 
 def _always(request: PlacementRequest) -> bool:

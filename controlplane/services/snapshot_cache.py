@@ -234,7 +234,12 @@ class SnapshotCache:
 
     def _record_changed(self, before: Record | None, after: Record | None) -> None:
         record = after or before
-        if isinstance(record, Node):
+        if isinstance(record, Vm):
+            self._vm_changed(cast("Vm | None", before), cast("Vm | None", after))
+        elif isinstance(record, Operation):
+            if record.kind == REBALANCE:
+                (self._runs.discard if after is None else self._runs.add)(record.id)
+        elif isinstance(record, Node):
             self._read_again(record.id)
         elif isinstance(record, Share | Tenant | Cluster):
             self._has_new_rules = True
@@ -245,10 +250,6 @@ class SnapshotCache:
         elif isinstance(record, Cell | Membership):
             # Rules read the cell's labels; its other fields change with every directory.
             self._relief += getattr(before, "labels", None) != getattr(after, "labels", None)
-        elif isinstance(record, Vm):
-            self._vm_changed(cast(Vm | None, before), cast(Vm | None, after))
-        elif isinstance(record, Operation) and record.kind == REBALANCE:
-            (self._runs.discard if after is None else self._runs.add)(record.id)
 
     def _vm_changed(self, before: Vm | None, after: Vm | None) -> None:
         if before is not None and after is not None and _capacity_of(before) == _capacity_of(after):

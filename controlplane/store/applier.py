@@ -159,6 +159,8 @@ class Applier:
         waiting = _QueuedCommand(command, result, log_fields(), self._annotator())
         self._waiting.append(waiting)
         self._wake.set()
+        if limit_s is None:
+            return await result
         try:
             async with asyncio.timeout(limit_s):
                 return await result

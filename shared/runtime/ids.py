@@ -26,11 +26,7 @@ _DOMAIN_NAMESPACE = uuid.UUID("6f1e0c7e-5d0b-5b8e-9d0a-6e6f76616372")
 def base32hex(value: int, length: int) -> str:
     """Return ``value`` as ``length`` base32hex digits, most significant first."""
     assert 0 <= value < 32**length, "the value fits the digits"
-    digits = []
-    for _ in range(length):
-        value, digit = divmod(value, 32)
-        digits.append(ALPHABET[digit])
-    return "".join(reversed(digits))
+    return "".join([ALPHABET[value >> shift & 31] for shift in range(5 * length - 5, -1, -5)])
 
 
 def looks_like_id(text: str) -> bool:
@@ -62,7 +58,7 @@ def mac_address(vm_id: str, nic_index: int) -> str:
     QEMU's own prefix leaves 24 bits, which clash within a few thousand NICs.
     """
     digest = uuid.uuid5(_DOMAIN_NAMESPACE, f"{vm_id}/{nic_index}").bytes
-    return "52:" + ":".join(f"{byte:02x}" for byte in digest[:5])
+    return "52:" + digest[:5].hex(":")
 
 
 def ovn_port_uuid(vm_id: str, network_id: str, mac: str) -> str:

@@ -231,7 +231,9 @@ def nat_of(network: Network) -> NatFacts | None:
 def free_mac(library: Library, vm_id: str, index: int) -> str:
     """Return a NIC's default MAC: always the same for a VM, unless another VM has it."""
     first = mac_address(vm_id, index)
-    tries = (first, *(mac_address(f"{vm_id}/{again}", index) for again in range(_MAC_TRIES)))
+    if library.vm_id_by_mac(first) is None:
+        return first
+    tries = (mac_address(f"{vm_id}/{again}", index) for again in range(_MAC_TRIES))
     return next((mac for mac in tries if library.vm_id_by_mac(mac) is None), first)
 
 

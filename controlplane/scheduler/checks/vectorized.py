@@ -10,7 +10,7 @@ import functools
 
 import numpy as np
 
-from controlplane.scheduler.columns import FITS, ONE, Mask, Nodes
+from controlplane.scheduler.columns import FITS, ONE, ZERO, Mask, Nodes
 from controlplane.scheduler.request import PlacementRequest
 
 
@@ -39,8 +39,7 @@ def vcpu_count(request: PlacementRequest, nodes: Nodes) -> Mask:
 
 
 def disk_space(request: PlacementRequest, nodes: Nodes) -> Mask:
-    refused = [size > nodes.free_gib(pool) for pool, size in request.disks_gib.items()]
-    return functools.reduce(np.logical_or, refused)
+    return functools.reduce(np.minimum, map(nodes.left_gib, request.disks_gib)) < ZERO
 
 
 def devices(request: PlacementRequest, nodes: Nodes) -> Mask:
