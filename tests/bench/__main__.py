@@ -1,4 +1,4 @@
-"""`./dev bench [NAME…] [--data DIR] [--json FILE]`: measure, and fail on a missed gate."""
+"""`./dev bench [NAME…] [--quick] [--data DIR] [--json FILE]`: measure; a missed gate fails."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from pathlib import Path
 import msgspec
 
 from tests.bench import (
-    bench_api,
     bench_applier,
     bench_apply,
     bench_backup,
@@ -24,8 +23,6 @@ from tests.bench import (
     bench_forecast,
     bench_images,
     bench_ledger,
-    bench_limits,
-    bench_login,
     bench_metrics,
     bench_migrate,
     bench_networks,
@@ -40,6 +37,7 @@ from tests.bench import (
     bench_telemetry,
     bench_traces,
 )
+from tests.bench.api import bench_api, bench_limits, bench_login, bench_replicas
 from tests.bench.cells import bench_cells
 from tests.bench.clouds import bench_clouds
 from tests.bench.containers import bench_containers
@@ -50,6 +48,7 @@ from tests.bench.result import BenchResult
 BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "create": bench_create.run,
     "api": bench_api.run,
+    "replicas": bench_replicas.run,
     "apply": bench_apply.run,
     "login": bench_login.run,
     "limits": bench_limits.run,
@@ -82,6 +81,15 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "node-loss": bench_node_loss.run,
 }
 
+# The API, placement and memory in five minutes: fewer rounds, with the same gates.
+QUICK: dict[str, Callable[[], list[BenchResult]]] = {
+    "api": bench_api.run,
+    "login": partial(bench_login.run, rounds=16),
+    "applier": partial(bench_applier.run, clusters=(1,)),
+    "placement": bench_placement.run,
+    "footprint": partial(bench_footprint.run, settle_s=20, measure_s=30),
+}
+
 # These take their data from outside of the repository.
 WITH_DATA: dict[str, Callable[[Path | None], list[BenchResult]]] = {
     "packing": bench_packing.run,
@@ -95,9 +103,11 @@ def main() -> int:
     parser.add_argument(
         "--data", type=Path, metavar="DIR", help="folder with the data for packing or forecast"
     )
+    parser.add_argument("--quick", action="store_true", help=f"only {', '.join(QUICK)}, shortened")
     parser.add_argument("--json", type=Path, metavar="FILE")
     arguments = parser.parse_args()
     benches = BENCHES | {name: partial(run, arguments.data) for name, run in WITH_DATA.items()}
+    benches = QUICK if arguments.quick else benches
     unknown = [name for name in arguments.names if name not in benches]
     if unknown:
         parser.error(f"no bench is called {', '.join(unknown)}; there are {', '.join(benches)}")

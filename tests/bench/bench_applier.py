@@ -128,10 +128,10 @@ class Writer:
             assert decided.result.startswith("op-"), "a create opens an operation"
 
 
-def run() -> list[BenchResult]:
+def run(clusters: tuple[int, ...] = MEMBERS) -> list[BenchResult]:
     """Measure on one member, which is held against the gates, and on three."""
     results: list[BenchResult] = []
-    for members in MEMBERS:
+    for members in clusters:
         with EtcdCluster(members) as cluster:
             found = asyncio.run(_measure(cluster))
         results += found if members == MEMBERS[0] else _figures(found, members)

@@ -128,12 +128,16 @@ def _login(path: str, user: str) -> bytes:
 
 
 def _connect(order: dict[str, Any], address: str = "127.0.0.1") -> socket.socket:
-    connection = socket.create_connection(("127.0.0.1", order["port"]), source_address=(address, 0))
+    host = order.get("host")
+    source = None if host else (address, 0)
+    connection = socket.create_connection(
+        (host or "127.0.0.1", order["port"]), source_address=source
+    )
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     if not order["ca"]:
         return connection
     context = ssl.create_default_context(cafile=order["ca"])
-    return context.wrap_socket(connection, server_hostname="localhost")
+    return context.wrap_socket(connection, server_hostname=host or "localhost")
 
 
 def _send(connection: socket.socket, request: bytes) -> None:

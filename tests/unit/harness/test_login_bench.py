@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import httpx2
 
-from tests.bench.bench_login import log_in
+from tests.bench.api.bench_login import log_in
 from tests.bench.rigs.previous_api import previous_app
 from tests.running_vms import running_vm
 from tests.worlds.api.world import BORN, World

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from shared.parts.cluster.settings import RequestLimits
-from tests.bench.bench_login import log_in
+from tests.bench.api.bench_login import log_in
 from tests.bench.bootstrap import upper_bound
 from tests.bench.result import BenchResult, figure
 from tests.bench.rigs.served_apps import (

@@ -67,24 +67,24 @@ OTHERS_P95_MAX_MS = 150.0
 LIFETIME = timedelta(days=30)
 
 
-def run() -> list[BenchResult]:
+def run(rounds: int = ROUNDS) -> list[BenchResult]:
     """Measure, and hold the ratios and the delay against their gates."""
-    return asyncio.run(_measure())
+    return asyncio.run(_measure(rounds))
 
 
-async def _measure() -> list[BenchResult]:
+async def _measure(count: int) -> list[BenchResult]:
     with tempfile.TemporaryDirectory(prefix="novacron-bench-") as folder:
         directory = Path(folder)
         write_certificate(directory)
         world = large_cell()
         token = log_in(world)
         with access_log(directory):
-            rounds = await _rounds(world, token, directory)
+            rounds = await _rounds(world, token, directory, count)
             delays = await _during_attempts(world, token, directory)
     return [*_results(rounds), *delays]
 
 
-async def _rounds(world: World, token: str, directory: Path) -> list[dict[str, float]]:
+async def _rounds(world: World, token: str, directory: Path, count: int) -> list[dict[str, float]]:
     """Return the rates of all that is compared, round by round."""
     vm = f"/api/v1/vms/{sorted(world.state.vms)[VMS // 2]}"
     async with AsyncExitStack() as stack:
@@ -101,7 +101,7 @@ async def _rounds(world: World, token: str, directory: Path) -> list[dict[str, f
             "bare_list": {"port": bare, "path": "/list", "token": token},
         }
         rounds = []
-        for number in range(WARM_UP_ROUNDS + ROUNDS):
+        for number in range(WARM_UP_ROUNDS + count):
             # The order changes, so that none always comes after the same one.
             names = list(sides) if number % 2 else list(reversed(sides))
             ca = str(directory / "ca.crt")
