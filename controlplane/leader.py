@@ -233,6 +233,7 @@ class Leader:
                 tasks.create_task(sagas.run())
                 others = SeekOtherNodes(term, capacity)
                 tasks.create_task(loop.run_periodically(others))
+                tasks.create_task(RestartLostVms(term, capacity).run())
                 for reconciler in self._reconcilers(term, capacity, others):
                     tasks.create_task(loop.run(reconciler, parts.state.changes))
                 for reconciler in self._periodic_reconcilers(term, capacity):
@@ -355,7 +356,6 @@ class Leader:
         parts = self._parts
         return [
             MarkUnreachableNodes(term, parts.session_settings),
-            RestartLostVms(term, capacity),
             FinishLostDeletions(term),
             FenceUnreachableNodes(term),
             ClearLostNodes(term),

@@ -47,7 +47,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.fence_facts import find_hold, would_unblock_a_vm
+from controlplane.sagas.fence_facts import find_hold, time_until_probes_s, would_unblock_a_vm
 from shared.derived.problems import problem
 from shared.journals.fencing import FenceJournal, Hold
 from shared.model import Node, NodeState
@@ -60,6 +60,11 @@ log = logging.getLogger(__name__)
 # Intervals at which a hold is checked again; the longer one if only an operator can lift the hold.
 POLL_PERIOD_S = 1.0
 OPERATOR_POLL_PERIOD_S = 10.0
+# If the probes are due within this time, the step sleeps until then. It is longer than the time
+# between two checks of a hold: one poll period here, and one in the engine.
+PROBES_DUE_S = 2.5
+# Keeps that sleep from ending just too early: the loop's timers do not use the records' clock.
+TIMER_MARGIN_S = 0.02
 # A hold with the same code but a new text, such as an updated count, is rewritten only this often.
 HOLD_REWRITE_INTERVAL = timedelta(seconds=30)
 # Pauses after a failure of the power devices: short at first, long after five minutes. Many devices
@@ -91,6 +96,9 @@ async def _poll(context: StepContext) -> Outcome:
     why = _reason_to_skip(context, node)
     if why or node is None:
         return _nothing_left(journal, why)
+    due_s = 0.0 if journal.asked else time_until_probes_s(context, node)
+    if 0 < due_s <= PROBES_DUE_S and await _pause(context, due_s + TIMER_MARGIN_S):
+        return Waits("the records have changed")
     hold = await find_hold(context, node)
     if hold is None:
         log.warning("fencing %s, which has been unreachable since %s", node.name, node.state_since)
@@ -323,13 +331,14 @@ async def _fault_of(call: Callable[[], Awaitable[None]], limit_s: float) -> str:
     return ""
 
 
-async def _pause(context: StepContext, limit_s: float) -> None:
-    """Wait for ``limit_s``, or until the saga's or the node's record changes."""
+async def _pause(context: StepContext, limit_s: float) -> bool:
+    """Wait for ``limit_s``. Return True early if the saga's or the node's record changes."""
     seen, node = context.operation, _node(context)
     loop = asyncio.get_running_loop()
     end_s = loop.time() + limit_s
-    while loop.time() < end_s:
-        await asyncio.sleep(POLL_PERIOD_S)
+    while (left_s := end_s - loop.time()) > 0:
+        await asyncio.sleep(min(POLL_PERIOD_S, max(left_s, TIMER_MARGIN_S)))
         stored = context.state.operations.get(seen.id)
         if stored is None or stored.record is not seen or _node(context) is not node:
-            return
+            return True
+    return False

@@ -10,6 +10,8 @@ import math
 from collections.abc import Callable
 from urllib.parse import urlsplit
 
+from msgspec.structs import replace
+
 from controlplane.commands.node.fencing import journal_of
 from controlplane.fencing.rules import (
     MACHINE_RULES,
@@ -48,6 +50,9 @@ COUNT_TTL_S = 0.5
 PROBES_SINCE = (0, 5)
 # Nodes that are asked in all, if some of them cannot judge.
 WITNESSES_MAX = 8
+# A probe of a dead machine takes at least this long (``agent/relay/reach.py``), so it begins that
+# much before the grace period ends. A result that arrives within the grace period is discarded.
+PROBES_AHEAD_S = 3.0
 _MAY_HAVE_ARRIVED = (MigrationStage.LOOK, MigrationStage.CLEAN)
 
 
@@ -87,12 +92,22 @@ async def find_hold(context: StepContext, node: Node) -> Hold | None:
     Raises what etcd raises.
     """
     asked = journal_of(context.operation).asked
-    hold = first_hold(RECORD_RULES, _record_facts(context, node), asked=asked)
-    if hold is None:
-        hold = first_hold(MACHINE_RULES, await _machine_facts(context, node), asked=asked)
+    facts = _record_facts(context, node)
+    soon = replace(facts, silent_s=facts.silent_s + PROBES_AHEAD_S)
+    if (hold := first_hold(RECORD_RULES, soon, asked=asked)) is not None:
+        return first_hold(RECORD_RULES, facts, asked=asked) or hold
+    hold = first_hold(MACHINE_RULES, await _machine_facts(context, node), asked=asked)
     if hold is None and not asked:
         hold = first_hold(PROBE_RULES, await _probe_facts(context, node), asked=asked)
-    return hold
+    # Only this check enforces the whole grace period. It also sees what has changed meanwhile.
+    facts = _record_facts(context, context.state.find(Node, node.id) or node)
+    return first_hold(RECORD_RULES, facts, asked=asked) or hold
+
+
+def time_until_probes_s(context: StepContext, node: Node) -> float:
+    """Return how long the grace period still keeps ``find_hold`` from asking other nodes."""
+    facts = _record_facts(context, node)
+    return facts.settings.off_after_s - PROBES_AHEAD_S - facts.silent_s
 
 
 async def machine_hold(context: StepContext, node: Node) -> str | None:

@@ -7,7 +7,8 @@ by default; ``NOVACRON_BENCH_FAULTS`` names some of them). Each loss is written 
 
 A loss begins when the node falls silent, and ends when the last of its VMs runs on another node. A
 witness outside the product counts guests that run twice. All is timed by the machine's monotonic
-clock.
+clock. The median after the grace period is the median minus the default of ``off_after_s``. The
+cluster counts that period from the node's last heartbeat, on average 1 s before the loss.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
+from shared.parts.node_power import NodeLossSettings
 from tests.bench.result import BenchResult, at_most, figure, none, percentile
 from tests.lab.cluster import LabPlan
 from tests.lab.scenarios.loss_cell import (
@@ -40,6 +42,8 @@ FAULTS = os.environ.get("NOVACRON_BENCH_FAULTS", "")
 RESUME = os.environ.get("NOVACRON_BENCH_RESUME", "")
 GATE_S = 60.0
 LEADER_GATE_S = 90.0
+GRACE_S = NodeLossSettings().off_after_s
+AFTER_GRACE_GATE_S = 6.0
 
 
 class Loss(Struct, frozen=True, kw_only=True):
@@ -55,6 +59,7 @@ class Fault(Struct, frozen=True, kw_only=True):
     """A way to lose a node. ``locks``: disk locks keep two nodes from running guests on one disk.
 
     ``gate_s`` is the limit of the time that 95 % of the losses may take; 0 where there is none.
+    ``after_grace_s`` is that of the median after the grace period.
     ``standbys``: the VMs have local disks, and start from their standbys.
     """
 
@@ -64,10 +69,11 @@ class Fault(Struct, frozen=True, kw_only=True):
     locks: bool = False
     standbys: bool = False
     gate_s: float = 0.0
+    after_grace_s: float = 0.0
 
 
 EVERY = (
-    Fault(name="dead", strike=crash, runs=30, gate_s=GATE_S),
+    Fault(name="dead", strike=crash, runs=30, gate_s=GATE_S, after_grace_s=AFTER_GRACE_GATE_S),
     Fault(name="dead_with_leader", strike=crash_with_leader, runs=10, gate_s=LEADER_GATE_S),
     Fault(name="dead_and_confirmed", strike=crash_beside_a_person, runs=10),
     Fault(name="cut", strike=cut, runs=20),
@@ -136,6 +142,10 @@ def _held(fault: Fault, losses: Sequence[Loss]) -> list[BenchResult]:
         results.append(none(f"{name}.switched_off", sum(each.off for each in ours), "nodes"))
     else:
         times_s = [each.took_s for each in ours]
-        results.append(figure(f"{name}.median", percentile(times_s, 0.5), "s"))
+        median_s = percentile(times_s, 0.5)
+        results.append(figure(f"{name}.median", median_s, "s"))
+        if fault.gate_s:
+            after_s = median_s - GRACE_S
+            results.append(at_most(f"{name}.median_after_grace", after_s, "s", fault.after_grace_s))
         results.append(at_most(f"{name}.p95", percentile(times_s, 0.95), "s", fault.gate_s))
     return [*results, none(f"{name}.ran_twice", sum(each.ran_twice for each in ours), "guests")]

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta
 from itertools import islice
 
@@ -25,6 +25,7 @@ from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Author, Command
 from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.commands.vm.migrations import RecordCleanup
+from controlplane.reconcilers import loop
 from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.placement.node_refusals import refusal_of
@@ -34,10 +35,11 @@ from controlplane.scheduler.evacuation import Restart, is_to_restart, plan_resta
 from controlplane.scheduler.moves import loss_blocker, needs_standby
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled
+from controlplane.state import Changes
 from shared.derived.standby_rules import standby_of, usable_copies, why_not_by_itself
-from shared.derived.vm_properties import PLACED, condition
+from shared.derived.vm_properties import PLACED, condition, is_moving
 from shared.errors import NotFound, StateConflict
-from shared.model import AttemptState, Node, Vm
+from shared.model import AttemptState, Node, Record, Vm
 from shared.parts.node_power import NodeLossSettings
 from shared.records.standbys import Standby
 
@@ -82,6 +84,18 @@ class RestartLostVms:
         # By VM ID: until when a VM that found no node stays at the back of the queue.
         self._unplaced: dict[str, datetime] = {}
         self._rules = PlacementRules(term.state)
+        self._due = Changes()
+
+    async def run(self) -> None:
+        """Run a pass each period, and as soon as a VM can be released. Raises LeadershipLost.
+
+        A pass reads all nodes and may plan many VMs, so it does not follow every change.
+        """
+        self._term.state.observe(self._note_change)
+        try:
+            await loop.run(self, self._due)
+        finally:
+            self._term.state.unobserve(self._note_change)
 
     async def reconcile(self) -> None:
         now = self._term.clock.now()
@@ -100,6 +114,25 @@ class RestartLostVms:
         for vm, node in waiting:
             if why := loss_blocker(vm, node):
                 await self._record_reason(vm, node, self._waits_for(vm, node, why))
+
+    def _note_change(self, before: Record | None, after: Record | None) -> None:
+        """Request a pass when the last attempt on a lost node ends, or a start frees a slot."""
+        if not isinstance(before, Vm) or not isinstance(after, Vm):
+            return
+        if after.id in self._released:
+            if self._runs(after.id) and len(self._released) >= self._settings().restarts_at_once:
+                self._due.notify()
+            return
+        node = self._term.state.find(Node, after.status.node or "")
+        if node is None or not node.is_off or is_to_restart(before, node):
+            return
+        # Attempts end in several commits. A pass between them would ignore the VMs' priorities.
+        if is_to_restart(after, node) and not any(map(_is_ending, self._vms_of(node))):
+            self._due.notify()
+
+    def _vms_of(self, node: Node) -> Iterator[Vm]:
+        vms = (stored.record for stored in self._term.state.vms_on(node.id))
+        return (vm for vm in vms if vm.status.node == node.id)
 
     def _waits_for(self, vm: Vm, lost: Node, why: str) -> str:
         """Explain why a VM is not restarted automatically, and how it can start again."""
@@ -134,8 +167,7 @@ class RestartLostVms:
         await submit_together(self._term.applier, cleanups)
 
     def _to_restart(self, node: Node) -> list[Vm]:
-        vms = (self._term.state.vms[vm_id].record for vm_id in self._term.state.vm_ids_on(node.id))
-        return [vm for vm in vms if is_to_restart(vm, node)]
+        return [vm for vm in self._vms_of(node) if is_to_restart(vm, node)]
 
     async def _release(self, waiting: list[tuple[Vm, Node]], slots: int) -> None:
         """Plan the first VMs that fit, query their new nodes concurrently, and rebind the VMs."""
@@ -213,6 +245,12 @@ class RestartLostVms:
         stored = self._term.state.vms.get(vm_id)
         attempt = None if stored is None else stored.record.status.attempt
         return stored is None or (attempt is not None and attempt.state is AttemptState.RUNNING)
+
+
+def _is_ending(vm: Vm) -> bool:
+    """Return whether a VM of a lost node has an attempt that ``EndLostAttempts`` will end."""
+    attempt = vm.status.attempt
+    return attempt is not None and attempt.state is not AttemptState.ENDED and not is_moving(vm)
 
 
 def _plan_restarts(

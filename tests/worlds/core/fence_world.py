@@ -104,6 +104,8 @@ class FenceWorld(CoreWorld):
         self.connected = {self.node_id, *self.others}
         self.reached = dict.fromkeys(self.others, Reached.NOTHING)
         self.asked: list[str] = []
+        # How long a probe takes that gets no answer.
+        self.probe_s = 3.5
         self.devices = Devices()
         self.members = [
             MemberStatus(f"https://192.0.2.{n}:2379", reachable=True) for n in (7, 8, 9)
@@ -225,7 +227,7 @@ class FenceWorld(CoreWorld):
         assert query.kind is QueryKind.RELAY_PORT
         self.asked.append(node_id)
         reached = self.reached[node_id]
-        await asyncio.sleep(3.5 if reached is Reached.NOTHING else 0.1)
+        await asyncio.sleep(self.probe_s if reached is Reached.NOTHING else 0.1)
         if reached is Reached.UNKNOWN:
             raise NodeUnreachable("it has no way there")
         return pack(RelayProbed(reached=reached))

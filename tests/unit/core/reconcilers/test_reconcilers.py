@@ -225,6 +225,16 @@ async def test_silence_is_noted_after_its_limit_and_taken_back() -> None:
     assert term.world.node().state is NodeState.SILENT, "it counts from the last heartbeat"
 
 
+@pytest.mark.parametrize(("silent_s", "period_s"), [(2.0, 1.0), (9.5, 0.5), (9.99, 0.1), (10, 1.0)])
+async def test_the_next_pass_comes_when_a_node_reaches_the_limit_of_silence(
+    silent_s: float, period_s: float
+) -> None:
+    term = Term()
+    term.sessions.silent[term.world.node_id] = silent_s
+    await term.silence.reconcile()
+    assert term.silence.period_s == period_s
+
+
 @pytest.mark.virtual_clock
 async def test_silence_starts_nothing_elsewhere() -> None:
     term = Term()

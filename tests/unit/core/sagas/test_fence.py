@@ -23,6 +23,8 @@ pytestmark = pytest.mark.virtual_clock
 
 # A new leader waits for the nodes to connect; silence counts from the last heartbeat.
 ELECTION_S = 15
+# What is left of the grace period when a node is recorded as unreachable.
+GRACE_LEFT_S = 20
 OFF_EVENTS = ["node.switching_off", "node.off", "node.switched_on"]
 
 
@@ -50,9 +52,46 @@ async def test_a_lost_node_is_proven_off_and_switched_on_again() -> None:
     assert (node.off.proof, node.off.by) == (OffProof.DEVICE, "leader")
     assert world.state.lost_attempts() == [world.vm_id]
     assert fence_events(world) == OFF_EVENTS
-    # Off by 30 s after the last heartbeat, plus two failed connections and the devices.
-    assert asyncio.get_running_loop().time() - began_s < 32
+    # The rest of the grace period and of the probes, and 2 s for each call of the devices.
+    assert asyncio.get_running_loop().time() - began_s < GRACE_LEFT_S + 0.6 + 4
     assert len(world.asked) == 2
+
+
+@pytest.mark.parametrize("probe_s", [0.0, 1.0, 2.9, 3.5])
+async def test_only_a_probe_that_ends_after_the_grace_period_counts(probe_s: float) -> None:
+    world, operation_id = lost()
+    world.probe_s = probe_s
+    playing = asyncio.ensure_future(world.play(operation_id))
+
+    await asyncio.sleep(GRACE_LEFT_S - 0.01)
+    assert world.asked
+    assert world.devices.calls == []
+    assert fence_events(world) == []
+
+    await playing
+    assert world.devices.calls == ["off", "on"]
+    assert (len(world.asked) > 2) == (probe_s < 3)
+
+
+async def test_a_living_machine_alarms_nobody_within_the_grace_period() -> None:
+    world, operation_id = lost()
+    world.reached = dict.fromkeys(world.others, Reached.REFUSES)
+    await world.play_for(operation_id, GRACE_LEFT_S - 0.01)
+    assert world.asked
+    assert "node.not_switched_off" not in world.events()
+
+
+async def test_nodes_that_fall_silent_during_the_probes_hold_the_brake() -> None:
+    world, operation_id = lost()
+    playing = asyncio.ensure_future(world.play_for(operation_id, 60))
+    await asyncio.sleep(GRACE_LEFT_S - 1)
+    assert world.asked
+    for other in world.others[2:]:
+        world.fall_silent(other)
+
+    hold = (await playing).hold
+    assert hold is not None
+    assert (hold.code, world.devices.calls) == ("many_silent", [])
 
 
 async def test_a_node_that_answers_again_is_left_alone() -> None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
 from datetime import timedelta
 from typing import Any, cast
 
+import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Command
@@ -14,6 +16,7 @@ from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.scheduler.request import SchedulerSettings
 from shared.errors import FieldError
 from shared.messages.queries import DestinationCheck, Query
+from shared.model import ObservedPower
 from shared.parts.node_power import NodeLossSettings
 from shared.records.cluster import Cluster
 from shared.runtime.codec import pack
@@ -56,16 +59,10 @@ class World(LossWorld):
         return pack(DestinationCheck(blockers=(silent,)))
 
 
-async def test_a_vm_that_every_node_refuses_holds_up_no_other() -> None:
-    world = World()
-    world.refused = world.running("old", disks=(DATA,))
-    other = world.running("young", disks=(DATA,))
-    world.lose()
-    for vm_id in world.state.lost_attempts():
-        world.apply(EndAttempt(vm_id=vm_id, by=LEADER))
+def reconciler(world: World) -> RestartLostVms:
     this = cast(Any, world)
     capacity = Capacity(world.state, this, SchedulerSettings())
-    restarts = RestartLostVms(
+    return RestartLostVms(
         term_parts(
             applier=this,
             state=world.state,
@@ -76,7 +73,43 @@ async def test_a_vm_that_every_node_refuses_holds_up_no_other() -> None:
         ),
         capacity,
     )
+
+
+async def test_a_vm_that_every_node_refuses_holds_up_no_other() -> None:
+    world = World()
+    world.refused = world.running("old", disks=(DATA,))
+    other = world.running("young", disks=(DATA,))
+    world.lose()
+    for vm_id in world.state.lost_attempts():
+        world.apply(EndAttempt(vm_id=vm_id, by=LEADER))
+    restarts = reconciler(world)
     for _ in range(60):
         await restarts.reconcile()
         world.clock.at += timedelta(seconds=1)
     assert world.vm(other).status.node != world.node_id
+
+
+@pytest.mark.virtual_clock
+async def test_vms_are_released_once_all_attempts_have_ended_without_waiting_for_a_period() -> None:
+    world = World()
+    first, second = (world.running(name, disks=(DATA,)) for name in ("first", "second"))
+    running = asyncio.ensure_future(reconciler(world).run())
+    await asyncio.sleep(0.1)
+    world.lose()
+
+    world.apply(EndAttempt(vm_id=second, by=LEADER))
+    await asyncio.sleep(0.1)
+    assert world.vm(second).status.node == world.node_id
+
+    world.apply(EndAttempt(vm_id=first, by=LEADER))
+    await asyncio.sleep(0.1)
+    assert world.vm(first).status.node != world.node_id
+    assert world.vm(second).status.node == world.node_id
+
+    world.node_id, lost = world.vm(first).status.node or "", world.node_id
+    world.permit(first)
+    world.report(first, ObservedPower.RUNNING)
+    await asyncio.sleep(0.1)
+    assert world.vm(second).status.node != lost
+    running.cancel()
+    await asyncio.wait({running})
