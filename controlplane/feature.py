@@ -33,6 +33,7 @@ from controlplane.store.informer import Informer
 from controlplane.telemetry.cpu_week import CpuWeek
 from controlplane.telemetry.figure_table import FigureTable
 from controlplane.telemetry.health import FigureSource
+from shared.model import Record
 from shared.records.coordination import Replica
 
 Job = Callable[[], Coroutine[Any, Any, None]]
@@ -88,6 +89,18 @@ class TermSetup(Struct, frozen=True, kw_only=True):
     def run_periodically(self, *reconcilers: loop.Reconciler) -> None:
         for reconciler in reconcilers:
             self.tasks.create_task(loop.run_periodically(reconciler))
+
+    def run_once_used(self, kinds: tuple[type[Record], ...], *work: loop.Reconciler | Job) -> None:
+        """Start jobs and periodic reconcilers at the term's first record of one of ``kinds``."""
+
+        async def run(job: Job) -> None:
+            await self.term.state.until_any(*kinds)
+            await job()
+
+        for one in work:
+            self.tasks.create_task(
+                run(one if callable(one) else partial(loop.run_periodically, one))
+            )
 
 
 class Feature(Struct, frozen=True, kw_only=True):

@@ -116,6 +116,7 @@ class ClusterState:
     def __init__(self) -> None:
         self.revision = 0
         self.changes = Changes()
+        self._first_records = Changes()
         self._tables: dict[type[Record], dict[str, Versioned[Any]]] = {
             kind: {} for kind in (*OTHERS, *RESOURCES)
         }
@@ -388,6 +389,11 @@ class ClusterState:
     def count(self, kind: type[Record]) -> int:
         return len(self._table(kind))
 
+    async def until_any(self, *kinds: type[Record]) -> None:
+        """Wait until there is a record of one of these kinds."""
+        while not any(map(self.count, kinds)):
+            await self._first_records.wait()
+
     def put(self, record: Record, revision: int) -> None:
         """Store a record that etcd has at ``revision``."""
         table = self._table(type(record))
@@ -398,6 +404,8 @@ class ClusterState:
         if before is None:
             self._sorted_ids.pop(type(record), None)
             self._index(record)
+            if len(table) == 1:
+                self._first_records.notify()
         elif not (isinstance(record, Vm) and self._vm_index.put_status(before.record, record)):
             self._unindex(before.record)
             self._index(record)

@@ -26,7 +26,7 @@ from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context, Principal
 from controlplane.services.extensions import Checks
 from controlplane.services.issue import Issue
-from shared.records.backups import BackupPlan
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.records.cluster import Cluster
 
 
@@ -45,13 +45,14 @@ def _on_term(setup: TermSetup) -> None:
             resources.store, resources.history, cluster, settings.version, now, ledger_files
         )
 
-    setup.run_periodically(
+    setup.run_periodically(ForgetReplaced(term))
+    setup.run_once_used(
+        (Vault, BackupTarget, BackupPlan, BackupSeries),
         DropLostIndexes(term),
         WatchVaults(term),
         BackUpByPlans(term),
         VerifyByPlans(term),
         DeleteSurplusBackups(term),
-        ForgetReplaced(term),
         BackUpControlPlane(term, OwnBackup(back_up_control_plane, settings.keys_file)),
     )
 

@@ -39,5 +39,5 @@ FEATURE = Feature(
     routes=ROUTES,
     sagas=(COPYING, STARTING, ROLLING_BACK),
     checks=Checks(cluster=lambda context, _: check_imports(context.state)),
-    on_term=lambda setup: setup.run_periodically(WatchOldGuests(setup.term)),
+    on_term=lambda setup: setup.run_once_used((Import,), WatchOldGuests(setup.term)),
 )

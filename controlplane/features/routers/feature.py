@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -22,6 +23,8 @@ from controlplane.ports.registry import Ports
 from controlplane.reconcilers import loop
 from controlplane.services.extensions import Checks
 from shared.records.coordination import Replica
+from shared.records.network.routers import LoadBalancer, ProtectedHosts, Router
+from shared.records.vm_groups import VmGroup
 
 
 def _defaults(ports: Ports) -> None:
@@ -50,8 +53,8 @@ def _on_term(setup: TermSetup) -> None:
         RecordBackendHealth(term, service),
         RecordMemberHealth(term, service),
     )
-    for reconciler in reconcilers:
-        setup.tasks.create_task(loop.run(reconciler, service.changes))
+    jobs = (partial(loop.run, reconciler, service.changes) for reconciler in reconcilers)
+    setup.run_once_used((Router, LoadBalancer, ProtectedHosts, VmGroup), *jobs)
 
 
 FEATURE = Feature(

@@ -9,6 +9,7 @@ from controlplane.features.schedules.routes import ROUTES
 from controlplane.features.schedules.services.schedules import SCHEDULE_KIND
 from controlplane.features.schedules.services.views import upcoming_of
 from controlplane.services.extensions import Checks
+from shared.records.vm_schedules import VmSchedule
 
 FEATURE = Feature(
     name="schedules",
@@ -17,5 +18,5 @@ FEATURE = Feature(
     routes=ROUTES,
     checks=Checks(tenant=lambda context, principal, _: check_schedules(context, principal.scope)),
     upcoming=upcoming_of,
-    on_term=lambda setup: setup.run_periodically(RunSchedules(setup.term)),
+    on_term=lambda setup: setup.run_once_used((VmSchedule,), RunSchedules(setup.term)),
 )

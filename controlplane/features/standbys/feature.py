@@ -22,6 +22,8 @@ from controlplane.services.extensions import Checks
 from controlplane.services.issue import Issue
 from controlplane.services.node.off_plans import StandbyPlans
 from shared.model import Vm
+from shared.records.standbys import Standby, StandbySeries
+from shared.records.volumes import Volume
 
 
 async def _check(context: Context, principal: Principal, sees_nodes: bool) -> Iterable[Issue]:
@@ -44,8 +46,11 @@ def _defaults(ports: Ports) -> None:
 
 
 def _on_term(setup: TermSetup) -> None:
-    setup.tasks.create_task(TransferCopies(setup.term).run())
-    setup.run_periodically(PlaceStandbys(setup.term, setup.capacity), SalvageVolumes(setup.term))
+    term = setup.term
+    setup.run_once_used(
+        (Standby, StandbySeries), TransferCopies(term).run, PlaceStandbys(term, setup.capacity)
+    )
+    setup.run_once_used((Volume,), SalvageVolumes(term))
 
 
 FEATURE = Feature(

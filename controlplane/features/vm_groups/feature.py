@@ -10,6 +10,7 @@ from controlplane.features.vm_groups.routes import ROUTES
 from controlplane.features.vm_groups.services.groups import VM_GROUP_KIND
 from controlplane.features.vm_groups.services.views import upcoming_of
 from controlplane.services.extensions import Checks
+from shared.records.vm_groups import VmGroup
 
 
 def _on_replica(setup: ReplicaSetup) -> None:
@@ -18,7 +19,7 @@ def _on_replica(setup: ReplicaSetup) -> None:
 
 def _on_term(setup: TermSetup) -> None:
     term, context = setup.term, setup.replica.context
-    setup.run_periodically(MaintainGroups(term, context), AutoscaleGroups(term, context))
+    setup.run_once_used((VmGroup,), MaintainGroups(term, context), AutoscaleGroups(term, context))
 
 
 FEATURE = Feature(

@@ -203,3 +203,15 @@ def test_matching_vms_are_cached_until_the_node_or_one_of_its_vms_changes() -> N
     assert state.matching_vm_ids_on(node, is_movable) == (b,)
     state.put(replace(state.vms[b].record, protected=True), state.revision + 1)
     assert state.matching_vm_ids_on(node, is_movable) == ()
+
+
+async def test_wait_for_the_first_record_of_a_kind_ends_only_with_one():
+    state = ClusterState()
+    node, vm = (next(one for one in STORED if isinstance(one, kind)) for kind in (Node, Vm))
+    waiting = asyncio.ensure_future(state.until_any(Vm))
+    await asyncio.sleep(0)
+    state.put(node, 1)
+    await asyncio.sleep(0)
+    assert not waiting.done()
+    state.put(vm, 2)
+    await asyncio.wait_for(waiting, 5)
