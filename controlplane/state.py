@@ -406,7 +406,7 @@ class ClusterState:
             self._index(record)
             if len(table) == 1:
                 self._first_records.notify()
-        elif not (isinstance(record, Vm) and self._vm_index.put_status(before.record, record)):
+        elif not self._vm_index.put_status(before.record, record):
             self._unindex(before.record)
             self._index(record)
         self._note_change(None if before is None else before.record, record)

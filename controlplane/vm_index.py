@@ -17,7 +17,7 @@ from shared.derived.vm_properties import (
     ovn_nics,
     ports_of,
 )
-from shared.model import AttemptState, Node, Power, Vm
+from shared.model import AttemptState, Node, Power, Record, Vm
 
 K = TypeVar("K")
 VmFilter = Callable[[Vm, Node], bool]
@@ -57,8 +57,10 @@ class VmIndex:
         self._remove_status(vm)
         self._remove_parts(vm)
 
-    def put_status(self, before: Vm, after: Vm) -> bool:
+    def put_status(self, before: Record, after: Record) -> bool:
         """Update a VM of which only the status has changed, as in most writes; False for others."""
+        if not (isinstance(before, Vm) and isinstance(after, Vm)):
+            return False
         same = replace(before, status=after.status, updated_at=after.updated_at)
         # An adopted VM holds the addresses in its status.
         if after.adoption is not None or same != after:

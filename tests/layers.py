@@ -91,6 +91,13 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # The port to the machine's addresses and to DNS.
     "controlplane/features/routers": ("controlplane.features.alerts.lookups", "shared"),
+    # Decrypts the password of a source.
+    "controlplane/features/imports": (
+        "controlplane.encryption",
+        "controlplane.seeds",
+        "controlplane.state",
+        "shared",
+    ),
     # Pure: the count follows from the load, and a suggested schedule from past counts.
     "controlplane/features/vm_groups": ("shared.records.vm_groups",),
     "controlplane/features/ovn": (

@@ -57,8 +57,8 @@ class JournalHandler(logging.Handler):
 
     def close(self) -> None:
         if self._sender is not None:
-            self._sender, sender = None, self._sender
-            sender.close()
+            self._sender.close()
+            self._sender = None
         super().close()
 
 
