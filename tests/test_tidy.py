@@ -62,7 +62,12 @@ CLIENT_CONTEXTS = {
 # Generated from the route table; they grow with the API.
 GENERATED_SDK = ("sdk/inputs.py", "sdk/resources/", "sdk/views/")
 # The SDK imports nothing of the rest.
-TLS_CONTEXT_MODULES = ("sdk/connection.py", "shared/transport/client_tls.py")
+# The last verifies no chain: it compares a certificate's digest.
+TLS_CONTEXT_MODULES = (
+    "sdk/connection.py",
+    "shared/transport/client_tls.py",
+    "vault/vsphere/tls.py",
+)
 
 # Modules that nothing imports: a process begins there, or a test reaches them by name.
 ENTRY_POINTS = {
@@ -207,8 +212,7 @@ def test_client_tls_contexts_are_made_in_one_module(file: str) -> None:
         for name in found.names
     }
 
-    # That one verifies no chain: it compares a certificate's digest.
-    assert used & CLIENT_CONTEXTS == set() or file == "vault/vsphere/tls.py"
+    assert used & CLIENT_CONTEXTS == set()
 
 
 def every_text() -> list[str]:
