@@ -29,7 +29,10 @@ def is_stderr(environ: Mapping[str, str]) -> bool:
 
 
 def open_sender() -> socket.socket:
-    return socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    sender = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    # Entries that journald has not read yet count against this buffer.
+    sender.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 8 << 20)
+    return sender
 
 
 def send(
