@@ -43,7 +43,7 @@ RESUME = os.environ.get("NOVACRON_BENCH_RESUME", "")
 GATE_S = 60.0
 LEADER_GATE_S = 90.0
 GRACE_S = NodeLossSettings().off_after_s
-AFTER_GRACE_GATE_S = 6.0
+AFTER_GRACE_GATE_S = 5.0
 
 
 class Loss(Struct, frozen=True, kw_only=True):
