@@ -75,21 +75,13 @@ class ElectedTerm:
     """A won term, and the time until which its holder may write without checking the key again."""
 
     def __init__(
-        self,
-        leader_revision: int,
-        sent_s: float,
-        suspend_after_s: float,
-        clock: Clock,
-        resign: Callable[[int], Awaitable[object]],
+        self, leader_revision: int, sent_s: float, suspend_after_s: float, clock: Clock
     ) -> None:
-        """``resign`` deletes the leader key if it has the given create revision."""
         self.leader_revision = leader_revision
         self._last_good_s = sent_s
         self._suspend_after_s = suspend_after_s
         self._clock = clock
         self._renewed = asyncio.Event()
-        self._resign = resign
-        self._resigning: asyncio.Future[object] | None = None
 
     def lasts_at(self, boottime_s: float) -> bool:
         return boottime_s - self._last_good_s < self._suspend_after_s
@@ -104,16 +96,6 @@ class ElectedTerm:
         while not self.lasts_at(self._clock.boottime_s()):
             self._renewed.clear()
             await self._renewed.wait()
-
-    async def resign(self) -> None:
-        """Give the key up, so that others need not wait for its lease. This is tried only once."""
-        if self._resigning is None:
-            self._resigning = asyncio.ensure_future(self._resign(self.leader_revision))
-        try:
-            await asyncio.shield(self._resigning)
-        finally:
-            # A process may be stopped while its term ends: the resignation must complete first.
-            await self._resigning
 
 
 Lead = Callable[[ElectedTerm], Awaitable[None]]
@@ -230,8 +212,9 @@ class Election:
         if outcome.leader.lease != self._lease:
             await self._store.revoke_lease(self._lease)
             return None
-        revision, suspend_after_s = outcome.leader.create_revision, self._settings.suspend_after_s
-        return ElectedTerm(revision, sent_s, suspend_after_s, self._clock, self._resign)
+        return ElectedTerm(
+            outcome.leader.create_revision, sent_s, self._settings.suspend_after_s, self._clock
+        )
 
     def _log_unfit(self, unfit: str) -> None:
         if unfit and unfit != self._unfit:
@@ -263,7 +246,12 @@ class Election:
         try:
             await self._lead(elected, lead)
         except (asyncio.CancelledError, SteppedDown):
-            await elected.resign()
+            resigning = asyncio.ensure_future(self._resign(elected.leader_revision))
+            try:
+                await asyncio.shield(resigning)
+            finally:
+                # A process may be stopped while its term ends: the resignation must complete first.
+                await resigning
             raise
 
     async def _resign(self, leader_revision: int) -> None:

@@ -246,16 +246,11 @@ class Leader:
             self._tracing.end_term()
             if applier is not None:
                 applier.close(LeadershipLost(f"term {applier.term} has ended"))
-            try:
-                # Ending a thousand sessions would delay the resignation by a third of a second.
-                if applier is not None and applier.stepping_down.is_set():
-                    await elected.resign()
-            finally:
-                if sessions is not None:
-                    sessions.close()
-                if capacity is not None:
-                    capacity.close()
-                parts.informer.follow_again()
+            if sessions is not None:
+                sessions.close()
+            if capacity is not None:
+                capacity.close()
+            parts.informer.follow_again()
 
     async def _take_over(self, elected: ElectedTerm) -> Applier:
         parts = self._parts

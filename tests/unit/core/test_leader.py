@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import SCHEMA_LEVEL_MIN
-from controlplane.election import SteppedDown
 from controlplane.store import keys
 from shared.errors import LeadershipLost, NoLeader, NovacronError, ReleaseTooNew, ReleaseTooOld
 from shared.messages.queries import Query, QueryKind
@@ -49,28 +48,6 @@ async def test_a_term_begins_with_a_cluster_and_carries_its_epoch() -> None:
         await it.create("web-1")
         assert it.names() == {"web-1"}
         leading.cancel()
-
-
-async def test_a_term_that_is_given_up_refuses_writes_then_resigns_then_ends_its_sessions(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async with replica() as it:
-        steps: list[str] = []
-
-        async def resign(revision: int) -> bool:
-            with pytest.raises(NoLeader):
-                await it.create("late")
-            await asyncio.sleep(0.5)
-            steps.append("resigned")
-            return True
-
-        monkeypatch.setattr(it.store, "resign", resign)
-        leading = await it.win()
-        monkeypatch.setattr(it.leader.agent_sessions, "close", lambda: steps.append("closed"))
-        it.leader.give_up()
-        with pytest.raises(SteppedDown):
-            await leading
-        assert steps == ["resigned", "closed"]
 
 
 async def test_a_lost_term_ends_everything_and_the_next_one_knows_everything() -> None:

@@ -101,8 +101,7 @@ class Replica:
     async def win(self) -> asyncio.Future[None]:
         """Win the election and lead."""
         fence = await self.world.lead(3600)
-        now_s = self.clock.boottime_s()
-        elected = ElectedTerm(fence.leader_revision, now_s, 3600.0, self.clock, self.store.resign)
+        elected = ElectedTerm(fence.leader_revision, self.clock.boottime_s(), 3600.0, self.clock)
         leading = asyncio.ensure_future(self.leader.lead(elected))
         await asyncio.sleep(1)
         return leading
