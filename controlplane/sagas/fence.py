@@ -100,6 +100,8 @@ async def _poll(context: StepContext) -> Outcome:
     if 0 < due_s <= PROBES_DUE_S and await _pause(context, due_s + TIMER_MARGIN_S):
         return Waits("the records have changed")
     hold = await find_hold(context, node)
+    if why := _reason_to_skip(context, _node(context)):  # The checks have taken seconds.
+        return _nothing_left(journal, why)
     if hold is None:
         log.warning("fencing %s, which has been unreachable since %s", node.name, node.state_since)
         return Done(begin_off)

@@ -51,7 +51,7 @@ PROBES_SINCE = (0, 5)
 # Nodes that are asked in all, if some of them cannot judge.
 WITNESSES_MAX = 8
 # A probe of a dead machine takes at least this long (``agent/relay/reach.py``), so it begins that
-# much before the grace period ends. A result that arrives within the grace period is discarded.
+# much before the grace period ends. A failure within the grace period does not count.
 PROBES_AHEAD_S = 3.0
 _MAY_HAVE_ARRIVED = (MigrationStage.LOOK, MigrationStage.CLEAN)
 
@@ -216,11 +216,23 @@ async def _probe_facts(context: StepContext, node: Node) -> ProbeFacts:
     others = list(dict.fromkeys(others)) if relay else []
     while others and len(results) < needed:
         group, others = others[:needed], others[needed:]
-        answers = await asyncio.gather(*(_ask(context, each, relay) for each in group))
+        answers = await asyncio.gather(*(_probe(context, node, each, relay) for each in group))
         for witness, reached in zip(group, answers, strict=True):
             if reached is not Reached.UNKNOWN and witness in nodes:
                 results[nodes[witness].record.name] = reached
     return ProbeFacts(node=node.name, nodes=len(nodes), results=results)
+
+
+async def _probe(context: StepContext, node: Node, witness: str, relay: str) -> Reached:
+    """Return one node's result. A failure within the grace period is tried again after it."""
+    reached = await _ask(context, witness, relay)
+    left_s = time_until_probes_s(context, node) + PROBES_AHEAD_S
+    if reached is not Reached.NOTHING or left_s <= 0:
+        return reached
+    if left_s > PROBES_AHEAD_S:  # The setting has changed, or the clock.
+        return Reached.UNKNOWN
+    await asyncio.sleep(left_s)
+    return await _ask(context, witness, relay)
 
 
 async def _ask(context: StepContext, witness: str, relay: str) -> Reached:

@@ -105,7 +105,7 @@ class FenceWorld(CoreWorld):
         self.reached = dict.fromkeys(self.others, Reached.NOTHING)
         self.asked: list[str] = []
         # How long a probe takes that gets no answer.
-        self.probe_s = 3.5
+        self.probe_s = self.first_probe_s = 3.5
         self.devices = Devices()
         self.members = [
             MemberStatus(f"https://192.0.2.{n}:2379", reachable=True) for n in (7, 8, 9)
@@ -227,7 +227,10 @@ class FenceWorld(CoreWorld):
         assert query.kind is QueryKind.RELAY_PORT
         self.asked.append(node_id)
         reached = self.reached[node_id]
-        await asyncio.sleep(self.probe_s if reached is Reached.NOTHING else 0.1)
+        probe_s = (
+            min(self.first_probe_s, self.probe_s) if node_id == self.asked[0] else self.probe_s
+        )
+        await asyncio.sleep(probe_s if reached is Reached.NOTHING else 0.1)
         if reached is Reached.UNKNOWN:
             raise NodeUnreachable("it has no way there")
         return pack(RelayProbed(reached=reached))

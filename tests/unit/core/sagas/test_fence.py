@@ -73,6 +73,17 @@ async def test_only_a_probe_that_ends_after_the_grace_period_counts(probe_s: flo
     assert (len(world.asked) > 2) == (probe_s < 3)
 
 
+async def test_early_failure_of_one_witness_does_not_count_beside_a_slow_one() -> None:
+    world, operation_id = lost()
+    world.first_probe_s = 0.0
+    playing = asyncio.ensure_future(world.play_for(operation_id, 60))
+    await asyncio.sleep(GRACE_LEFT_S - 2)
+    world.reached[world.asked[0]] = Reached.REFUSES
+
+    hold = (await playing).hold
+    assert (hold.code, world.devices.calls) == ("machine_alive", [])
+
+
 async def test_a_living_machine_alarms_nobody_within_the_grace_period() -> None:
     world, operation_id = lost()
     world.reached = dict.fromkeys(world.others, Reached.REFUSES)
