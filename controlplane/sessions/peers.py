@@ -163,7 +163,7 @@ class PeerAnswers:
         with below(None if request.spans is None else self._tracing.continue_write(*request.spans)):
             decided = await self._here.apply(command, request.limit_s)
         return CommandResult(
-            result=decided.result, replayed=decided.replayed, revision=self._state.revision
+            result=decided.result or "", replayed=decided.replayed, revision=self._state.revision
         )
 
     def _exchange(self, exchange: Exchange, identity: Identity) -> Exchanged:

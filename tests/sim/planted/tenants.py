@@ -44,10 +44,9 @@ def ids_open_every_tenant() -> AbstractContextManager[Any]:
 
 def changes_count_twice() -> AbstractContextManager[Any]:
     """A record that is changed is counted again, and not taken off first."""
-    count = ClusterState._count
+    count = ClusterState._recount
 
-    def adding(self: ClusterState, record: Any, sign: int) -> None:
-        if sign > 0 or record is None or record.id not in self.vms:
-            count(self, record, sign)
+    def adding(self: ClusterState, before: Any, after: Any) -> None:
+        count(self, None if before is not None and before.id in self.vms else before, after)
 
-    return patch.object(ClusterState, "_count", adding)
+    return patch.object(ClusterState, "_recount", adding)
