@@ -34,6 +34,10 @@ log = logging.getLogger(__name__)
 RECONNECT_BACKOFF = Backoff(first_s=1.0, cap_s=30.0)
 # Until the node has joined: the session receives its id within a few seconds.
 JOIN_WAIT_S = 1.0
+# Batches leave at multiples of this period on the node's clock, so those of many nodes arrive
+# together: waking up for each one costs a replica more than half as much again. With 10,000 nodes,
+# a group keeps its event loop busy for about 8 ms.
+SEND_GRID_S = 0.05
 
 TelemetryChannel = Channel[TelemetryMessage, TelemetryAnswer]
 
@@ -104,6 +108,7 @@ class SampleUploader:
         await channel.send(hello)
         while True:
             batch = await self._buffer.next_batch()
+            await asyncio.sleep(-self._clock.now().timestamp() % SEND_GRID_S)
             await channel.send(self._spans.attach(batch) if self._wants_spans else batch)
 
     async def _receive(self, channel: TelemetryChannel) -> None:

@@ -6,6 +6,7 @@ acknowledgement. An acknowledgement covers all earlier batches.
 
 from __future__ import annotations
 
+import asyncio
 import math
 
 from controlplane.ports.tracing import Tracing
@@ -29,7 +30,11 @@ from shared.transport.tls import Identity
 
 # Batches that one answer acknowledges. Each answer costs a third of what taking a batch does, and
 # agents keep what is not acknowledged for five minutes.
-ACKNOWLEDGED_TOGETHER = 2
+ACKNOWLEDGED_TOGETHER = 3
+# Agents have less room for spans.
+ACKNOWLEDGED_TOGETHER_WITH_SPANS = 2
+# After this long, any batch is answered: gRPC drops a client that keeps pinging a silent server.
+ACKNOWLEDGED_AFTER_S = 25.0
 
 
 class TelemetryServer:
@@ -57,7 +62,9 @@ class TelemetryServer:
         except NovacronError as error:
             await channel.send(TelemetryRefused(problem=problem_of(error)))
             raise
-        received, tracing = 0, self._tracing
+        tracing, loop = self._tracing, asyncio.get_running_loop()
+        # The first answer tells the agent that its samples are taken here.
+        unanswered, answered_s = 0, -math.inf
         while True:
             message = await channel.receive()
             check_admitted(self._state, identity.name, serial)
@@ -65,10 +72,11 @@ class TelemetryServer:
                 self._take(node_id, message)
                 if message.spans or message.spans_dropped:
                     tracing.take_from_agent(identity.name, message.spans, message.spans_dropped)
-                # The first answer tells the agent that its samples are taken here.
-                if received % ACKNOWLEDGED_TOGETHER == 0:
+                unanswered, now_s = unanswered + 1, loop.time()
+                limit = ACKNOWLEDGED_TOGETHER_WITH_SPANS if tracing.is_on else ACKNOWLEDGED_TOGETHER
+                if unanswered >= limit or now_s - answered_s >= ACKNOWLEDGED_AFTER_S:
+                    unanswered, answered_s = 0, now_s
                     await channel.send(BatchSeen(number=message.number, wants_spans=tracing.is_on))
-                received += 1
 
     def _take(self, node_id: str, batch: Batch) -> None:
         for sample in batch.samples:

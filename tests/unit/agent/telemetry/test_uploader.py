@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import random
+from datetime import UTC, datetime
 
 import pytest
 
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.span_buffer import SpanBuffer
-from agent.telemetry.uploader import RECONNECT_BACKOFF, SampleUploader
+from agent.telemetry.uploader import RECONNECT_BACKOFF, SEND_GRID_S, SampleUploader
 from shared.derived.problems import problem_of
 from shared.errors import Disconnected, Forbidden
 from shared.messages.samples import Sample
@@ -77,6 +78,18 @@ async def test_unacknowledged_samples_are_sent_again_after_a_reconnect() -> None
     stream = await it.accept()
     assert (await stream.expect(Batch)).number == 3
     assert len(it.outbox) == 1
+
+
+@pytest.mark.parametrize("late_s", [0.001, 0.02, 0.049])
+async def test_batches_leave_at_the_same_moments_on_all_nodes(
+    monkeypatch: pytest.MonkeyPatch, late_s: float
+) -> None:
+    monkeypatch.setattr(StillClock, "now", lambda _: datetime.fromtimestamp(1000 + late_s, UTC))
+    it, loop = Site(), asyncio.get_running_loop()
+    stream, began_s = await it.accept(), loop.time()
+    it.sample()
+    await stream.expect(Batch)
+    assert late_s + loop.time() - began_s == pytest.approx(SEND_GRID_S, abs=1e-4)
 
 
 async def test_spans_are_sent_only_to_a_replica_that_asks_for_them() -> None:

@@ -73,6 +73,23 @@ async def test_the_clocks_of_nodes_that_send_samples_are_known() -> None:
         await server
 
 
+@pytest.mark.virtual_clock
+@pytest.mark.parametrize(("period_s", "answered"), [(10, [0, 3, 6]), (15, [0, 2, 4]), (60, [0, 1])])
+async def test_rare_batches_are_acknowledged_in_smaller_groups(
+    period_s: float, answered: list[int]
+) -> None:
+    world = CoreWorld()
+    stream, server = serving(world, Kept())
+    await stream.send(TelemetryHello(node_name="n1", node_id=world.node_id, incarnation="i"))
+    for number in range(answered[-1] + 1):
+        await stream.send(Batch(number=number, samples=()))
+        await asyncio.sleep(period_s)
+    assert [await stream.receive() for _ in answered] == [BatchSeen(number=n) for n in answered]
+    await stream.close()
+    with pytest.raises(Disconnected):
+        await server
+
+
 @pytest.mark.parametrize("fault", ["name", "id", "no hello"])
 async def test_telemetry_without_a_hello_of_its_own_node_is_refused(fault: str) -> None:
     world = CoreWorld()

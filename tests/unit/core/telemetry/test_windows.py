@@ -159,8 +159,7 @@ def test_an_object_costs_what_the_module_says() -> None:
         windows.add(sample(5.0 * i, cpu_s=i * 1.5, memory_bytes=i * 4096.5))
     ring = windows._rings["vm-1"]
     flat = sys.getsizeof(ring._dates) + sys.getsizeof(ring._figures)
-    last = sys.getsizeof(ring.last) + sum(map(sys.getsizeof, astuple(ring.last)))
-    assert flat + last + sys.getsizeof(ring) < 8192
+    assert flat + sys.getsizeof(ring.last) + sys.getsizeof(ring) < 8192
 
 
 figures = st.floats(allow_nan=True, allow_infinity=True) | st.floats(0, 1e12)
