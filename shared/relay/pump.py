@@ -9,19 +9,27 @@ relay processes use it.
 
 from __future__ import annotations
 
+import contextlib
 import select
 import socket
 import ssl
 import struct
 import time
 from collections import deque
+from collections.abc import Iterator
+from itertools import islice
 
 _HEADER = struct.Struct("!H")
 # A frame fills one TLS record.
-DATA_BYTES_MAX = 16384 - _HEADER.size
+_FRAME_BYTES = 16384
+DATA_BYTES_MAX = _FRAME_BYTES - _HEADER.size
 END = _HEADER.pack(0)
-# For each direction; a few records keep the link busy, and libvirt's messages are smaller.
-WAITING_MAX = 8
+# Each direction moves this much at a time, about one message of a libvirt stream, through a buffer
+# that is reused. Single frames cost far more in system calls and wake-ups.
+_BUFFER_BYTES = 16 * _FRAME_BYTES
+# The kernel takes at most 1,024 buffers in one call.
+_PIECES_AT_ONCE = 64
+_UNCORKED = contextlib.nullcontext()
 
 
 class Pump:
@@ -34,9 +42,16 @@ class Pump:
         self._local = local
         self._link = link
         self._linger_limit_s = linger_limit_s
-        self._frames: deque[bytes] = deque()  # for the link
-        self._pieces: deque[bytes] = deque()  # for the local socket
-        self._partial = b""  # of a frame
+        self._frames: deque[bytes | memoryview] = deque()  # for the link
+        self._pieces: deque[bytes | memoryview] = deque()  # for the local socket
+        self._outgoing = memoryview(bytearray(_BUFFER_BYTES))
+        self._data_slots = [
+            self._outgoing[begin + _HEADER.size : begin + _FRAME_BYTES]
+            for begin in range(0, _BUFFER_BYTES, _FRAME_BYTES)
+        ]
+        self._incoming = memoryview(bytearray(_BUFFER_BYTES))
+        self._is_tcp = link.family in (socket.AF_INET, socket.AF_INET6)
+        self._partial = self._incoming[:0]  # of a frame
         self._local_ended = False
         self._link_ended = False
         self._local_shut = False
@@ -48,6 +63,8 @@ class Pump:
         """Relay, and return the reason of the end."""
         self._local.setblocking(False)
         self._link.setblocking(False)
+        # By default, the socket takes less than the buffer holds.
+        self._local.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, _BUFFER_BYTES)
         deadline_s: float | None = None
         while not self._is_over():
             if deadline_s is None and (self._local_ended or self._link_ended):
@@ -84,79 +101,93 @@ class Pump:
         poll.poll(None if left_s is None else left_s * 1000 + 1)
 
     def _reads_local(self) -> bool:
-        return not self._local_ended and len(self._frames) < WAITING_MAX
+        return not self._local_ended and not self._frames
 
     def _read_local(self) -> bool:
         if not self._reads_local():
             return False
         try:
-            data = self._local.recv(DATA_BYTES_MAX)
+            count = self._local.recvmsg_into(self._data_slots)[0]
         except BlockingIOError:
             return False
         except OSError:
-            data = b""
-        if data:
-            self._frames.append(_HEADER.pack(len(data)) + data)
-        else:
+            count = 0
+        if not count:
             self._end_local()
+        begin = 0
+        while count:
+            length = min(count, DATA_BYTES_MAX)
+            _HEADER.pack_into(self._outgoing, begin, length)
+            self._frames.append(self._outgoing[begin : begin + _HEADER.size + length])
+            begin, count = begin + _FRAME_BYTES, count - length
         return True
 
     def _write_link(self) -> bool:
-        if not self._frames:
-            return False
+        frames, moved = self._frames, False
         try:
-            # TLS needs unsent data offered again unchanged, hence frame by frame.
-            sent = self._link.send(self._frames[0])
+            with self._corked() if len(frames) > 1 and self._is_tcp else _UNCORKED:
+                while frames:
+                    # TLS needs unsent data offered again unchanged, hence frame by frame.
+                    _drop(frames, self._link.send(frames[0]))
+                    moved = True
         except ssl.SSLWantReadError:
             self._tls_events |= select.POLLIN
-            return False
         except ssl.SSLWantWriteError:
             self._tls_events |= select.POLLOUT
-            return False
         except OSError:
             self._lose_link()
             return True
-        _drop(self._frames, sent)
-        return True
+        return moved
+
+    @contextlib.contextmanager
+    def _corked(self) -> Iterator[None]:
+        """Have TCP send the records of the block in full segments, and the rest at its end."""
+        self._link.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 1)
+        try:
+            yield
+        finally:
+            self._link.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, 0)
 
     def _read_link(self) -> bool:
-        """Read until TLS has no data left or the queue is full: poll does not see TLS's buffer."""
-        if self._link_ended or len(self._pieces) >= WAITING_MAX:
+        """Read until TLS has no data left or the buffer is full: poll does not see TLS's buffer."""
+        if self._link_ended or self._pieces:
             return False
+        filled = known = len(self._partial)
+        self._incoming[:known] = self._partial
+        is_lost = False
         try:
-            data = self._link.recv(DATA_BYTES_MAX + _HEADER.size)
+            while filled < _BUFFER_BYTES and not is_lost:
+                count = self._link.recv_into(self._incoming[filled:])
+                filled, is_lost = filled + count, not count
         except ssl.SSLWantReadError:
             self._tls_events |= select.POLLIN
-            return False
         except ssl.SSLWantWriteError:
             self._tls_events |= select.POLLOUT
-            return False
         except OSError:
-            data = b""
-        if data:
-            self._take_frames(data)
-        else:
+            is_lost = True
+        self._take_frames(filled)
+        if is_lost and not self._link_ended:
             self._lose_link()
-        return True
+        return is_lost or filled > known
 
-    def _take_frames(self, data: bytes) -> None:
-        data = self._partial + data
-        while len(data) >= _HEADER.size and not self._link_ended:
-            (length,) = _HEADER.unpack_from(data)
-            end = _HEADER.size + length
-            if len(data) < end:
+    def _take_frames(self, filled: int) -> None:
+        begin = 0
+        while filled - begin >= _HEADER.size and not self._link_ended:
+            (length,) = _HEADER.unpack_from(self._incoming, begin)
+            end = begin + _HEADER.size + length
+            if filled < end:
                 break
             if length:
-                self._pieces.append(data[_HEADER.size : end])
+                self._pieces.append(self._incoming[end - length : end])
             else:
                 self._link_ended = True
-            data = data[end:]
-        self._partial = data
+            begin = end
+        self._partial = self._incoming[begin:filled]
 
     def _write_local(self) -> bool:
         if self._pieces:
             try:
-                sent = self._local.send(self._pieces[0])
+                sent = self._local.sendmsg(islice(self._pieces, _PIECES_AT_ONCE))
             except BlockingIOError:
                 return False
             except OSError:
@@ -192,9 +223,9 @@ class Pump:
         self._local_ended = True
 
 
-def _drop(chunks: deque[bytes], count: int) -> None:
-    """Remove the first ``count`` bytes of the first chunk."""
-    if count == len(chunks[0]):
-        chunks.popleft()
-    else:
+def _drop(chunks: deque[bytes | memoryview], count: int) -> None:
+    """Remove the first ``count`` bytes."""
+    while chunks and count >= len(chunks[0]):
+        count -= len(chunks.popleft())
+    if count:
         chunks[0] = chunks[0][count:]

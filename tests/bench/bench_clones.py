@@ -1,4 +1,4 @@
-"""Measures what a guest that writes keeps of its speed while it is cloned."""
+"""Measures how long a clone takes, and what a guest that writes keeps of its speed meanwhile."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from controlplane.cli.vm.state import node_of
 from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import GIB, MIB
-from tests.bench.result import BenchResult, figure
+from tests.bench.result import BenchResult, at_most, figure
+from tests.bench.rigs.qemu_convert import largest_file, qemu_convert_s
 from tests.bench.rigs.steady_writer import kept_share, start_writing, written
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.guests.obeying_guest import ObeyingGuest, obeying_vm
@@ -22,6 +23,7 @@ NAME = "original"
 DATA_BYTES = 2 * GIB
 PIECE_BYTES = 64 * MIB
 SHARE_MIN = 0.9
+FACTOR_MAX = 4.5
 CLONE_LIMIT_S = 600.0
 
 
@@ -38,15 +40,18 @@ def run() -> list[BenchResult]:
         made = succeeded(api.wait(api.create_vm(obeying_vm(NAME, disk))))
         guest = ObeyingGuest(lab.node(node_of(api.vm(NAME))), made.target)
         guest.wait_for_agent()
-        os.sync()  # the flush of the first copy would include that of the image
+        convert_s = qemu_convert_s(largest_file(guest.node))
+        results.append(figure("qemu-img convert before the clones", convert_s, "s"))
         start_writing(guest)
         for node in lab.nodes:
             where = "within a node" if node is guest.node else "to another node"
             order = {"name": "copy", "destination": node.name, "start": False}
             began, began_s = written(guest), time.monotonic()
             succeeded(api.wait(api.act(NAME, "clone", order), CLONE_LIMIT_S))
+            took_s = time.monotonic() - began_s
             results += (
-                figure(f"clone of 2 GiB {where}", time.monotonic() - began_s, "s"),
+                figure(f"clone of 2 GiB {where}", took_s, "s"),
+                at_most(f"clone {where}, of qemu-img convert", took_s / convert_s, "x", FACTOR_MAX),
                 kept_share(f"writes during a clone {where}", began, written(guest), SHARE_MIN),
             )
             succeeded(api.wait(api.delete_vm("copy")))

@@ -16,10 +16,9 @@ from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
+from tests.bench.rigs.qemu_convert import qemu_convert_s
 from tests.bench.rigs.steady_writer import kept_share, start_writing, written
-from tests.lab.commands import run as run_command
 from tests.lab.guests.obeying_guest import DISK, obeying_vm
-from tests.lab.layout import SHARED_POOL_DIR
 from tests.lab.observers.domain_events import DomainEvent, DomainEvents
 from tests.lab.scenarios.backup_cell import BackupCell, backup_cell, succeeded
 from tests.lab.scenarios.moving_disk import MovingDisk
@@ -35,7 +34,7 @@ def run() -> list[BenchResult]:
     """Measure one move, and hold it against the gates."""
     with backup_cell(nodes=1) as cell:
         disk = _full_disk(cell)
-        convert_s = _convert_s(disk)
+        convert_s = qemu_convert_s(*disk.files()["default"])
         guest = disk.guest
         start_writing(guest)
         with DomainEvents(cell.lab.nodes) as events:
@@ -65,20 +64,6 @@ def _full_disk(cell: BackupCell) -> MovingDisk:
     disk = MovingDisk(cell, NAME)
     disk.guest.wait_for_agent()
     return disk
-
-
-def _convert_s(disk: MovingDisk) -> float:
-    """Return how long `qemu-img convert` takes until its copy is on disk, as a moved one is."""
-    (original,) = disk.files()["default"]
-    copy = SHARED_POOL_DIR / "converted"
-    os.sync()
-    began_s = time.monotonic()
-    formats = ("-f", "qcow2", "-O", "qcow2", "-t", "writeback")
-    run_command("qemu-img", "convert", "-U", *formats, str(original), str(copy))
-    took_s = time.monotonic() - began_s
-    copy.unlink()
-    os.sync()
-    return took_s
 
 
 def _paused_s(events: list[DomainEvent]) -> float:

@@ -22,6 +22,7 @@ from shared.model import DiskSpec
 from shared.parts.spec_parts import DiskSource
 from shared.text.units import GIB, MIB
 from tests.bench.result import BenchResult, at_most, figure
+from tests.bench.rigs.qemu_convert import largest_file, qemu_convert_s
 from tests.bench.rigs.steady_writer import kept_share, start_writing, stop_writing, written
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab, LabPlan
@@ -40,6 +41,7 @@ PIECE_BYTES = 64 * MIB
 CHANGED_SHARE = 0.05
 INCREMENTS = 3
 RATIO_MAX = 0.4
+FIRST_FACTOR_MAX = 5.5
 SHARE_MIN = 0.9
 WATCHED_S = 20.0
 TRANSFER_LIMIT_S = 300.0
@@ -92,6 +94,7 @@ def run() -> list[BenchResult]:
 
 
 def _transfers(vm: _Protected) -> list[BenchResult]:
+    convert_s = qemu_convert_s(largest_file(vm.guest.node))
     first_s = vm.copy_after("create", NAME, "--vm", NAME, "--every", "1h").took_s or 0.0
     rng, later_s = random.Random(5), []
     for _ in range(INCREMENTS):
@@ -104,6 +107,7 @@ def _transfers(vm: _Protected) -> list[BenchResult]:
     increment_s = statistics.median(later_s)
     return [
         figure("first transfer of 2 GiB to a standby", first_s, "s"),
+        at_most("first transfer, of qemu-img convert", first_s / convert_s, "x", FIRST_FACTOR_MAX),
         figure("transfer after 5 % of change", increment_s, "s"),
         at_most(
             "transfer after 5 % of change, of the first", increment_s / first_s, "x", RATIO_MAX

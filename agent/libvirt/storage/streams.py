@@ -7,16 +7,17 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from typing import Protocol
 
 import libvirt
 from msgspec import Struct
 
-# A stream delivers pieces of at most 256 KiB, less a header. For sending, 128 KiB cost libvirtd the
-# least time.
-_RECEIVED_BYTES = 256 * 1024
-_SENT_BYTES = 128 * 1024
+# The data of one message of a stream: 256 KiB less a header. Other sizes take more CPU time.
+_MESSAGE_BYTES = 256 * 1024 - 24
+# libvirt's client takes a stream as fast as it arrives, and queues in memory whatever its reader
+# has not taken yet. So no stream is longer than this.
+_RANGE_BYTES = 32 * 1024 * 1024
 _ZEROS = bytes(1024 * 1024)
 # libvirt's return value at a hole in a sparse stream.
 _AT_HOLE = -3
@@ -60,9 +61,8 @@ class OpenVolume(Struct, frozen=True):
 
     @contextlib.contextmanager
     def reader(self, offset: int) -> Iterator[Iterator[Piece]]:
-        with _stream(self.connection) as stream:
-            self.volume.download(stream, offset, 0, libvirt.VIR_STORAGE_VOL_DOWNLOAD_SPARSE_STREAM)
-            yield _pieces(stream)
+        with contextlib.closing(self._pieces_from(offset)) as pieces:
+            yield pieces
 
     @contextlib.contextmanager
     def writer(self) -> Iterator[Callable[[Piece], None]]:
@@ -73,6 +73,19 @@ class OpenVolume(Struct, frozen=True):
                     stream.sendHole(piece) if isinstance(piece, int) else _send(stream, piece)
                 )
             )
+
+    def _pieces_from(self, offset: int) -> Generator[Piece]:
+        """Yield the rest of the file, from one stream for each range."""
+        sparse = libvirt.VIR_STORAGE_VOL_DOWNLOAD_SPARSE_STREAM
+        while True:
+            end = offset + _RANGE_BYTES
+            with _stream(self.connection) as stream:
+                self.volume.download(stream, offset, _RANGE_BYTES, sparse)
+                for piece in _pieces(stream):
+                    offset += piece if isinstance(piece, int) else len(piece)
+                    yield piece
+            if offset < end:
+                return
 
 
 def upload(
@@ -98,7 +111,7 @@ def download(
     """Pass part of a volume's file to ``take``, piece by piece."""
     with _stream(connection) as stream:
         volume.download(stream, offset, size_bytes, 0)
-        while piece := stream.recv(_RECEIVED_BYTES):
+        while piece := stream.recv(_MESSAGE_BYTES):
             take(piece)
 
 
@@ -136,7 +149,7 @@ def digest(volume: VolumeData, on_progress: Callable[[int], object]) -> bytes:
 
 def _pieces(stream: libvirt.virStream) -> Iterator[Piece]:
     """Yield the content of a sparse stream: bytes, and the lengths of holes."""
-    while piece := stream.recvFlags(_RECEIVED_BYTES, libvirt.VIR_STREAM_RECV_STOP_AT_HOLE):
+    while piece := stream.recvFlags(_MESSAGE_BYTES, libvirt.VIR_STREAM_RECV_STOP_AT_HOLE):
         yield stream.recvHole() if piece == _AT_HOLE else piece
 
 
@@ -151,9 +164,9 @@ def _hash_piece(hashed: hashlib._Hash, piece: Piece) -> int:
 
 
 def _send(stream: libvirt.virStream, piece: bytes | memoryview) -> None:
-    left = memoryview(piece)
-    while left:
-        left = left[stream.send(bytes(left[:_SENT_BYTES])) :]
+    sent = 0
+    while sent < len(piece):
+        sent += stream.send(bytes(piece[sent : sent + _MESSAGE_BYTES]))  # whole bytes: no copy
 
 
 @contextlib.contextmanager

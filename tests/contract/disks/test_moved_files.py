@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Iterator
 from itertools import pairwise
 from pathlib import Path
 
+import libvirt
 import pytest
 from msgspec.structs import replace
 
@@ -21,6 +22,7 @@ from agent.hypervisor.pool_space import PoolSpace
 from agent.hypervisor.port import DomainDefinition, Hypervisor, MigrationEnd
 from agent.libvirt.disks import file_fetch
 from agent.libvirt.driver import LibvirtDriver
+from agent.libvirt.storage import streams
 from agent.simulated.driver import SimulatedDriver
 from shared.derived.vm_properties import volume_name
 from shared.errors import HypervisorError, HypervisorUnavailable
@@ -240,6 +242,33 @@ async def test_every_snapshot_holds_there_what_it_held_here(
         for driver in (one, two):
             await remove_all(driver)
             await driver.images.delete_copy(IMAGE)
+
+
+@pytest.mark.libvirt
+@pytest.mark.parametrize("size_bytes", [8 * MIB, 9 * MIB + 1, 12 * MIB])
+def test_file_is_read_in_ranges_with_its_holes(
+    pair: tuple[LibvirtProcess, LibvirtProcess], monkeypatch: pytest.MonkeyPatch, size_bytes: int
+) -> None:
+    monkeypatch.setattr(streams, "_RANGE_BYTES", MIB)
+    path, rng = pair[0].pool_dir / "sparse", random.Random(1)
+    with contextlib.closing(libvirt.open(pair[0].uri)) as connection:
+        with path.open("wb") as file:
+            for offset in (0, 5 * MIB + MIB // 2, 7 * MIB):
+                file.seek(offset)
+                file.write(rng.randbytes(MIB))
+            file.truncate(size_bytes)
+        content = path.read_bytes()
+        pool = connection.storagePoolLookupByName("default")
+        pool.refresh()
+        volume = streams.OpenVolume(connection, pool.storageVolLookupByName(path.name))
+        try:
+            for offset in (0, 100, size_bytes):
+                with volume.reader(offset) as reader:
+                    pieces = list(reader)
+                assert b"".join(map(bytes, pieces)) == content[offset:]
+                assert sum(len(each) for each in pieces if isinstance(each, bytes)) <= 3 * MIB
+        finally:
+            volume.volume.delete()
 
 
 @pytest.mark.libvirt
