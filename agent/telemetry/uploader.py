@@ -36,8 +36,8 @@ RECONNECT_BACKOFF = Backoff(first_s=1.0, cap_s=30.0)
 JOIN_WAIT_S = 1.0
 # Batches leave at multiples of this period on the node's clock, so those of many nodes arrive
 # together: waking up for each one costs a replica more than half as much again. With 10,000 nodes,
-# a group keeps its event loop busy for about 8 ms.
-SEND_GRID_S = 0.05
+# a group keeps its event loop busy for 15 to 20 ms.
+SEND_GRID_S = 0.1
 
 TelemetryChannel = Channel[TelemetryMessage, TelemetryAnswer]
 

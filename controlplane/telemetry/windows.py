@@ -151,7 +151,7 @@ class Windows:
         return Series(object=object_id, as_of=points[-1].at, period_s=self.period_s, points=points)
 
     def record_batch(self, node_id: str, taken_at: float, now: float) -> None:
-        """Note a node's batch, which is sent within 50 ms of its last sample."""
+        """Note a node's batch, which is sent within 0.1 s of its last sample."""
         self._batches[node_id] = (now, taken_at - now)
 
     def clocks(self, now: float) -> dict[str, float]:
