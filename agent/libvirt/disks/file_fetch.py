@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import threading
 import time
 from collections import Counter
@@ -51,8 +50,6 @@ _PROGRESS_STEP_BYTES = 16 * 1024 * 1024
 _BURST_S = 0.5
 # Within a node, streams copy less than this before a helper domain has started.
 _HELPER_BYTES_MIN = 32 * MIB
-# A flush is one of the whole node. Below this size, an early one saves less than a second.
-_EARLY_FLUSH_BYTES_MIN = 256 * MIB
 # A helper ends within a second.
 _CANCEL_LIMIT_S = 10.0
 
@@ -90,7 +87,6 @@ class LibvirtFetch:
         self._paths: set[str] = set()
         self._done_bytes = 0
         self._total_bytes = 0
-        self._flushing: asyncio.Future[None] | None = None
 
     async def run(self, uri: str | None, files: tuple[FileCopy, ...]) -> None:
         """Copy files one after the other; nothing is written any more once this has returned."""
@@ -206,14 +202,7 @@ class LibvirtFetch:
                     source, target, file, throttle.bytes_per_s, lambda more: count(2 * more)
                 )
                 upload(here, target.volume, 0, [head])
-                return
-            sent = copy(source, target, head, count, throttle.wait_after)
-            if (
-                isinstance(target, OpenVolume)
-                and original.allocated_bytes >= _EARLY_FLUSH_BYTES_MIN
-            ):
-                self._loop.call_soon_threadsafe(self._begin_flush)
-            if sent != digest(target, count):
+            elif copy(source, target, head, count, throttle.wait_after) != digest(target, count):
                 raise HypervisorError(
                     f"volume {file.name!r} differs from the original after the transfer"
                 )
@@ -222,11 +211,6 @@ class LibvirtFetch:
         # libvirt takes the file for a raw one until it has read it again.
         with contextlib.suppress(PoolAtWork):
             await self._check_space(pool)
-
-    def _begin_flush(self) -> None:
-        """Have the disk take the copy while it is verified, which shortens the caller's flush."""
-        if self._flushing is None or self._flushing.done():
-            self._flushing = self._loop.run_in_executor(None, os.sync)
 
     async def _path_below(self, file: FileCopy) -> str | None:
         """Return the path of a copy's backing file; None if it has none."""
