@@ -101,7 +101,9 @@ class ControlPlane:
             ports.windows, ports.metrics_history, self._peer_addresses, ports.peers
         )
         self._cpu_week, self._cpu_use = self._cpu_figures()
-        self._copy = CopyHistory(self.state, ports.history, self._reads)
+        self._copy = CopyHistory(
+            self.state, ports.history, self._reads, lambda: not self._peer_addresses()
+        )
         self._features = self._set_up_features()
         tracing = self._features.ports[Tracing]
         self.telemetry = TelemetryServer(self.state, self.windows, ports.clock, tracing)

@@ -241,7 +241,8 @@ class SimulatedDisks:
             file, done_at = self._running(name, generation).copies.get(target, (None, 0.0))
             if file is None:
                 return None
-            total_bytes = self._storage.pool(file.pool)[file.name] * GIB
+            # Another node may have deleted the file, if this one was wrongly confirmed off.
+            total_bytes = self._storage.pool(file.pool).get(file.name, 0) * GIB
             left_s = max(0.0, done_at - asyncio.get_running_loop().time())
             return DiskCopy(
                 file=file.name,

@@ -10,7 +10,6 @@ self-test also behaves as that test's guest (``selftest_guest.py``).
 
 from __future__ import annotations
 
-from shared.parts.containers import INIT_PREFIX, STARTING
 import asyncio
 import enum
 import re
@@ -26,6 +25,7 @@ from shared.journals.selftests import TEST_DISK
 from shared.messages.samples import Sample
 from shared.model import ObservedPower, VmSpec
 from shared.parts.attachments import PoolFile
+from shared.parts.containers import INIT_PREFIX, STARTING
 from shared.parts.inventory import ForeignLoad
 from shared.parts.spec_parts import IoLimits, Watchdog
 from shared.parts.virtualization import EMULATION

@@ -65,6 +65,7 @@ from shared.model import (
     StepState,
     VmSpec,
 )
+from shared.records.backups import Vault
 from shared.records.history_entries import FinishedOperation
 from tests.sim import saga_imports
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
@@ -225,6 +226,9 @@ class SagaWorld:
                 self.history.append(operation)
         over = self.history and self.history[-1].state in OPERATION_ENDS
         if not self.history or (over and known == len(self.history)):
+            return
+        # The status of a new vault may be written at any moment.
+        if commit.records and all(isinstance(record, Vault) for _, _, record in commit.records):
             return
         self.commits += commit.changes_state
         if self._kill is not None and self.commits == self._kill.at_commit and not self.killed:

@@ -6,6 +6,7 @@ etcd no longer has it. This order keeps history without a gap.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import timedelta
 
@@ -23,6 +24,9 @@ COPY_MAX = 1000
 # At about 430 bytes an entry: a cluster with an entry a second comes to 1.1 GB.
 RETENTION_DAYS = 30
 
+# After an outage of etcd no replica is registered, until each has renewed its lease.
+REGISTRATION_S = 3.0
+
 
 class CopyHistory:
     """Copies new entries on every replica, leader or not.
@@ -34,7 +38,14 @@ class CopyHistory:
     name = "history copy"
     period_s = 5.0
 
-    def __init__(self, state: ClusterState, history: History, peers: PeerHistory) -> None:
+    def __init__(
+        self,
+        state: ClusterState,
+        history: History,
+        peers: PeerHistory,
+        is_alone: Callable[[], bool] = lambda: False,
+    ) -> None:
+        self._is_alone = is_alone
         self._state = state
         self._history = history
         self._peers = peers
@@ -52,6 +63,8 @@ class CopyHistory:
         """Copy some of the entries before ``first``, which etcd no longer has, from a peer."""
         if self.copied_seq + 1 >= first:
             return False
+        if self._is_alone():
+            await asyncio.sleep(REGISTRATION_S)
         # A peer's entries may begin far behind the next one, after 30 days or after a restore.
         entries = await self._peers.segment(self.copied_seq, first - 1)
         await self._append(entries)
