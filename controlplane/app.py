@@ -101,9 +101,7 @@ class ControlPlane:
             ports.windows, ports.metrics_history, self._peer_addresses, ports.peers
         )
         self._cpu_week, self._cpu_use = self._cpu_figures()
-        self._copy = CopyHistory(
-            self.state, ports.history, self._reads, lambda: not self._peer_addresses()
-        )
+        self._copy = CopyHistory(self.state, ports.history, self._reads, self._find_peers)
         self._features = self._set_up_features()
         tracing = self._features.ports[Tracing]
         self.telemetry = TelemetryServer(self.state, self.windows, ports.clock, tracing)
@@ -427,6 +425,11 @@ class ControlPlane:
 
     def _peer_addresses(self) -> tuple[str, ...]:
         return tuple(r.agent_address for r in self.replicas() if r.name != self._settings.name)
+
+    async def _find_peers(self) -> None:
+        """Read the registrations once every running replica has had time to write its own."""
+        await asyncio.sleep(2 * REGISTRATION_PERIOD_S)
+        await self.informer.read_replicas()
 
     def _copied_by_majority(self) -> int:
         """Return the last entry of history that a majority of the replicas has copied."""

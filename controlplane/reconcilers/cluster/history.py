@@ -6,7 +6,6 @@ etcd no longer has it. This order keeps history without a gap.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from datetime import timedelta
 
@@ -24,15 +23,13 @@ COPY_MAX = 1000
 # At about 430 bytes an entry: a cluster with an entry a second comes to 1.1 GB.
 RETENTION_DAYS = 30
 
-# After an outage of etcd no replica is registered, until each has renewed its lease.
-REGISTRATION_S = 3.0
-
 
 class CopyHistory:
     """Copies new entries on every replica, leader or not.
 
     A replica that was away gets entries that etcd no longer has from its peers. Entries that no
-    peer has are skipped, and the copy is complete again from there on.
+    peer has are skipped, and the copy is complete again from there on. After an outage of etcd,
+    peers are unknown until they have registered again, so it asks again after ``find_peers``.
     """
 
     name = "history copy"
@@ -43,9 +40,9 @@ class CopyHistory:
         state: ClusterState,
         history: History,
         peers: PeerHistory,
-        is_alone: Callable[[], bool] = lambda: False,
+        find_peers: Callable[[], Awaitable[None]] | None = None,
     ) -> None:
-        self._is_alone = is_alone
+        self._find_peers = find_peers
         self._state = state
         self._history = history
         self._peers = peers
@@ -63,10 +60,11 @@ class CopyHistory:
         """Copy some of the entries before ``first``, which etcd no longer has, from a peer."""
         if self.copied_seq + 1 >= first:
             return False
-        if self._is_alone():
-            await asyncio.sleep(REGISTRATION_S)
         # A peer's entries may begin far behind the next one, after 30 days or after a restore.
         entries = await self._peers.segment(self.copied_seq, first - 1)
+        if not entries and self._find_peers is not None:
+            await self._find_peers()
+            entries = await self._peers.segment(self.copied_seq, first - 1)
         await self._append(entries)
         return bool(entries)
 
