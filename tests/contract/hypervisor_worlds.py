@@ -78,7 +78,11 @@ class World(Protocol):
 class SimulatedWorld:
     def __init__(self, state: SimulatedNodeState | None = None) -> None:
         self.state = state or SimulatedNodeState(
-            simulated_facts(pools=("default", "shared"), shared_pools=("shared",))
+            simulated_facts(
+                pools=("default", "shared"),
+                shared_pools=("shared",),
+                artefacts=("tiny-initrd", "tiny-kernel"),
+            )
         )
         self.driver: Hypervisor = SimulatedDriver(self.state, SystemClock())
 

@@ -87,12 +87,14 @@ def test_every_module_of_it_can_be_loaded(installed: tuple[Part, Path]) -> None:
 
 
 def _modules(site_packages: Path, package: str) -> Sequence[str]:
-    """Return a package's modules, without those that run in Debian's Python."""
+    """Return a package's modules, without those that need Debian's Python or an extra."""
     found = (path.relative_to(site_packages) for path in (site_packages / package).rglob("*.py"))
     return [
         ".".join(path.with_suffix("").parts)
         for path in found
-        if path.stem not in ("__init__", "__main__", "ceph_worker") and "engine" not in path.parts
+        if path.stem not in ("__init__", "__main__", "ceph_worker")
+        and "engine" not in path.parts
+        and path.parts[-2:] != ("providers", "aws.py")
     ]
 
 

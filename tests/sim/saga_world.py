@@ -65,7 +65,6 @@ from shared.model import (
     StepState,
     VmSpec,
 )
-from shared.records.backups import Vault
 from shared.records.history_entries import FinishedOperation
 from tests.sim import saga_imports
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
@@ -86,6 +85,7 @@ END_LIMIT_S = 300.0
 SETTLE_LIMIT_S = 120.0
 # A supervisor restarts a replica that died.
 RESTART_S = 3.0
+FIRST_REPORT_S = 3.0
 POLL_S = 0.05
 CALM_LOOKS = 40
 
@@ -227,9 +227,6 @@ class SagaWorld:
         over = self.history and self.history[-1].state in OPERATION_ENDS
         if not self.history or (over and known == len(self.history)):
             return
-        # The status of a new vault may be written at any moment.
-        if commit.records and all(isinstance(record, Vault) for _, _, record in commit.records):
-            return
         self.commits += commit.changes_state
         if self._kill is not None and self.commits == self._kill.at_commit and not self.killed:
             self.killed += 1
@@ -317,6 +314,8 @@ async def _written_vm(world: SagaWorld) -> str:
     """Return a VM whose guest has written to its disk, in a cluster with a vault."""
     vm_id = await world.vm("web", "default")
     await add_vault(world.cluster)
+    # What a new vault reports must not be counted among the commits of the saga.
+    await asyncio.sleep(FIRST_REPORT_S)
     state = world.cluster.nodes[world.home].state
     for domain in state.domains.values():
         for file in domain.disks.values():

@@ -112,7 +112,7 @@ def assert_reads_as(image: Image, raw: Path) -> None:
 
 def found_vm(described: Described) -> FoundVm:
     """Return a description as a vault decodes it."""
-    assert set(described.vm) == set(FoundVm.__struct_fields__) - {"guest"}
+    assert set(described.vm) == set(FoundVm.__struct_fields__) - {"guest", "path"}
     return msgspec.json.decode(json.dumps(described.vm), type=FoundVm)
 
 
