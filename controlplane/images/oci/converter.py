@@ -251,5 +251,4 @@ def outcome_of(job: Job) -> Outcome:
 if __name__ == "__main__":
     ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, signal.SIGKILL)
     resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
-    os.nice(10)
     sys.stdout.buffer.write(pack(outcome_of(unpack(sys.stdin.buffer.read(), Job))))
