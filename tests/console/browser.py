@@ -9,7 +9,7 @@ import shutil
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
-from playwright.sync_api import Browser, BrowserContext, Page, Response, sync_playwright
+from playwright.sync_api import Browser, BrowserContext, Page, Playwright, Response, sync_playwright
 
 from controlplane.api.auth import COOKIE
 
@@ -45,6 +45,23 @@ SETTLED = """([quiet, limit]) => new Promise(resolve => {
 })"""
 
 
+_RUNNING: list[Playwright] = []
+
+
+@contextmanager
+def _playwright() -> Iterator[Playwright]:
+    """Start Playwright unless it runs: a thread cannot have two."""
+    if _RUNNING:
+        yield _RUNNING[0]
+        return
+    with sync_playwright() as started:
+        _RUNNING.append(started)
+        try:
+            yield started
+        finally:
+            _RUNNING.clear()
+
+
 @contextmanager
 def chromium(
     *key_pins: str, addresses: Iterable[str] = THIS_MACHINE, package: str = "chromium"
@@ -57,7 +74,7 @@ def chromium(
         f"--host-resolver-rules=MAP * ~NOTFOUND{reached}",
         f"--ignore-certificate-errors-spki-list={','.join(key_pins)}",
     )
-    with sync_playwright() as playwright:
+    with _playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program, args=[*ARGUMENTS, *options])
         try:
             yield browser

@@ -31,7 +31,12 @@ def simulated_cluster(nodes=()):
     setup = ClusterSetup(nodes=nodes, adapters=notifications.adapters())
     loop, stop, logins = asyncio.new_event_loop(), asyncio.Event(), queue.Queue()
     serving = serve_cluster(setup, stop, logins.put)
-    thread = threading.Thread(target=loop.run_until_complete, args=(serving,))
+
+    def serve():
+        loop.run_until_complete(serving)
+        loop.run_until_complete(loop.shutdown_default_executor())
+
+    thread = threading.Thread(target=serve)
     thread.start()
     try:
         login = logins.get(timeout=LIMIT_S)
@@ -43,7 +48,6 @@ def simulated_cluster(nodes=()):
     finally:
         loop.call_soon_threadsafe(stop.set)
         thread.join()
-        loop.run_until_complete(loop.shutdown_default_executor())
         loop.close()
 
 
