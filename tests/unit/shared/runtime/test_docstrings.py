@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from types import ModuleType
 
 import msgspec
@@ -21,6 +23,20 @@ class Disk(Struct):
 def unit() -> str:
     return "GiB"
 '''
+LATER_IMPORTS = """
+import importlib, pkgutil, sys
+import controlplane.__main__
+controlplane.__main__.free_docstrings(tuple(sys.modules.values()))
+for module in pkgutil.walk_packages(controlplane.__path__, "controlplane."):
+    if ".cli" not in module.name:
+        importlib.import_module(module.name)
+import numpy.ma
+"""
+
+
+def test_replica_can_import_all_modules_afterwards() -> None:
+    ended = subprocess.run([sys.executable, "-c", LATER_IMPORTS], capture_output=True, check=False)
+    assert (ended.returncode, ended.stderr) == (0, b"")
 
 
 def test_functions_lose_their_docstrings_and_keep_their_behaviour() -> None:
