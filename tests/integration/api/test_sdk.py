@@ -76,6 +76,7 @@ def test_every_read_without_arguments_is_decoded(module_replica: ReplicaProcess)
     routes = [route for route in ROUTES if route.method == "GET" and "{" not in route.path]
     refused = {}
     with client_of(module_replica) as client:
+        client.flavors.create(name="audited", vcpus=1, memory_mib=64)  # so that no export is empty
         for resource, name in map(name_of, routes):
             try:
                 result = getattr(getattr(client, resource), name)()
@@ -84,7 +85,9 @@ def test_every_read_without_arguments_is_decoded(module_replica: ReplicaProcess)
             except sdk.ApiError as error:
                 refused[f"{resource}.{name}"] = error.problem.code
 
-    assert refused == {}
+    # This cluster is neither a hub nor one of its cells.
+    assert {name.partition(".")[0] for name in refused} == {"federation"}
+    assert set(refused.values()) == {"not_found", "state_conflict"}
 
 
 def test_threads_and_forked_processes_share_a_client(module_replica: ReplicaProcess) -> None:
