@@ -17,7 +17,8 @@ from urllib.parse import parse_qs, unquote, urlsplit
 PIECE_BYTES = 1 << 20
 _WRITES = ("ShutdownGuest", "PowerOnVM_Task", "ReconfigVM_Task", "ReconfigureAutostart")
 _SOAP = "http://schemas.xmlsoap.org/soap/envelope/"
-_RESTRICTED = f"""<e:Envelope xmlns:e="{_SOAP}" xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance">
+_RESTRICTED = f"""<e:Envelope xmlns:e="{_SOAP}"
+ xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance">
 <e:Body><e:Fault><faultcode>ServerFaultCode</faultcode><faultstring>restricted</faultstring><detail>
 <RestrictedVersionFault xmlns="urn:vim25" xsi:type="RestrictedVersion"/>
 </detail></e:Fault></e:Body></e:Envelope>""".encode()
