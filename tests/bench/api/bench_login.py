@@ -57,9 +57,9 @@ WARM_UP_ROUNDS = 3
 LISTED = 100
 # What is measured, what it is compared with, and the least ratio of their rates.
 GATES = (
-    ("get_vm", "bare", 0.5),
-    ("get_vm", "previous", 0.9),
-    ("list_vms", "bare_list", 0.6),
+    ("get_vm", "bare", 0.6),
+    ("get_vm", "previous", 1.2),
+    ("list_vms", "bare_list", 0.9),
 )
 ATTEMPTS_PER_S = 500
 ATTEMPTS_S = 10.0

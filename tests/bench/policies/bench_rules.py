@@ -40,7 +40,7 @@ EXPRESSIONS = (
     "!has(vm.labels.temporary) || vm.expires",
     "!has(vm.labels.pci) || vm.spec.boot.secure_boot",
     "!has(vm.labels.pci) || vm.cloud == ''",
-    "!has(vm.labels.critical) || vm.protected",
+    "!has(vm.labels.critical) || !vm.expires",
     "!has(vm.labels.critical) || vm.spec.ha.restart",
     "!has(vm.labels.windows) || vm.spec.hardware.tpm",
     "size(vm.labels) <= 16",
