@@ -62,7 +62,8 @@ class CopyHistory:
             return False
         # A peer's entries may begin far behind the next one, after 30 days or after a restore.
         entries = await self._peers.segment(self.copied_seq, first - 1)
-        if not entries and self._find_peers is not None:
+        would_skip = not entries or entries[0].seq > self.copied_seq + 1
+        if would_skip and self._find_peers is not None:
             await self._find_peers()
             entries = await self._peers.segment(self.copied_seq, first - 1)
         await self._append(entries)

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.node.nodes import SetCordon
+from controlplane.reconcilers.cluster.history import CopyHistory
 from controlplane.sessions.follower_sync import Following
 from controlplane.sessions.peer_messages import (
     AgentList,
@@ -238,6 +239,24 @@ async def test_a_replica_that_was_away_fills_its_copy_from_a_peer() -> None:
     assert await one.history.reach() == Reach(1, 2510)
     await one.history.close()
     await two.history.close()
+
+
+@pytest.mark.parametrize("known", [(), range(6, 10)], ids=["no entries", "later entries"])
+async def test_history_copy_looks_for_peers_before_it_skips_entries(known: range) -> None:
+    mine, registered, late = Replica("r1"), Replica("r2"), Replica("r3")
+    await registered.history.append([event(seq) for seq in known])
+    await late.history.append([event(seq) for seq in range(1, 10)])
+    mine.peers["r2"] = registered
+    mine.events(10, 12)
+
+    async def find_peers() -> None:
+        mine.peers["r3"] = late
+
+    await CopyHistory(mine.state, mine.history, mine.reads, find_peers).reconcile()
+
+    assert [entry.seq for entry in await mine.history.segment(0, 12, 100)] == list(range(1, 13))
+    for replica in (mine, registered, late):
+        await replica.history.close()
 
 
 async def test_history_copy_leaves_out_entries_that_no_peer_has() -> None:
