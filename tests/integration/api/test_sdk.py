@@ -86,8 +86,9 @@ def test_every_read_without_arguments_is_decoded(module_replica: ReplicaProcess)
                 refused[f"{resource}.{name}"] = error.problem.code
 
     # This cluster is neither a hub nor one of its cells.
-    assert {name.partition(".")[0] for name in refused} == {"federation"}
-    assert set(refused.values()) == {"not_found", "state_conflict"}
+    lists = (f"list_{kind}" for kind in ("alerts", "events", "nodes", "operations", "vms"))
+    expected = {f"federation.{name}": "not_found" for name in ("get_index", "get_summary", *lists)}
+    assert refused == expected | {"federation.get_membership": "state_conflict"}
 
 
 def test_threads_and_forked_processes_share_a_client(module_replica: ReplicaProcess) -> None:
