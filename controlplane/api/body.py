@@ -9,19 +9,17 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import AsyncGenerator, Iterator
-from datetime import datetime
+from collections.abc import AsyncGenerator
 from functools import cached_property
-from typing import Annotated, Any, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 from urllib.parse import parse_qsl
 
-import jsonschema
 import msgspec
-from jsonschema import Draft202012Validator
 from msgspec import Struct
 from starlette.types import Receive
 
 from controlplane.api.schema import Schema, input_schema
+from controlplane.api.validation import faults_of, pointer
 from shared.errors import (
     Disconnected,
     FieldError,
@@ -48,7 +46,6 @@ QUERY_FIELDS_MAX = 64
 # Clients repeat few short queries, and to check one takes as long as a tenth of a list.
 QUERIES_CACHED_MAX = 100
 CACHED_QUERY_BYTES_MAX = 200
-_POINTER_MAX = 200
 _INTEGER = re.compile(r"-?[0-9]{1,18}")
 
 T = TypeVar("T", bound=Struct)
@@ -66,10 +63,6 @@ class Reader(Generic[T]):
     @cached_property
     def _schema(self) -> Schema:
         return input_schema(self.kind)
-
-    @cached_property
-    def _validator(self) -> Any:
-        return _Validator(self._schema)
 
     @cached_property
     def _properties(self) -> dict[str, Schema]:
@@ -116,15 +109,15 @@ class Reader(Generic[T]):
             if schema.get("type") == "array":
                 values.setdefault(name, []).append(text)
             elif name in values:
-                faults.append(FieldError(_pointer([name]), "duplicate", "is given twice"))
+                faults.append(FieldError(pointer((name,)), "duplicate", "is given twice"))
             else:
                 values[name] = _plain(text, schema)
         return self._take(values, tuple(faults))
 
     def _take(self, document: Any, faults: tuple[FieldError, ...]) -> T:
         found = dict.fromkeys(faults)
-        for error in self._validator.iter_errors(document):
-            found.update(dict.fromkeys(map(self._located, _faults(error))))
+        for fault in faults_of(document, self._schema):
+            found[self._located(fault)] = None
             if len(found) >= ERRORS_MAX:
                 break
         if found:
@@ -242,90 +235,3 @@ def _plain(text: str, schema: Schema) -> str | int | bool:
     if "boolean" in types and text in ("true", "false"):
         return text == "true"
     return text
-
-
-def _faults(error: Any) -> Iterator[FieldError]:
-    """Yield the field errors for one error of jsonschema."""
-    keyword = error.validator
-    path = list(error.absolute_path)
-    if keyword == "anyOf":
-        yield from _faults_of_choice(error)
-    elif keyword == "required":
-        for name in error.validator_value:
-            if name not in error.instance:
-                yield FieldError(_pointer([*path, name]), "missing", "is required")
-    elif keyword == "additionalProperties":
-        known = error.schema.get("properties", {})
-        for name in error.instance:
-            if name not in known:
-                yield FieldError(_pointer([*path, name]), "unknown_field", "is unknown")
-    else:
-        if "propertyNames" in error.absolute_schema_path:
-            path.append(error.instance)
-        code, message = _CODES[str(keyword)]
-        value = error.validator_value
-        text = message.format(", ".join(map(str, value)) if isinstance(value, list) else value)
-        if keyword == "pattern" and "description" in error.schema:
-            text = f"must be {error.schema['description']}"
-        yield FieldError(_pointer(path), code, text)
-
-
-def _faults_of_choice(error: Any) -> Iterator[FieldError]:
-    """Yield the faults of a choice, except "must be null", since the client sent a value."""
-    for choice in error.context or ():
-        if choice.schema.get("type") != "null":
-            yield from _faults(choice)
-
-
-def _pointer(path: list[Any]) -> str:
-    """Return a JSON pointer (RFC 6901), cut if it is very long."""
-    parts = (str(part).replace("~", "~0").replace("/", "~1") for part in path)
-    pointer = "".join(f"/{part}" for part in parts)
-    return pointer if len(pointer) <= _POINTER_MAX else pointer[:_POINTER_MAX] + "…"
-
-
-_CODES: dict[str, tuple[str, str]] = {
-    "type": ("wrong_type", "must be of type {}"),
-    "enum": ("not_allowed", "must be one of: {}"),
-    "minimum": ("too_small", "must be at least {}"),
-    "maximum": ("too_large", "must be at most {}"),
-    "minLength": ("too_short", "must have at least {} characters"),
-    "maxLength": ("too_long", "must have at most {} characters"),
-    "minItems": ("too_short", "must have at least {} items"),
-    "maxItems": ("too_long", "must have at most {} items"),
-    "minProperties": ("too_short", "must have at least {} entries"),
-    "maxProperties": ("too_long", "must have at most {} entries"),
-    "pattern": ("bad_format", "must match {}"),
-    "format": ("bad_format", "must be a date and time with a zone, such as 2030-01-31T17:00:00Z"),
-}
-
-
-def _whole_pattern(
-    validator: Any, pattern: str, instance: Any, schema: Schema
-) -> Iterator[jsonschema.ValidationError]:
-    """Check a pattern by ECMA's rules: Python's ``$`` would also accept a newline at the end."""
-    if isinstance(instance, str) and not re.search(re.sub(r"\$$", r"\\Z", pattern), instance):
-        yield jsonschema.ValidationError("does not match")
-
-
-def _date_format(
-    validator: Any, name: str, instance: Any, schema: Schema
-) -> Iterator[jsonschema.ValidationError]:
-    """Check a date as msgspec will read it, so that its error has a pointer."""
-    if name == "date-time" and isinstance(instance, str):
-        try:
-            msgspec.convert(instance, Annotated[datetime, msgspec.Meta(tz=True)])
-        except msgspec.ValidationError:
-            yield jsonschema.ValidationError("is not a date")
-
-
-def _is_integer(_: object, instance: object) -> bool:
-    """Return whether a value is an integer; 2.0 is none, as for msgspec's decoder."""
-    return isinstance(instance, int) and not isinstance(instance, bool)
-
-
-_Validator: Any = jsonschema.validators.extend(  # type: ignore[no-untyped-call]
-    Draft202012Validator,
-    validators={"pattern": _whole_pattern, "format": _date_format},
-    type_checker=Draft202012Validator.TYPE_CHECKER.redefine("integer", _is_integer),
-)
