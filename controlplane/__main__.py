@@ -7,59 +7,36 @@ import gc
 import logging
 import os
 import random
+import ssl
 import sys
 import uuid
 from collections.abc import Callable
 from datetime import datetime
+from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from prometheus_client import CollectorRegistry
 
+from controlplane.adapters import Adapters
 from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.app import ControlPlane
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
-from controlplane.encryption import Encryptor
-from controlplane.features.alerts.port import Receivers
-from controlplane.features.alerts.receivers import ConfiguredReceivers
 from controlplane.features.backups.tls_calls import TlsVaults
-from controlplane.features.certificate.responder import ChallengeResponder
-from controlplane.features.certificate.serving import CertificateSelector
-from controlplane.features.certificate.transport import AcmeTransport, HttpsTransport
-from controlplane.features.clouds.port import Providers
-from controlplane.features.clouds.providers.process import ProviderProcesses
-from controlplane.features.federation.index.slot import IndexSlot
-from controlplane.features.federation.port import CellCalls
-from controlplane.features.federation.tls_cells import TlsCells
-from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
-from controlplane.features.ovn.databases import OvnDatabases
-from controlplane.features.ovn.port import Databases
-from controlplane.features.routers.host_lookup import HostLookup, SystemHostLookup
-from controlplane.features.sign_on.network import NetworkTransport
-from controlplane.features.sign_on.port import ProviderTransport
-from controlplane.features.traces.settings import TraceExport, trace_export
-from controlplane.features.webhooks.port import WebhookTransport
-from controlplane.features.webhooks.sink_port import SinkTransport
-from controlplane.features.webhooks.sink_transport import NetworkSinks
-from controlplane.features.webhooks.webhook_transport import HttpWebhooks
+from controlplane.features.traces.settings import trace_export
 from controlplane.images.download import fetcher
 from controlplane.images.files import ImageFolder
 from controlplane.pki import end_of
-from controlplane.ports.registry import Ports
 from controlplane.power.fence_agents import FenceAgents
-from controlplane.registry import ROUTES
 from controlplane.replica_files import (
     audit_directory,
     cpu_week_directory,
     etcd_tls,
     history_file,
     images_directory,
-    index_file,
-    ledger_directory,
     metrics_directory,
     only_process,
-    ovn_directory,
     read_bootstrap,
     read_issuer,
     read_key_ring,
@@ -67,6 +44,8 @@ from controlplane.replica_files import (
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.cluster.cluster import readiness
+from controlplane.services.context import Context
+from controlplane.services.scope import is_use_case
 from controlplane.sessions.grpc_server import AgentServer
 from controlplane.sessions.peer_grpc import PeerDialler
 from controlplane.store.audit_archive import AuditArchive
@@ -80,8 +59,9 @@ from controlplane.telemetry.point_files import PointFolder
 from controlplane.telemetry.prometheus_query import PrometheusQuery
 from controlplane.telemetry.stalls import watch_stalls
 from controlplane.telemetry.windows import Windows
+from shared.records.public_certificate import PublicCertificate
 from shared.relay.credentials import TlsFiles
-from shared.runtime.clock import Clock, SystemClock
+from shared.runtime.clock import SystemClock
 from shared.runtime.config import load_config
 from shared.runtime.daemon import run_daemon
 from shared.runtime.docstrings import free_docstrings
@@ -123,9 +103,14 @@ def _load(path: Path) -> ControlPlaneConfig:
 
 def _run(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfig]) -> None:
     set_up_logging(config.log_level, os.environ)
-    free_docstrings(tuple(sys.modules.values()))
+    free_unread_text()
     with only_process(config.data_dir):
         asyncio.run(serve(config, load))
+
+
+def free_unread_text() -> None:
+    """Features that are loaded later derive their routes from the annotations of use cases."""
+    free_docstrings(tuple(sys.modules.values()), keeps=is_use_case)
 
 
 async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfig]) -> None:
@@ -148,6 +133,16 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
     peers = PeerDialler(tls)
     encryptor = read_key_ring(config.sealing)
     agents_ca = b"" if issuer is None else issuer.agents_ca
+    adapters = Adapters(
+        config=config,
+        api_host=_api_listen(config)[0],
+        agents_host=host_and_port(_agents_listen(config))[0],
+        tls=_tls_files(config),
+        agents_ca=agents_ca,
+        encryptor=encryptor,
+        clock=clock,
+        ledger_thread=ledger_thread,
+    )
     ports = ReplicaPorts(
         store=store,
         history=history,
@@ -168,11 +163,12 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         hashing=password_thread,
         prometheus=None if config.prometheus is None else PrometheusQuery(config.prometheus),
         vaults=TlsVaults(bootstrap.cluster.cell, _tls_files(config), agents_ca),
-        adapters=_adapters(config, encryptor, agents_ca, clock, ledger_thread),
+        adapters_of=adapters.of,
     )
     replica = ControlPlane(_settings(config, end_of(tls.certificate)), ports)
     agents = _agents_port(bootstrap.cluster.cell, replica)
-    api = ApiServer(build_app(replica.context(), metrics, ROUTES), _api_settings(config, replica))
+    app = build_app(replica.context(), metrics, replica.features)
+    api = ApiServer(app, _api_settings(config, replica))
     await agents.start(_agents_listen(config), tls, agents_ca)
     log.info("serving", extra={"api": config.api.listen, "agents": config.agents.listen})
     try:
@@ -193,32 +189,6 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
             each.close()
 
 
-def _adapters(
-    config: ControlPlaneConfig,
-    encryptor: Encryptor | None,
-    agents_ca: bytes,
-    clock: Clock,
-    ledger_thread: ThreadOffload,
-) -> Ports:
-    """Return the real implementations of the features' ports."""
-    ports = Ports()
-    ports[Receivers] = ConfiguredReceivers(config.alerts, encryptor, clock)
-    ports[WebhookTransport] = HttpWebhooks(config.alerts, clock)
-    ports[SinkTransport] = NetworkSinks(config.alerts)
-    ports[Databases] = _ovn(config, agents_ca, clock)
-    ports[HostLookup] = SystemHostLookup([host_and_port(at)[0] for at in config.etcd.endpoints])
-    ports[ProviderTransport] = NetworkTransport()
-    ports[CellCalls] = TlsCells()
-    ports[Providers] = ProviderProcesses(config.clouds)
-    ports[IndexSlot] = IndexSlot(index_file(config.data_dir))
-    ports[AcmeTransport] = HttpsTransport()
-    ports[ChallengeResponder] = ChallengeResponder(_api_listen(config)[0])
-    ports[TraceExport] = trace_export(config.traces, os.environ, "of the control plane")
-    ledger_files = LedgerFolder(ledger_directory(config.data_dir))
-    ports[LedgerStorage] = LedgerStorage(ledger_files, ledger_thread)
-    return ports
-
-
 def _agents_port(cell: str, replica: ControlPlane) -> AgentServer:
     return AgentServer(
         cell,
@@ -234,11 +204,6 @@ def _agents_port(cell: str, replica: ControlPlane) -> AgentServer:
 
 def _agents_listen(config: ControlPlaneConfig) -> str:
     return listening_at(config.agents.listen, host_and_port(config.agents.advertise)[0])
-
-
-def _ovn(config: ControlPlaneConfig, agents_ca: bytes, clock: Clock) -> OvnDatabases:
-    folder, (address, _) = ovn_directory(config.data_dir), host_and_port(_agents_listen(config))
-    return OvnDatabases(folder, address, config.ovn, _tls_files(config), agents_ca, clock)
 
 
 def _tls_files(config: ControlPlaneConfig) -> TlsFiles:
@@ -262,8 +227,16 @@ def _api_settings(config: ControlPlaneConfig, replica: ControlPlane) -> ApiServe
         port=port,
         certificate=config.tls.certificate,
         key=config.tls.key,
-        select_certificate=replica.context().ports[CertificateSelector].select,
+        select_certificate=partial(_public_certificate, replica.context()),
     )
+
+
+def _public_certificate(context: Context, server_name: str) -> ssl.SSLContext | None:
+    if not context.state.count(PublicCertificate):
+        return None
+    from controlplane.features.certificate.serving import CertificateSelector
+
+    return context.ports[CertificateSelector].select(server_name)
 
 
 async def _served(replica: ControlPlane, api: ApiServer) -> None:

@@ -13,7 +13,7 @@ from controlplane.cluster_backup.into_etcd import RESTORING, UNFINISHED
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.election import Election
 from controlplane.feature import ReplicaSetup
-from controlplane.features.installed import FEATURES
+from controlplane.feature_loader import FeatureLoader
 from controlplane.leader import Leader, LeaderDependencies
 from controlplane.operation_log import log_end, log_progress
 from controlplane.ports.faults import FaultExchange
@@ -25,7 +25,6 @@ from controlplane.reconcilers.cluster.history import CopyHistory, ForgetHistory
 from controlplane.reconcilers.identity.key_uses import RecordKeyUses
 from controlplane.reconcilers.identity.refusals import WriteRefusals
 from controlplane.reconcilers.node.power_checks import CheckPowerDevices
-from controlplane.registry import default_ports
 from controlplane.replica_images import ImageDependencies, ReplicaImages
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.services.console_tickets import ConsoleTickets
@@ -102,7 +101,8 @@ class ControlPlane:
         )
         self._cpu_week, self._cpu_use = self._cpu_figures()
         self._copy = CopyHistory(self.state, ports.history, self._reads, self._find_peers)
-        self._features = self._set_up_features()
+        self.features = FeatureLoader(self._feature_setup())
+        self._features = self.features.setup
         tracing = self._features.ports[Tracing]
         self.telemetry = TelemetryServer(self.state, self.windows, ports.clock, tracing)
         filed_seq = self._features.ports[LedgerReplication].filed_seq
@@ -168,13 +168,13 @@ class ControlPlane:
             ports.offload,
         )
 
-    def _set_up_features(self) -> ReplicaSetup:
-        setup = ReplicaSetup(
+    def _feature_setup(self) -> ReplicaSetup:
+        return ReplicaSetup(
             settings=self._settings,
             resources=self._ports,
             state=self.state,
             informer=self.informer,
-            ports=Ports(default_ports(), self._ports.adapters),
+            ports=Ports(self._ports.adapters),
             peer_reads=self._reads,
             cpu_week=self._cpu_week,
             replicas=self.replicas,
@@ -182,9 +182,6 @@ class ControlPlane:
             health=lambda: self.health.tables,
             leader_revision=lambda: self._election.leader_revision,
         )
-        for feature in FEATURES:
-            feature.on_replica(setup)
-        return setup
 
     def _may_rebalance(self) -> bool:
         cluster = self.state.cluster()
@@ -261,7 +258,7 @@ class ControlPlane:
             boot_id=settings.boot_id,
             rng=ports.rng,
             loads=lambda: self._loads.all,
-            replica=self._features,
+            features=self.features,
             screenshot=lambda vm: take_screenshot(self.consoles.open, vm),
             serial=lambda vm, typed, answer: ask_serial(self.consoles.open, vm, typed, answer),
             vaults=ports.vaults,
@@ -294,8 +291,7 @@ class ControlPlane:
             tasks.create_task(self._following.run())
             tasks.create_task(loop.run_periodically(self._loads))
             tasks.create_task(loop.run_periodically(self._cpu_week))
-            for job in self._features.jobs:
-                tasks.create_task(job())
+            tasks.create_task(self.features.run())
             tasks.create_task(loop.run_periodically(self.health))
             tasks.create_task(self.images.run())
             tasks.create_task(self._power_checks.run())

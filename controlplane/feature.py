@@ -1,7 +1,8 @@
 """Defines how a feature registers with the control plane; see "Add a feature" in the manual.
 
 A feature is a package below ``controlplane/features`` whose ``feature.py`` defines one ``Feature``.
-``on_replica`` runs once in each replica, and ``on_term`` each time that replica becomes the leader.
+``on_replica`` runs once in each replica, when it loads the feature, and ``on_term`` then and each
+time that replica becomes the leader. ``features/installed.py`` says when a feature is loaded.
 """
 
 from __future__ import annotations
@@ -76,7 +77,8 @@ class ReplicaSetup(Struct, frozen=True, kw_only=True):
 class TermSetup(Struct, frozen=True, kw_only=True):
     """The parts of a leader's term. What runs in ``tasks`` is cancelled when the term ends.
 
-    Each of ``saga_triggers`` is called once, with a function that wakes the waiting sagas.
+    Each of ``saga_triggers`` is called once, with a function that wakes the waiting sagas; only a
+    feature that is always loaded can add one.
     """
 
     replica: ReplicaSetup
@@ -108,7 +110,7 @@ class Feature(Struct, frozen=True, kw_only=True):
 
     ``requires`` names the other features that it imports. Each of ``kinds`` gets routes to list,
     get, create and delete. ``defaults`` sets the ports that need no running replica, and stand-ins
-    for its adapters; ``ReplicaPorts.adapters`` and then ``on_replica`` override them. Commands need
+    for its adapters; those of ``ReplicaPorts`` and then ``on_replica`` override them. Commands need
     no entry: ``commands/forwardable.py`` finds them.
     """
 

@@ -40,8 +40,8 @@ from controlplane.commands.upgrade import why_unfit
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.election import ElectedTerm, SteppedDown
 from controlplane.encryption import Encryptor
-from controlplane.feature import ReplicaSetup, TermSetup
-from controlplane.features.installed import FEATURES
+from controlplane.feature import TermSetup
+from controlplane.feature_loader import FeatureLoader
 from controlplane.fencing.ports import Fencing
 from controlplane.ports.registry import Ports
 from controlplane.ports.tracing import Tracing
@@ -74,7 +74,6 @@ from controlplane.reconcilers.resources.saved_firmware import PruneSavedFirmware
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
 from controlplane.reconcilers.resources.volumes import DeleteVolumes
 from controlplane.reconcilers.term_parts import TermParts
-from controlplane.registry import SAGAS, SECRETS
 from controlplane.replica_ports import Bootstrap
 from controlplane.sagas.context import (
     OvnConnections,
@@ -116,7 +115,7 @@ ANSWERS_FIRST_S = 0.1
 class LeaderDependencies(Struct, frozen=True):
     """Dependencies that outlive a term. ``boot_id`` is that of this replica's machine.
 
-    ``loads`` returns how busy each node is. ``replica`` is what features have set up on it.
+    ``loads`` returns how busy each node is.
     """
 
     store: Store
@@ -134,7 +133,7 @@ class LeaderDependencies(Struct, frozen=True):
     copied: Callable[[], int]
     encryptor: Encryptor | None
     rng: random.Random
-    replica: ReplicaSetup
+    features: FeatureLoader
     power: PowerSwitch = NoPowerDevices()
     boot_id: str = ""
     loads: Callable[[], Mapping[str, float]] = dict
@@ -149,7 +148,7 @@ class Leader:
 
     def __init__(self, parts: LeaderDependencies) -> None:
         self._parts = parts
-        self._tracing = parts.replica.ports[Tracing]
+        self._tracing = parts.features.setup.ports[Tracing]
         self._applier: Applier | None = None
         self.agent_sessions: AgentSessions | None = None
         self.terms_led = 0
@@ -219,14 +218,13 @@ class Leader:
                 await capacity.build(parts.offload)
                 term = self._term_parts(applier, sessions)
                 setup = TermSetup(
-                    replica=parts.replica,
+                    replica=parts.features.setup,
                     term=term,
                     elected=elected,
                     capacity=capacity,
                     tasks=tasks,
                 )
-                for feature in FEATURES:
-                    feature.on_term(setup)
+                parts.features.begin_term(setup)
                 sagas = self._sagas(term, capacity)
                 for on_change in (sessions.on_migration_report, *setup.saga_triggers):
                     on_change(sagas.wake)
@@ -298,7 +296,7 @@ class Leader:
             vaults=parts.vaults,
             encryptor=parts.encryptor,
             cpu_use=parts.cpu_use,
-            ports=Ports(parts.replica.ports),
+            ports=Ports(find=parts.features.setup.ports.__getitem__),
         )
 
     def _sagas(self, term: TermParts, capacity: Capacity) -> SagaEngine:
@@ -322,7 +320,7 @@ class Leader:
             addresses=self._replica_addresses,
             cpu_use=term.cpu_use,
         )
-        return SagaEngine(saga_parts, SAGAS)
+        return SagaEngine(saga_parts, parts.features.saga)
 
     def _fencing(self, term: TermParts) -> Fencing:
         parts = self._parts
@@ -368,7 +366,7 @@ class Leader:
             Recover(term),
             DeleteVolumes(term),
             DeleteBaseImages(term),
-            ReencryptSecrets(term, SECRETS),
+            ReencryptSecrets(term, parts.features.secrets),
             RotateSigningKeys(term),
             ForgetOldLogins(term),
             WatchKeyEnds(term),

@@ -148,7 +148,7 @@ async def _refusal(
 
     Raises a refusal that would come again.
     """
-    request = ForwardedCommand(command=command, limit_s=ANSWER_LIMIT_S)
+    request = ForwardedCommand.of(command, limit_s=ANSWER_LIMIT_S)
     try:
         answer = await dialler(address, request, ANSWER_LIMIT_S)
     except NovacronError as error:

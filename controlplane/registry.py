@@ -1,27 +1,24 @@
-"""Combines the tables of the core with those of the installed features."""
+"""Combines the tables of the core with those of all features, for references and tests.
+
+It imports every feature, so a replica uses ``feature_loader.py`` instead.
+"""
 
 from __future__ import annotations
 
-from controlplane.api.library_routes import resource_routes
 from controlplane.api.route import Route
-from controlplane.api.routes import CORE_ROUTES
-from controlplane.features.installed import FEATURES
+from controlplane.feature_loader import all_routes, extend
+from controlplane.features.installed import INSTALLED, import_feature
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.identity.reencryption import CORE_SECRETS
 from controlplane.sagas.context import Saga
 from controlplane.sagas.workflows import CORE_SAGAS
 from controlplane.services.extensions import Extensions
 from controlplane.services.resource_kinds import CORE_KINDS
-from controlplane.services.schemas.requests import ObjectKind
 
-_FEATURE_KINDS = tuple(kind for feature in FEATURES for kind in feature.kinds)
+FEATURES = tuple(map(import_feature, INSTALLED))
 # One for each of ``record_kinds.RESOURCES``.
-RESOURCE_KINDS = (*CORE_KINDS, *_FEATURE_KINDS)
-ROUTES: tuple[Route, ...] = (
-    *CORE_ROUTES,
-    *(route for kind in _FEATURE_KINDS for route in resource_routes(kind)),
-    *(route for feature in FEATURES for route in feature.routes),
-)
+RESOURCE_KINDS = (*CORE_KINDS, *(kind for feature in FEATURES for kind in feature.kinds))
+ROUTES: tuple[Route, ...] = all_routes()
 # By the kind of their operation.
 SAGAS: dict[str, Saga] = {
     saga.kind: saga
@@ -33,13 +30,9 @@ SECRETS = (*CORE_SECRETS, *(secrets for feature in FEATURES for secrets in featu
 def default_ports() -> Ports:
     """Return new ports as they are without adapters and without a running replica."""
     ports = Ports()
-    ports[Extensions] = Extensions(
-        kinds={ObjectKind(kind.name): kind for kind in RESOURCE_KINDS},
-        checks=tuple(feature.checks for feature in FEATURES),
-        results=tuple(result for feature in FEATURES for result in feature.results),
-        rows={kind: view for feature in FEATURES for kind, view in feature.rows.items()},
-        upcoming=tuple(feature.upcoming for feature in FEATURES if feature.upcoming),
-    )
+    extensions = ports[Extensions] = Extensions()
+    extensions.add_kinds(CORE_KINDS)
     for feature in FEATURES:
+        extend(extensions, feature)
         feature.defaults(ports)
     return ports

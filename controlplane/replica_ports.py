@@ -68,7 +68,8 @@ class ReplicaPorts(Struct, frozen=True):
     ``settle_memory`` is called after the first listing, whose records stay for long: a process of
     its own then exempts them from garbage collection. ``issuer`` is set where this replica holds
     the nodes' CAs, ``encryptor`` where it has a key file. ``hashing`` runs the hashes of passwords.
-    ``prometheus`` is set if one is configured. ``adapters`` implement the ports of features.
+    ``prometheus`` is set if one is configured. ``adapters`` implement ports of features;
+    ``adapters_of`` returns further ones of a feature, when that is loaded.
     """
 
     store: Store
@@ -91,6 +92,7 @@ class ReplicaPorts(Struct, frozen=True):
     prometheus: UsageArchive | None = None
     vaults: VaultCalls = no_vaults
     adapters: Ports = field(default_factory=Ports)
+    adapters_of: Callable[[str], Ports] = lambda feature: Ports()
 
 
 class Bootstrap(Struct, frozen=True):

@@ -48,7 +48,6 @@ from controlplane.issuer import VAULT_LIFETIME, Issuer
 from controlplane.pki import end_of
 from controlplane.ports.registry import Ports
 from controlplane.power.port import NoPowerDevices, PowerSwitch
-from controlplane.registry import ROUTES
 from controlplane.replica_files import index_file, read_bootstrap, read_issuer, read_key_ring
 from controlplane.replica_images import ReplicaImagePorts
 from controlplane.replica_ports import Bootstrap, ReplicaPorts, ReplicaSettings
@@ -173,7 +172,8 @@ class SimulatedCluster:
         self._issuer = _issuer(files, bootstrap.cluster.cell, self._tls.ca)
         self.ports = self._replica_ports(bootstrap)
         self.control_plane = ControlPlane(self._settings(), self.ports)
-        self.app = build_app(self.control_plane.context(), self.ports.metrics, ROUTES)
+        replica = self.control_plane
+        self.app = build_app(replica.context(), self.ports.metrics, replica.features)
         self._api = ApiServer(
             self.app,
             ApiServerSettings(

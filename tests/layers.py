@@ -89,8 +89,6 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.telemetry.exporter",
         "shared",
     ),
-    # The port to the machine's addresses and to DNS.
-    "controlplane/features/routers": ("controlplane.features.alerts.lookups", "shared"),
     # Decrypts the password of a source.
     "controlplane/features/imports": (
         "controlplane.encryption",
@@ -103,6 +101,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/features/ovn": (
         "controlplane.commands.network",
         "controlplane.commands.resources.ovn_networks",
+        "controlplane.features.alerts.lookups",
         "controlplane.state",
         "shared",
     ),

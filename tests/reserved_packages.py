@@ -122,6 +122,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/source_routes.py": "reads the certificate of a vCenter or an ESXi host",
         "vault/vsphere/": "trusts only that certificate",
         "controlplane/api/server.py": "the API's own TLS",
+        "controlplane/__main__.py": "hands the public certificate to it",
         "controlplane/features/alerts/": "mail servers have certificates",
         "controlplane/http_client.py": "image servers, webhooks and a Prometheus have certificates",
         "controlplane/http_connection.py": "hands the context to httpx",

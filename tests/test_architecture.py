@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from controlplane.feature import Feature
-from controlplane.features.installed import FEATURES
+from controlplane.registry import FEATURES
 from tests.layers import LAYERS
 from tests.reserved_packages import RESERVED
 from tests.source_tree import (
@@ -33,9 +33,9 @@ OURS = frozenset(module_name(file) for file in CODE if not file.endswith("__init
 # The only modules of the core that import features.
 FEATURE_WIRING = {
     "controlplane/registry.py": "combines the tables of all features",
-    "controlplane/app.py": "starts all features on a replica",
-    "controlplane/leader.py": "starts all features in a term",
-    "controlplane/__main__.py": "creates their real adapters",
+    "controlplane/feature_loader.py": "loads and starts them on a replica",
+    "controlplane/adapters.py": "creates their real adapters",
+    "controlplane/__main__.py": "checks their settings, and connects vaults and the certificate",
     "controlplane/config.py": "has their sections of the configuration file",
     "controlplane/restore.py": "writes the ledger's files from a backup",
 }
@@ -86,7 +86,12 @@ def test_the_core_imports_no_feature() -> None:
 
 
 @pytest.mark.parametrize(
-    "file", ["controlplane/app.py", "controlplane/leader.py", "controlplane/registry.py"]
+    "file",
+    [
+        "controlplane/feature_loader.py",
+        "controlplane/features/installed.py",
+        "controlplane/registry.py",
+    ],
 )
 def test_the_wiring_of_a_replica_names_no_feature(file: str) -> None:
     assert [name for name in imports(file) if feature_of(name)] == []

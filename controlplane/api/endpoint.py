@@ -73,6 +73,7 @@ from shared.errors import (
     Unavailable,
     ValidationFailed,
 )
+from shared.records.federation import Cell
 from shared.runtime.codec import to_json
 from shared.runtime.spans import below
 from shared.runtime.tracing import bind, fields_about
@@ -183,7 +184,6 @@ class Endpoint:
         self._metrics = metrics
         self._streams = streams
         self._streaming = 0
-        self._cells = context.ports[OtherCells]
         self._methods = {
             route.method: _Prepared(
                 route, _reader(route.query), _reader(route.body, route.immutable)
@@ -192,6 +192,10 @@ class Endpoint:
         }
         if "GET" in self._methods:
             self._methods["HEAD"] = self._methods["GET"]
+
+    @property
+    def _cells(self) -> OtherCells:
+        return self._context.ports[OtherCells]
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange: Exchange = scope[EXCHANGE]
@@ -203,8 +207,9 @@ class Endpoint:
         route = prepared.route
         sent = _read_headers(scope)
         exchange.is_counted = route.rate_class is RateClass.FREE
-        state = self._context.state
-        cell = self._cells.destination(state, route, sent.cell, scope["path_params"])
+        state, cell = self._context.state, ""
+        if sent.cell is not None or state.count(Cell):
+            cell = self._cells.destination(state, route, sent.cell, scope["path_params"])
         identify = self._sender if cell or route.all_cells else self._principal
         try:
             principal = identify(route, scope, sent, exchange)

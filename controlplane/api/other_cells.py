@@ -57,8 +57,8 @@ class OtherCells(Protocol):
     ) -> str:
         """Return the cell that a request is for, by its header or the ids in its path.
 
-        Returns "" if this cell serves it. The sender is not known yet, so it raises nothing that
-        depends on which cells exist.
+        Only a hub asks without the header. Returns "" if this cell serves it. The sender is not
+        known yet, so it raises nothing that depends on which cells exist.
         """
         ...
 

@@ -14,23 +14,44 @@ import operator
 import pkgutil
 from collections.abc import Iterator
 from types import ModuleType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from msgspec import Struct
 
 from controlplane import commands
 from controlplane.commands.transaction import Command
+from shared.errors import RecordUnreadable
 
 FEATURES_PACKAGE = "controlplane.features"
 
 
-def _places() -> Iterator[str]:
-    """Yield the modules and packages that define commands."""
-    yield commands.__name__
-    features = importlib.import_module(FEATURES_PACKAGE)
-    for feature in pkgutil.iter_modules(features.__path__, f"{FEATURES_PACKAGE}."):
-        if feature.ispkg and importlib.util.find_spec(f"{feature.name}.commands") is not None:
-            yield f"{feature.name}.commands"
+def feature_of(command: Command[Any]) -> str:
+    """Return the feature that defines a command; empty for the core."""
+    module = type(command).__module__
+    return module.split(".")[2] if module.startswith(f"{FEATURES_PACKAGE}.") else ""
+
+
+@functools.cache
+def forwardable(feature: str | None) -> Any:
+    """Return the union of the commands of a feature or the core, or with None of all of them.
+
+    Imports only these. Raises RecordUnreadable.
+    """
+    places = [place for name, place in _places() if feature in (name, None)]
+    modules = (module for place in places for module in _modules_in(place))
+    kinds = [kind for module in modules for kind in _tagged(module)]
+    if not kinds:
+        raise RecordUnreadable(f"this release has no commands of the feature {feature!r}")
+    return functools.reduce(operator.or_, kinds)
+
+
+def _places() -> Iterator[tuple[str, str]]:
+    """Yield the modules and packages that define commands, each with its feature."""
+    yield "", commands.__name__
+    for feature in pkgutil.iter_modules(importlib.import_module(FEATURES_PACKAGE).__path__):
+        place = f"{FEATURES_PACKAGE}.{feature.name}.commands"
+        if feature.ispkg and importlib.util.find_spec(place) is not None:
+            yield feature.name, place
 
 
 def _modules_in(place: str) -> Iterator[ModuleType]:
@@ -40,11 +61,9 @@ def _modules_in(place: str) -> Iterator[ModuleType]:
             yield importlib.import_module(module.name)
 
 
-def _tagged_commands() -> list[type[Struct]]:
-    modules = (module for place in _places() for module in _modules_in(place))
+def _tagged(module: ModuleType) -> list[type[Struct]]:
     return [
         kind
-        for module in modules
         for kind in vars(module).values()
         if isinstance(kind, type)
         and issubclass(kind, Struct)
@@ -52,12 +71,3 @@ def _tagged_commands() -> list[type[Struct]]:
         and kind.__struct_config__.tag is not None
         and hasattr(kind, "decide")
     ]
-
-
-FORWARDABLE = tuple(_tagged_commands())
-
-if TYPE_CHECKING:
-    Forwardable = Command[Any]
-else:
-    # The union type for decoding a message.
-    Forwardable = functools.reduce(operator.or_, FORWARDABLE)

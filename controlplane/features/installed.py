@@ -1,54 +1,156 @@
-"""Lists the features of the control plane. Their loops start in this order."""
+"""Lists the features of the control plane, and what makes a replica load each of them.
+
+This module imports no feature.
+"""
 
 from __future__ import annotations
 
-from controlplane.feature import Feature
-from controlplane.features.alerts.feature import FEATURE as ALERTS
-from controlplane.features.backups.feature import FEATURE as BACKUPS
-from controlplane.features.certificate.feature import FEATURE as CERTIFICATE
-from controlplane.features.clouds.feature import FEATURE as CLOUDS
-from controlplane.features.costs.feature import FEATURE as COSTS
-from controlplane.features.expiry.feature import FEATURE as EXPIRY
-from controlplane.features.federation.feature import FEATURE as FEDERATION
-from controlplane.features.forecast.feature import FEATURE as FORECAST
-from controlplane.features.imports.feature import FEATURE as IMPORTS
-from controlplane.features.ledger.feature import FEATURE as LEDGER
-from controlplane.features.ovn.feature import FEATURE as OVN
-from controlplane.features.policies.feature import FEATURE as POLICIES
-from controlplane.features.rebalance.feature import FEATURE as REBALANCE
-from controlplane.features.recommendations.feature import FEATURE as RECOMMENDATIONS
-from controlplane.features.routers.feature import FEATURE as ROUTERS
-from controlplane.features.schedules.feature import FEATURE as SCHEDULES
-from controlplane.features.security_groups.feature import FEATURE as SECURITY_GROUPS
-from controlplane.features.selftest.feature import FEATURE as SELFTEST
-from controlplane.features.sign_on.feature import FEATURE as SIGN_ON
-from controlplane.features.standbys.feature import FEATURE as STANDBYS
-from controlplane.features.traces.feature import FEATURE as TRACES
-from controlplane.features.vm_groups.feature import FEATURE as VM_GROUPS
-from controlplane.features.webhooks.feature import FEATURE as WEBHOOKS
+import importlib
+from collections.abc import Callable, Mapping
+from typing import Any
 
-FEATURES: tuple[Feature, ...] = (
-    LEDGER,
-    OVN,
-    ALERTS,
-    WEBHOOKS,
-    BACKUPS,
-    STANDBYS,
-    IMPORTS,
-    COSTS,
-    FORECAST,
-    REBALANCE,
-    RECOMMENDATIONS,
-    SIGN_ON,
-    SELFTEST,
-    EXPIRY,
-    CERTIFICATE,
-    SECURITY_GROUPS,
-    ROUTERS,
-    VM_GROUPS,
-    SCHEDULES,
-    TRACES,
-    FEDERATION,
-    CLOUDS,
-    POLICIES,
-)
+from msgspec import Struct
+
+from controlplane.api.other_cells import OtherCells
+from controlplane.feature import Feature
+from controlplane.reconcilers.node.lost_vms import StandbyStarts
+from controlplane.services.clouds import CloudVms
+from controlplane.services.identity.login_methods import ExternalLogins
+from controlplane.services.node.off_plans import StandbyPlans
+from controlplane.services.pricing import Pricing
+from shared.model import Record, Vm
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
+from shared.records.clouds import Cloud
+from shared.records.event_sinks import EventSink
+from shared.records.federation import Cell, CellToken, HubCopy, HubKey, Membership
+from shared.records.imports import Import, ImportSource
+from shared.records.network.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
+from shared.records.policies import AdmissionRule, EventRule
+from shared.records.price_lists import PriceList
+from shared.records.public_certificate import PublicCertificate
+from shared.records.sign_on import IdentityProvider
+from shared.records.standbys import Standby, StandbySeries
+from shared.records.vm_groups import VmGroup
+from shared.records.vm_schedules import VmSchedule
+from shared.records.volumes import Volume
+from shared.records.webhooks import Webhook
+
+
+class OnFirstUse(Struct, frozen=True, kw_only=True):
+    """The uses of a feature. Until the first one, it must have nothing to do and no findings.
+
+    ``records``: a record of these kinds exists. ``some_records``: one exists for which the function
+    is true. ``paths``: a request arrives at or below one of them; ``*`` stands for a parameter.
+    ``sagas``: such an operation is open. ``ports``: the core asks for one of them. The feature's
+    health ``figures`` are empty until then, so that alerts about deleted records are resolved.
+    """
+
+    records: tuple[type[Record], ...] = ()
+    some_records: Mapping[type[Record], Callable[[Any], bool]] = {}
+    paths: tuple[str, ...] = ()
+    sagas: tuple[str, ...] = ()
+    ports: tuple[type[Any], ...] = ()
+    figures: tuple[str, ...] = ()
+
+
+def _has_replaced_disks(vm: Vm) -> bool:
+    return bool(vm.disks.snapshots) and any(each.replaced for each in vm.disks.snapshots)
+
+
+ALWAYS = None
+
+# A feature comes after those that it requires.
+INSTALLED: dict[str, OnFirstUse | None] = {
+    "ledger": ALWAYS,
+    "alerts": ALWAYS,
+    "ovn": ALWAYS,
+    "webhooks": OnFirstUse(
+        records=(Webhook, EventSink),
+        paths=("webhooks", "event-sinks"),
+        figures=("novacron_undelivered_seconds",),
+    ),
+    "backups": OnFirstUse(
+        records=(Vault, BackupTarget, BackupPlan, BackupSeries),
+        some_records={Vm: _has_replaced_disks},
+        paths=(
+            *("backups", "backup-plans", "backup-summary", "backup-targets", "last-backups"),
+            *("vaults", "vault-enrolments", "vms/*/actions/backup"),
+        ),
+        sagas=("vm.backup", "vm.restore", "volume.restore", "backup.verify"),
+    ),
+    "standbys": OnFirstUse(
+        records=(Standby, StandbySeries),
+        some_records={Volume: lambda volume: volume.salvage is not None},
+        paths=(
+            *("standbys", "standby-summary", "vms/*/standby", "vms/*/node-loss"),
+            "vms/*/actions/start-from-standby",
+        ),
+        sagas=("vm.standby_start",),
+        ports=(StandbyStarts, StandbyPlans),
+    ),
+    "imports": OnFirstUse(
+        records=(Import, ImportSource),
+        paths=("imports", "import-sources"),
+        sagas=("import.copy", "vm.import", "import.back"),
+    ),
+    "costs": OnFirstUse(
+        records=(PriceList,),
+        paths=("costs", "price-lists"),
+        ports=(Pricing,),
+        figures=("novacron_budget_used_percent", "novacron_budget_expected_percent"),
+    ),
+    "forecast": ALWAYS,
+    "rebalance": ALWAYS,
+    "recommendations": OnFirstUse(paths=("recommendations",)),
+    "sign_on": OnFirstUse(
+        records=(IdentityProvider,),
+        paths=(
+            *("identity-providers", "login-options", "sign-ons"),
+            *("me/actions/add-login", "me/provider-logout"),
+            *("service-accounts/*/actions/trust", "service-accounts/*/actions/untrust"),
+        ),
+        ports=(ExternalLogins,),
+    ),
+    "selftest": OnFirstUse(paths=("selftests",), sagas=("cluster.selftest",)),
+    "expiry": ALWAYS,
+    "certificate": OnFirstUse(
+        records=(PublicCertificate,),
+        paths=("cluster/certificate",),
+        figures=("novacron_public_certificate_at_risk",),
+    ),
+    "security_groups": ALWAYS,
+    "routers": OnFirstUse(
+        records=(Router, FloatingIp, LoadBalancer, ProtectedHosts, VmGroup),
+        paths=("routers", "floating-ips", "load-balancers"),
+    ),
+    "vm_groups": OnFirstUse(
+        records=(VmGroup,), paths=("vm-groups",), figures=("novacron_vm_group_degraded",)
+    ),
+    "schedules": OnFirstUse(records=(VmSchedule,), paths=("schedules",)),
+    "traces": ALWAYS,
+    "federation": OnFirstUse(
+        records=(Cell, CellToken, HubCopy, HubKey, Membership),
+        paths=("cells", "federation"),
+        ports=(OtherCells,),
+    ),
+    "clouds": OnFirstUse(
+        records=(Cloud,),
+        paths=("clouds", "vms/*/cloud-price"),
+        ports=(CloudVms,),
+        figures=(
+            "novacron_cloud_unreachable",
+            "novacron_cloud_limit_used_percent",
+            "novacron_cloud_deletions_stuck",
+        ),
+    ),
+    "policies": OnFirstUse(
+        records=(AdmissionRule, EventRule),
+        paths=("admission-rules", "event-rules", "violations"),
+        figures=("novacron_event_rule_disabled",),
+    ),
+}
+
+
+def import_feature(name: str) -> Feature:
+    feature: Feature = importlib.import_module(f"{__package__}.{name}.feature").FEATURE
+    return feature

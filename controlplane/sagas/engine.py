@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
 
 from controlplane.commands.sagas import (
     BeginUndo,
@@ -59,11 +60,11 @@ _STARTED_STATES = frozenset(
 
 
 class SagaEngine:
-    """Runs the sagas of one leader's term. ``sagas`` maps operation kinds to their steps."""
+    """Runs the sagas of one leader's term. ``saga_of`` returns that of a kind of operation."""
 
-    def __init__(self, parts: SagaDependencies, sagas: dict[str, Saga]) -> None:
+    def __init__(self, parts: SagaDependencies, saga_of: Callable[[str], Saga]) -> None:
         self._parts = parts
-        self._sagas = sagas
+        self._saga_of = saga_of
         self._driven: dict[str, None] = {}
         # By operation ID: the reason for the wait, its start, and whether it was logged.
         self._waits: dict[str, tuple[str, float, bool]] = {}
@@ -93,7 +94,7 @@ class SagaEngine:
         if stored is None or stored.record.state in OPERATION_ENDS:
             return False
         operation = stored.record
-        saga = self._sagas[operation.kind].of(operation)
+        saga = self._saga_of(operation.kind).of(operation)
         if self._is_overdue(operation):
             await self._parts.submit(GiveUpSaga(operation_id=operation_id))
             return True

@@ -15,6 +15,7 @@ from controlplane.state import ClusterState
 from shared.derived.states import VmAction
 from shared.errors import FieldError
 from shared.model import Vm
+from shared.records.clouds import Cloud
 
 
 class CloudVms(Struct, frozen=True, kw_only=True):
@@ -40,3 +41,9 @@ def action_command(
     if action is VmAction.DELETE:
         return DeleteVm(vm_id=vm.id, by=principal.author)
     return ActOnVm(vm_id=vm.id, action=action, by=principal.author, deadline_s=deadline_s)
+
+
+def cloud_offers(context: Context, tenant: str, new: NewVm) -> tuple[CloudOffer, ...]:
+    return (
+        context.ports[CloudVms].offers(context, tenant, new) if context.state.count(Cloud) else ()
+    )

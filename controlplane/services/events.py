@@ -120,7 +120,7 @@ def may_follow(context: Context, principal: Principal, query: EventQuery) -> boo
 
 def _needed(context: Context, query: EventQuery) -> list[Permission]:
     """Return the permissions for all that a follower wants besides events."""
-    needed = [permission_of(context, kind) for kind in query.objects]
+    needed = [permission_of(kind) for kind in query.objects]
     return [*needed, Permission.OPERATIONS_READ] if query.progress else needed
 
 

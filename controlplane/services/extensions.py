@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
 from typing import Any
 
@@ -13,7 +13,7 @@ from controlplane.services.issue import Issue
 from controlplane.services.resources.named_resources import ResourceKind
 from controlplane.services.schemas.requests import ObjectKind
 from controlplane.services.schemas.upcoming import UpcomingAction
-from shared.model import Operation, Vm
+from shared.model import Operation, Record, Vm
 
 
 class Checks(Struct, frozen=True, kw_only=True):
@@ -44,10 +44,17 @@ Upcoming = Callable[[Context, Vm], Iterable[UpcomingAction]]
 
 
 class Extensions(Struct, frozen=True, kw_only=True):
-    """``kinds`` has all resource kinds, those of the core included."""
+    """The additions of the features that are loaded. ``kinds`` includes those of the core.
 
-    kinds: Mapping[ObjectKind, ResourceKind[Any, Any, Any]]
-    checks: tuple[Checks, ...]
-    results: tuple[RepeatedResult, ...]
-    rows: Mapping[ObjectKind, RowView]
-    upcoming: tuple[Upcoming, ...]
+    ``load_for_kind`` loads the feature of a kind of records, even if there is no such record.
+    """
+
+    kinds: dict[ObjectKind, ResourceKind[Any, Any, Any]] = {}
+    checks: list[Checks] = []
+    results: list[RepeatedResult] = []
+    rows: dict[ObjectKind, RowView] = {}
+    upcoming: list[Upcoming] = []
+    load_for_kind: Callable[[type[Record]], None] = lambda kind: None
+
+    def add_kinds(self, kinds: Iterable[ResourceKind[Any, Any, Any]]) -> None:
+        self.kinds.update({ObjectKind(kind.name): kind for kind in kinds})

@@ -13,7 +13,7 @@ from typing import Any
 
 from msgspec import Struct
 
-from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.context import Context, Permission, Principal, read_permission
 from controlplane.services.extensions import Extensions
 from controlplane.services.history.operations import any_operation, show_operation
 from controlplane.services.node.node_rows import node_row
@@ -76,9 +76,9 @@ class Group(Struct, frozen=True):
     frames: AsyncIterator[bytes] | None
 
 
-def permission_of(context: Context, kind: ObjectKind) -> Permission:
+def permission_of(kind: ObjectKind) -> Permission:
     """Return the permission to read objects of a kind."""
-    return _PERMISSIONS.get(kind) or context.ports[Extensions].kinds[kind].reads
+    return _PERMISSIONS.get(kind) or read_permission(RECORDS[kind])
 
 
 async def resumed_revision(context: Context, account: str, since: str) -> int | None:
@@ -180,6 +180,8 @@ class ObjectReader:
         self._feed = feed
         self._principal = principal
         self._kinds = tuple(dict.fromkeys(kinds))
+        for kind in self._kinds:
+            feed.context.ports[Extensions].load_for_kind(RECORDS[kind])
         # The kinds whose objects can be gone; an operation stays in history.
         self._lasting = tuple(kind for kind in self._kinds if kind is not ObjectKind.OPERATION)
         # The ids that the follower may see, of kinds where that does not follow from the record.

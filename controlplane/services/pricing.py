@@ -7,9 +7,11 @@ from datetime import date
 
 from msgspec import Struct
 
+from controlplane.services.context import Context
 from controlplane.services.schemas.price_views import MonthPriceView
 from controlplane.state import ClusterState
 from shared.model import Vm
+from shared.records.price_lists import PriceList
 
 
 class Pricing(Struct, frozen=True, kw_only=True):
@@ -17,3 +19,10 @@ class Pricing(Struct, frozen=True, kw_only=True):
 
     month_price: Callable[[ClusterState, Vm, date], MonthPriceView | None]
     decimals: Callable[[ClusterState, date], int]
+
+
+def month_price(context: Context, vm: Vm) -> MonthPriceView | None:
+    """Return what a VM costs in this month; None without a price list."""
+    if not context.state.count(PriceList):
+        return None
+    return context.ports[Pricing].month_price(context.state, vm, context.clock.now().date())

@@ -19,7 +19,7 @@ from controlplane.pki import serial_of
 from controlplane.sessions.agent_sessions import GREETING_TIMEOUT_S, AgentSessions
 from controlplane.sessions.console_streams import ConsoleStreams
 from controlplane.sessions.image_streams import ImageStreams
-from controlplane.sessions.peer_messages import PeerRefused, PeerRequest
+from controlplane.sessions.peer_messages import UNKNOWN_REQUEST, PeerRefused, PeerRequest
 from controlplane.sessions.peers import PeerAnswers
 from controlplane.sessions.telemetry import TelemetryServer
 from shared.derived.problems import problem_of
@@ -197,10 +197,7 @@ class AgentServer:
             log.warning("%s is refused: %s", context.peer(), error)
             return pack(PeerRefused(problem=problem_of(error)))
         except RecordUnreadable:
-            newer = Unavailable(
-                "the leader's release does not support this request: upgrade that replica first"
-            )
-            return pack(PeerRefused(problem=problem_of(newer)))
+            return pack(PeerRefused(problem=problem_of(Unavailable(UNKNOWN_REQUEST))))
         return pack(await self._peers.answer(request, identity))
 
     async def _guard(self, context: Any, serve: Callable[[Shown], Any]) -> None:

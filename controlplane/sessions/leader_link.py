@@ -11,7 +11,6 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol, TypeVar
 
-from controlplane.commands.forwardable import FORWARDABLE
 from controlplane.commands.preconditions import Conditional, Decided
 from controlplane.commands.transaction import Command
 from controlplane.sessions.peer_messages import (
@@ -212,9 +211,6 @@ def _forwarded(command: Command[Any], limit_s: float) -> ForwardedCommand:
     key, expected = None, None
     if isinstance(command, Conditional):
         key, expected, command = command.key, command.expected, command.command
-    assert isinstance(command, FORWARDABLE), f"{type(command).__name__} never leaves its process"
     parent = current_parent()
     spans = None if parent is None else (parent.span, parent.request)
-    return ForwardedCommand(
-        command=command, key=key, expected=expected, limit_s=limit_s, spans=spans
-    )
+    return ForwardedCommand.of(command, key=key, expected=expected, limit_s=limit_s, spans=spans)

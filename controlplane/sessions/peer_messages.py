@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import hashlib
 from datetime import date
+from typing import Any
 
-from msgspec import Struct
+from msgspec import Raw, Struct
 
-from controlplane.commands.forwardable import Forwardable
+from controlplane.commands.forwardable import feature_of, forwardable
 from controlplane.commands.preconditions import Expected, RequestKey
+from controlplane.commands.transaction import Command
 from controlplane.ports.faults import FaultReport
 from controlplane.telemetry.progress import ProgressFrame
 from controlplane.telemetry.quarter_hours import QuarterTotal
@@ -23,10 +25,12 @@ from shared.messages.consoles import ConsolePass
 from shared.messages.queries import Query
 from shared.model import Problem
 from shared.records.history_entries import HistoryEntry
-from shared.runtime.codec import unpack
+from shared.runtime.codec import pack, unpack
 from shared.text.units import MIB
 
 PEER_METHOD = "/novacron.Replicas/Call"
+
+UNKNOWN_REQUEST = "the leader's release does not support this request: upgrade that replica first"
 
 # History entries in one segment: at 430 bytes each, well below gRPC's limit of 4 MiB.
 SEGMENT_MAX = 1_000
@@ -41,13 +45,26 @@ class ForwardedCommand(Struct, frozen=True, kw_only=True, tag="submit"):
     """Commit a client's command under its preconditions; refuse it if not begun in ``limit_s``.
 
     ``spans`` are the ids of the follower's spans of this call and of the request; 0.6 ignores them.
+    ``feature`` defines the command, so that the leader imports no other; 0.6 does not send it.
     """
 
-    command: Forwardable
+    command: Raw
     key: RequestKey | None = None
     expected: Expected | None = None
     limit_s: float
     spans: tuple[str, str] | None = None
+    feature: str | None = None
+
+    @classmethod
+    def of(cls, command: Command[Any], **fields: Any) -> ForwardedCommand:
+        is_tagged = isinstance(command, Struct) and command.__struct_config__.tag is not None
+        assert is_tagged, f"{type(command).__name__} never leaves its process"
+        return cls(command=Raw(pack(command)), feature=feature_of(command), **fields)
+
+    def decoded(self) -> Command[Any]:
+        """Return the command. Raises RecordUnreadable if it is of a newer release."""
+        command: Command[Any] = unpack(bytes(self.command), forwardable(self.feature))
+        return command
 
 
 class AskNode(Struct, frozen=True, kw_only=True, tag="ask_node"):

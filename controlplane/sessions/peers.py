@@ -24,6 +24,7 @@ from controlplane.sessions.peer_messages import (
     LEDGER_PART_MAX,
     OBJECTS_MAX,
     SEGMENT_MAX,
+    UNKNOWN_REQUEST,
     AgentList,
     AskNode,
     CommandResult,
@@ -58,7 +59,7 @@ from controlplane.telemetry.points import encode
 from controlplane.telemetry.progress import ProgressBoard
 from controlplane.telemetry.windows import Windows
 from shared.derived.problems import problem_of
-from shared.errors import Forbidden, NoLeader, NovacronError
+from shared.errors import Forbidden, NoLeader, NovacronError, RecordUnreadable, Unavailable
 from shared.messages.consoles import ConsolePass
 from shared.runtime.codec import pack
 from shared.runtime.spans import below
@@ -159,7 +160,11 @@ class PeerAnswers:
         return await self._segment(request)
 
     async def _apply(self, request: ForwardedCommand) -> CommandResult:
-        command = Conditional(command=request.command, key=request.key, expected=request.expected)
+        try:
+            decoded = request.decoded()
+        except RecordUnreadable:
+            raise Unavailable(UNKNOWN_REQUEST) from None
+        command = Conditional(command=decoded, key=request.key, expected=request.expected)
         with below(None if request.spans is None else self._tracing.continue_write(*request.spans)):
             decided = await self._here.apply(command, request.limit_s)
         return CommandResult(

@@ -5,19 +5,25 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from types import FunctionType, ModuleType
 
 # ``email.policy`` extends the docstrings of its base classes when it is imported.
 _KEPT = ("email._policybase",)
 
 
-def free_docstrings(modules: Iterable[ModuleType]) -> None:
-    """The memory serves later allocations. Annotations of classes stay: msgspec reads them."""
+def free_docstrings(
+    modules: Iterable[ModuleType], keeps: Callable[[FunctionType], bool] = lambda function: False
+) -> None:
+    """The memory serves later allocations. Functions for which ``keeps`` is true are left alone.
+
+    Annotations of classes stay: msgspec reads them.
+    """
     for module in filter(None, modules):
         for value in tuple(vars(module).values()):
             for member in vars(value).values() if isinstance(value, type) else (value,):
-                if isinstance(member, FunctionType) and member.__module__ not in _KEPT:
+                is_function = isinstance(member, FunctionType)
+                if is_function and member.__module__ not in _KEPT and not keeps(member):
                     _strip_function(member)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Iterable
 from datetime import datetime
 
@@ -9,6 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.ovn.checks import check_ovn
+from controlplane.features.ovn.host_lookup import HostLookup, NoHostLookup
 from controlplane.features.ovn.port import Databases, NoOvn
 from controlplane.features.ovn.reconcilers.connections import Connections
 from controlplane.features.ovn.reconcilers.copies import ReplicateOvnDatabase
@@ -20,6 +22,7 @@ from controlplane.sagas.context import OvnConnections
 from controlplane.services.context import Context
 from controlplane.services.extensions import Checks
 from controlplane.services.issue import Issue
+from shared.records.coordination import Replica
 
 
 def _check(context: Context, now: datetime) -> Iterable[Issue]:
@@ -28,6 +31,7 @@ def _check(context: Context, now: datetime) -> Iterable[Issue]:
 
 def _defaults(ports: Ports) -> None:
     ports[Databases] = NoOvn()
+    ports[HostLookup] = NoHostLookup()
 
 
 def _on_replica(setup: ReplicaSetup) -> None:
@@ -40,6 +44,16 @@ def _on_replica(setup: ReplicaSetup) -> None:
     setup.registration.append(
         lambda replica: replace(replica, ovn_port=databases.copy_port, has_ovn_copy=copy.has_copy)
     )
+    addresses: tuple[str, ...] = ()
+
+    def with_addresses(replica: Replica) -> Replica:
+        nonlocal addresses
+        # Routers keep tenants away from these, so the first router must find them registered.
+        with contextlib.suppress(OSError):
+            addresses = setup.ports[HostLookup].local()
+        return replace(replica, addresses=addresses)
+
+    setup.registration.append(with_addresses)
 
 
 def _on_term(setup: TermSetup) -> None:
@@ -61,6 +75,7 @@ def _on_term(setup: TermSetup) -> None:
 
 FEATURE = Feature(
     name="ovn",
+    requires=("alerts",),
     checks=Checks(cluster=_check),
     defaults=_defaults,
     on_replica=_on_replica,

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 from functools import partial
 
-from msgspec.structs import replace
-
-from controlplane.feature import Feature, ReplicaSetup, TermSetup
+from controlplane.feature import Feature, TermSetup
+from controlplane.features.ovn.host_lookup import HostLookup
 from controlplane.features.ovn.reconcilers.service import ServeOvn
 from controlplane.features.routers.checks import check_balancers, check_routers
-from controlplane.features.routers.host_lookup import HostLookup, NoHostLookup
 from controlplane.features.routers.reconcilers.gateways import MaintainGateways
 from controlplane.features.routers.reconcilers.health import RecordBackendHealth
 from controlplane.features.routers.reconcilers.members import RecordMemberHealth
@@ -19,29 +16,10 @@ from controlplane.features.routers.routes import ROUTES
 from controlplane.features.routers.services.floating_ips import FLOATING_IP_KIND
 from controlplane.features.routers.services.load_balancers import LOAD_BALANCER_KIND
 from controlplane.features.routers.services.routers import ROUTER_KIND
-from controlplane.ports.registry import Ports
 from controlplane.reconcilers import loop
 from controlplane.services.extensions import Checks
-from shared.records.coordination import Replica
 from shared.records.network.routers import LoadBalancer, ProtectedHosts, Router
 from shared.records.vm_groups import VmGroup
-
-
-def _defaults(ports: Ports) -> None:
-    ports[HostLookup] = NoHostLookup()
-
-
-def _on_replica(setup: ReplicaSetup) -> None:
-    addresses: tuple[str, ...] = ()
-
-    def with_addresses(replica: Replica) -> Replica:
-        nonlocal addresses
-        # Also without a router: the first one must find them registered.
-        with contextlib.suppress(OSError):
-            addresses = setup.ports[HostLookup].local()
-        return replace(replica, addresses=addresses)
-
-    setup.registration.append(with_addresses)
 
 
 def _on_term(setup: TermSetup) -> None:
@@ -59,11 +37,9 @@ def _on_term(setup: TermSetup) -> None:
 
 FEATURE = Feature(
     name="routers",
-    requires=("ovn", "alerts"),
+    requires=("ovn",),
     kinds=(ROUTER_KIND, FLOATING_IP_KIND, LOAD_BALANCER_KIND),
     routes=ROUTES,
     checks=Checks(cluster=check_routers, caller=check_balancers),
-    defaults=_defaults,
-    on_replica=_on_replica,
     on_term=_on_term,
 )

@@ -24,13 +24,13 @@ PASSWORD_FIELDS = ("user", "password", "code", "browser")
 
 
 class ExternalLogins(Struct, frozen=True, kw_only=True):
-    """The port to identity providers. Each function returns None if no provider is involved.
+    """The port to identity providers.
 
     ``check_password`` asks the user's directory, and returns the context for the write that
-    follows.
+    follows; None if the user has no directory.
     """
 
-    open_session: Callable[[Context, Principal, NewSession], Awaitable[Login | None]]
+    open_session: Callable[[Context, Principal, NewSession], Awaitable[Login]]
     check_password: Callable[[Context, Principal, User, PasswordCheck], Awaitable[Context | None]]
 
 
@@ -46,9 +46,8 @@ async def open_session(
     """
     check_own_page(browser=new.browser, is_own_page=is_own_page)
     check_current(context)
-    login = await context.ports[ExternalLogins].open_session(context, principal, new)
-    if login is not None:
-        return login
+    if (new.provider, new.sign_on, new.id_token, new.service_account) != (None,) * 4:
+        return await context.ports[ExternalLogins].open_session(context, principal, new)
     if new.terminal_code is not None:
         check_fields(new, needed=("terminal_code",))
         return await logins.open_with_terminal_code(context, principal, new.terminal_code)

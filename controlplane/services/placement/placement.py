@@ -14,10 +14,10 @@ from controlplane.scheduler.place import Candidate, Plan, plan, reasons_against
 from controlplane.scheduler.reasons import Reason, ReasonCode
 from controlplane.scheduler.request import PlacementRequest, request_of
 from controlplane.scheduler.snapshot import Snapshot
-from controlplane.services.clouds import CloudVms
+from controlplane.services.clouds import cloud_offers
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.placement.capacity_moves import room_moves
-from controlplane.services.pricing import Pricing
+from controlplane.services.pricing import month_price
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.plan_views import CandidateView, PlacementView, ReasonView
 from controlplane.services.schemas.requests import NewVm
@@ -59,8 +59,8 @@ async def explain_vm(context: Context, principal: Principal, reference: str) -> 
         return view
     flavor = context.state.named(Flavor, vm.flavor or "")
     same = NewVm(name=vm.name, spec=vm.spec, flavor=flavor)
-    offers = context.ports[CloudVms].offers(context, vm.tenant, same)
-    price = context.ports[Pricing].month_price(context.state, vm, context.clock.now().date())
+    offers = cloud_offers(context, vm.tenant, same)
+    price = month_price(context, vm)
     moves = await room_moves(context, principal, vm)
     return replace(view, fits_after=moves, clouds=offers, price=price)
 

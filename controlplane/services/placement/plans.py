@@ -13,12 +13,12 @@ from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, is_resized
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.encryption import available
 from controlplane.scheduler.moves import copied_disks, loss_blocker
-from controlplane.services.clouds import CloudVms, action_command
+from controlplane.services.clouds import CloudVms, action_command, cloud_offers
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity
 from controlplane.services.placement.placement import hypothetical_vm, planned
-from controlplane.services.pricing import Pricing
+from controlplane.services.pricing import month_price
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.plan_views import (
     PlacementView,
@@ -74,8 +74,8 @@ async def plan_create(context: Context, principal: Principal, new: NewVm) -> Pla
     made_as = PlannedSpec(
         labels=vm.labels, flavor=vm.flavor, spec=vm.spec, on_node_loss=_after_loss(vm, node)
     )
-    price = context.ports[Pricing].month_price(context.state, vm, context.clock.now().date())
-    offers = context.ports[CloudVms].offers(context, vm.tenant, new)
+    price = month_price(context, vm)
+    offers = cloud_offers(context, vm.tenant, new)
     planned_one = replace(
         planned_vm(context, vm, "create", placement), made_as=made_as, price=price, clouds=offers
     )
@@ -95,7 +95,7 @@ async def _plan_at_cloud(context: Context, principal: Principal, new: NewVm) -> 
         notes=("the provider can read its cloud-init data", "NovaCron does not back it up"),
     )
     if not new_vm_faults(state, tenant, new):
-        price = context.ports[Pricing].month_price(state, vm, context.clock.now().date())
+        price = month_price(context, vm)
         here = await planned(context, principal, vm)
         planned_one = replace(planned_one, placement=here, price=price)
     return plan_view("vm.create", (planned_one,), revision)

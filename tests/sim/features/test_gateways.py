@@ -7,9 +7,9 @@ import asyncio
 import pytest
 
 from agent.hypervisor.ovn_faults import OvnFault
+from controlplane.features.ovn.host_lookup import NoHostLookup
 from controlplane.features.ovn.simulated import DEBIAN_13
 from controlplane.features.ovn.wiring import MACHINES, Machines
-from controlplane.features.routers.host_lookup import NoHostLookup
 from controlplane.features.routers.reconcilers.gateways import DOUBT_LIMIT_S, TAKEOVER_LIMIT_S
 from controlplane.services.node.admission import revoke
 from controlplane.services.node.drains import drain_node, plan_drain

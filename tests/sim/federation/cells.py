@@ -17,7 +17,6 @@ from msgspec.structs import replace
 from controlplane.api.app import build_app
 from controlplane.features.federation.port import CellAddress, CellCalls, CellRequest, call
 from controlplane.features.federation.simulated import App, Link, Message, SimulatedCells
-from controlplane.registry import ROUTES
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.state import ClusterState
 from controlplane.tokens import Token, digest
@@ -142,7 +141,8 @@ class SimCell(Bench):
         @cache
         def api() -> Any:
             assert replica.control_plane is not None, "requests come once it is made"
-            return build_app(replica.control_plane.context(), ports.metrics, ROUTES)
+            running = replica.control_plane
+            return build_app(running.context(), ports.metrics, running.features)
 
         def stop_serving() -> None:
             replica.control_plane = None

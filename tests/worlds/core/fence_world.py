@@ -185,7 +185,7 @@ class FenceWorld(CoreWorld):
             ),
             vaults=self.vaults,
         )
-        return SagaEngine(parts, SAGAS)
+        return SagaEngine(parts, SAGAS.__getitem__)
 
     async def play(self, operation_id: str, limit_s: float = END_LIMIT_S) -> Operation:
         """Let leaders drive a saga until it ends; one that dies is replaced after 7 s."""

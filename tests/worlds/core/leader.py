@@ -12,9 +12,9 @@ from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.election import ElectedTerm
 from controlplane.feature import ReplicaSetup
-from controlplane.features.installed import FEATURES
+from controlplane.feature_loader import FeatureLoader
 from controlplane.leader import Leader, LeaderDependencies
-from controlplane.registry import default_ports
+from controlplane.ports.registry import Ports
 from controlplane.replica_ports import Bootstrap, ReplicaPorts, ReplicaSettings
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
@@ -65,12 +65,12 @@ class Replica:
                 copied=lambda: 0,
                 encryptor=None,
                 rng=random.Random(1),
-                replica=self._features(),
+                features=FeatureLoader(self._feature_setup()),
             )
         )
         self.following = asyncio.ensure_future(self.informer.run(lambda: None))
 
-    def _features(self) -> ReplicaSetup:
+    def _feature_setup(self) -> ReplicaSetup:
         given = {
             "store": self.store,
             "history": self.history,
@@ -78,15 +78,16 @@ class Replica:
             "rng": random.Random(1),
             "bootstrap": FOUNDING,
             "offload": inline,
+            "adapters_of": lambda feature: Ports(),
         }
-        setup = ReplicaSetup(
+        return ReplicaSetup(
             settings=ReplicaSettings(
                 name="r1", incarnation="", url="", agent_address="", version=""
             ),
             resources=ReplicaPorts(**(dict.fromkeys(ReplicaPorts.__struct_fields__) | given)),
             state=self.state,
             informer=self.informer,
-            ports=default_ports(),
+            ports=Ports(),
             peer_reads=own_reads(Windows(), self.clock),
             cpu_week=None,
             replicas=tuple,
@@ -94,9 +95,6 @@ class Replica:
             health=dict,
             leader_revision=int,
         )
-        for feature in FEATURES:
-            feature.on_replica(setup)
-        return setup
 
     async def win(self) -> asyncio.Future[None]:
         """Win the election and lead."""

@@ -194,7 +194,7 @@ class RestoreWorld(CoreWorld):
             vaults=self._call_vault,
             screenshot=self._picture,
         )
-        return SagaEngine(parts, SAGAS)
+        return SagaEngine(parts, SAGAS.__getitem__)
 
     async def tend(self) -> None:
         """Do what the other loops of the leader and the node's agent do."""

@@ -293,8 +293,8 @@ SAMPLES: tuple[Struct, ...] = (
     telemetry.Batch(number=4, samples=(SAMPLE,), dropped=2, spans=(SPAN,), spans_dropped=3),
     telemetry.BatchSeen(number=4, wants_spans=True),
     telemetry.TelemetryRefused(problem=PROBLEM),
-    peer_messages.ForwardedCommand(
-        command=CreateVm(
+    peer_messages.ForwardedCommand.of(
+        CreateVm(
             name="web-1",
             tenant="default",
             description="The shop",

@@ -34,8 +34,6 @@ class CellRouter:
     def destination(
         self, state: ClusterState, route: Route, named: bytes | None, path: Mapping[str, str]
     ) -> str:
-        if named is None and not state.count(Cell):
-            return ""
         if route is global_vms.CREATE and named is None:
             return ALL_CELLS
         if route.all_cells or route.path.startswith(OF_THE_HUB):

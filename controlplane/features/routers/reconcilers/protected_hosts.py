@@ -12,8 +12,8 @@ from collections.abc import Callable, Collection, Iterable
 from urllib.parse import urlsplit
 
 from controlplane.commands.network.machines import hosts_of, is_ipv4
+from controlplane.features.ovn.host_lookup import HostLookup
 from controlplane.features.routers.commands.routers import NoteProtectedHosts
-from controlplane.features.routers.host_lookup import HostLookup
 from controlplane.reconcilers.term_parts import TermParts
 from shared.records.coordination import Replica
 from shared.records.network.routers import PROTECTED_HOSTS, ProtectedHosts, Router

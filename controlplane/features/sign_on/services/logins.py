@@ -23,20 +23,16 @@ from shared.records.identity import User
 from shared.records.sign_on import IdentityProvider
 
 
-async def open_provider_session(
-    context: Context, principal: Principal, new: NewSession
-) -> Login | None:
-    """Log in through a provider; return None if the request asks for another login method."""
+async def open_provider_session(context: Context, principal: Principal, new: NewSession) -> Login:
+    """Log in with a provider's token, a finished sign-on, or a directory's password."""
     if new.id_token is not None or new.service_account is not None:
         check_fields(new, needed=("service_account", "id_token"), allowed=("tenant",))
         account, token = new.service_account or "", new.id_token or ""
         return await exchange_token(context, principal, account, new.tenant, token)
     if new.sign_on is not None:
         return await _finish(context, principal, new, new.sign_on)
-    if new.provider is not None:
-        check_fields(new, needed=("provider", "user", "password"), allowed=PASSWORD_FIELDS)
-        return await _at_directory(context, principal, new, find_provider(context, new.provider))
-    return None
+    check_fields(new, needed=("provider", "user", "password"), allowed=PASSWORD_FIELDS)
+    return await _at_directory(context, principal, new, find_provider(context, new.provider or ""))
 
 
 async def _finish(

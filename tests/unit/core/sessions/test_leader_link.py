@@ -133,8 +133,8 @@ async def test_a_command_goes_to_the_leader_as_it_is() -> None:
     first, second = world.sent
     assert isinstance(first, ForwardedCommand)
     assert isinstance(second, ForwardedCommand)
-    assert (first.command, first.key) == (create, None)
-    assert (second.command, second.key) == (CORDON, KEYED.key)
+    assert (first.decoded(), first.key) == (create, None)
+    assert (second.decoded(), second.key) == (CORDON, KEYED.key)
 
 
 async def test_forwarded_write_is_answered_once_this_replica_has_it() -> None:

@@ -62,7 +62,7 @@ def sample(object_id: str, at: float, memory_bytes: float) -> Sample:
 
 async def test_only_a_replica_of_this_cell_is_answered() -> None:
     leader = Replica("r1", leads=True)
-    order = ForwardedCommand(command=CORDON, limit_s=1.0)
+    order = ForwardedCommand.of(CORDON, limit_s=1.0)
     for stranger in (
         Identity(CELL, ProcessRole.AGENT, "n1"),
         Identity(CELL, ProcessRole.VAULT, "r2"),
@@ -79,10 +79,10 @@ async def test_only_a_replica_of_this_cell_is_answered() -> None:
 async def test_a_command_is_committed_on_its_terms() -> None:
     leader = Replica("r1", leads=True)
     node_id = leader.core.join("n1")
-    order = ForwardedCommand(command=replace(CORDON, node_id=node_id), limit_s=1.0)
+    order = ForwardedCommand.of(replace(CORDON, node_id=node_id), limit_s=1.0)
     answer = await leader.server.answer(order, R2)
     assert answer == CommandResult(result=node_id, replayed=False, revision=leader.state.revision)
-    unknown = ForwardedCommand(command=replace(CORDON, node_id="node-none"), limit_s=1.0)
+    unknown = ForwardedCommand.of(replace(CORDON, node_id="node-none"), limit_s=1.0)
     refused = await leader.server.answer(unknown, R2)
     assert isinstance(refused, PeerRefused)
     assert (refused.problem.code, refused.revision) == ("not_found", leader.state.revision)

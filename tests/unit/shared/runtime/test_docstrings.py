@@ -24,9 +24,9 @@ def unit() -> str:
     return "GiB"
 '''
 LATER_IMPORTS = """
-import importlib, pkgutil, sys
+import importlib, pkgutil
 import controlplane.__main__
-controlplane.__main__.free_docstrings(tuple(sys.modules.values()))
+controlplane.__main__.free_unread_text()
 for module in pkgutil.walk_packages(controlplane.__path__, "controlplane."):
     if ".cli" not in module.name:
         importlib.import_module(module.name)
