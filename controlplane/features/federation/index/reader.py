@@ -24,6 +24,8 @@ CANDIDATES_MAX = 4000
 # of all before it.
 CLUSTERED_MAX = 120_000
 _TRIGRAM = 3
+# Reading so many matches of a trigram takes a tenth of a millisecond.
+_SAMPLE = 500
 
 
 class IndexDamaged(Unavailable):
@@ -86,7 +88,8 @@ class IndexReader:
         trigrams = {search[start : start + _TRIGRAM].replace('"', '""') for start in starts}
         if not trigrams:
             return None
-        match = " AND ".join(f'"{trigram}"' for trigram in sorted(trigrams))
+        terms = [f'"{trigram}"' for trigram in sorted(trigrams)]
+        match = " AND ".join([term for term in terms if not self._is_everywhere(term)] or terms)
         ((count, found),) = self._query(
             f"SELECT count(*), {aggregate} FILTER (WHERE instr(name, ?)) "
             "FROM (SELECT rowid AS found FROM words WHERE words MATCH ? LIMIT ?) "
@@ -94,6 +97,19 @@ class IndexReader:
             [search, match, limit + 1],
         )
         return None if count > limit else json.loads(found)
+
+    def _is_everywhere(self, term: str) -> bool:
+        """Return whether half of the oldest and of the newest names contain a trigram.
+
+        Such a trigram excludes few rows, and FTS5 would step through all of its matches.
+        """
+        match = "SELECT rowid FROM words WHERE words MATCH ?1 ORDER BY rowid {} LIMIT 1 OFFSET ?2"
+        ((is_dense,),) = self._query(
+            f"SELECT CASE WHEN ({match.format('ASC')}) <= (SELECT min(n) FROM object) + 2 * ?2 "
+            f"THEN ({match.format('DESC')}) >= (SELECT max(n) FROM object) - 2 * ?2 END",
+            [term, _SAMPLE],
+        )
+        return bool(is_dense)
 
     def _query(self, query: str, values: Sequence[object]) -> list[sqlite3.Row]:
         try:

@@ -131,6 +131,17 @@ def test_search_finds_any_part_of_a_name(
         assert file.names("rome", text) == [name for name in (*names, "renamed") if text in name]
 
 
+def test_search_is_exact_without_the_trigrams_that_all_names_have(
+    file: File, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(reader, "_SAMPLE", 1)
+    names = ["web-10", "web-11", "db-100", "web-100", "web-21", "web-22"]
+    file.page("rome", *(row(number, name) for number, name in enumerate(names)))
+
+    for text in ("web", "web-100", "web-2", "eb-3"):
+        assert file.names("rome", text) == [name for name in names if text in name]
+
+
 def test_a_label_term_matches_no_other_field(file: File) -> None:
     file.page("rome", row(1))
 
