@@ -215,9 +215,13 @@ class StepContext(Struct, frozen=True):
 
 
 class Waits(Struct, frozen=True):
-    """The step has nothing to do until something changes; ``why`` goes into the log."""
+    """The step has nothing to do until something changes; ``why`` goes into the log.
+
+    ``has_paused``: the step has waited by itself, and is called again at once.
+    """
 
     why: str
+    has_paused: bool = False
 
 
 class Writes(Struct, frozen=True):

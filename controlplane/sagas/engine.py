@@ -172,7 +172,7 @@ class SagaEngine:
         """Commit a step's outcome. Return False if the step waits."""
         if isinstance(outcome, Waits):
             self._note_wait(operation.id, step.name, outcome.why)
-            return False
+            return outcome.has_paused
         kind = _COMMANDS[type(outcome), operation.undoing]
         await self._parts.submit(
             kind(operation_id=operation.id, step=step.name, effect=outcome.effect)

@@ -24,6 +24,8 @@ A = TypeVar("A", bound=VaultAnswer)
 
 # Jobs run on their own; this interval only bounds how late their progress is noticed.
 POLL_S = 1.0
+# For a job of a few seconds, while a VM is down until it ends.
+URGENT_POLL_S = 0.2
 
 
 def vault_of(context: StepContext, target_id: str) -> Vault:
@@ -35,13 +37,13 @@ def vault_of(context: StepContext, target_id: str) -> Vault:
     return vault
 
 
-async def poll_again(why: str) -> Waits:
+async def poll_again(why: str, *, is_urgent: bool = False) -> Waits:
     """Sleep for one poll interval, then return ``Waits``.
 
     Every commit wakes a waiting saga. Without the sleep, every commit would cause a remote request.
     """
-    await asyncio.sleep(POLL_S)
-    return Waits(why)
+    await asyncio.sleep(URGENT_POLL_S if is_urgent else POLL_S)
+    return Waits(why, has_paused=is_urgent)
 
 
 async def ask_vault(context: StepContext, vault: Vault, request: VaultRequest, kind: type[A]) -> A:

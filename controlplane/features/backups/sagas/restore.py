@@ -74,6 +74,9 @@ ATTACH_LIMIT = timedelta(minutes=2) * TIMEOUT_FACTOR
 
 # Actions and undos, in the order of the steps.
 
+# A live restore connects each disk within a few seconds, unless something is wrong.
+URGENT_LIMIT = timedelta(seconds=10)
+
 
 async def _place(context: StepContext) -> Outcome:
     """Wait until a node is chosen and has a free restore slot."""
@@ -95,6 +98,7 @@ async def _fetch(context: StepContext) -> Outcome:
     """Have the vault export the disks and the node fetch them; poll until the node is done."""
     journal = journal_of(context.operation)
     check_destination(context, journal)
+    is_urgent = journal.follows and not context.is_over_limit(URGENT_LIMIT)
     try:
         vault, tokens = await _offer(context, journal)
         order = FetchDisks(
@@ -111,7 +115,7 @@ async def _fetch(context: StepContext) -> Outcome:
             raise StepFailed(
                 problem(unavailable.code, str(unavailable), retryable=True)
             ) from unavailable
-        return await poll_again(str(unavailable))
+        return await poll_again(str(unavailable), is_urgent=is_urgent)
     if job.stage is Stage.FAILED:
         fault = await _damage(context, journal) or job.problem
         raise StepFailed(fault or problem("restore_failed", "the node reported no reason"))
@@ -121,7 +125,7 @@ async def _fetch(context: StepContext) -> Outcome:
         return Done(note_fetching)
     context.report_progress(job.bytes_done, job.bytes_total)
     return (
-        await poll_again("the disks are being fetched")
+        await poll_again("the disks are being fetched", is_urgent=is_urgent)
         if journal.fetching
         else Writes(note_fetching)
     )
