@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterator
 from datetime import datetime
 from typing import Any
 
-from controlplane.api.library_routes import resource_routes
 from controlplane.api.route import BASE, Route
-from controlplane.api.routes import CORE_ROUTES
+from controlplane.api.routes.core import CORE_ROUTES
+from controlplane.api.routes.library import resource_routes
 from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.installed import INSTALLED, OnFirstUse, import_feature
 from controlplane.ports.registry import Ports

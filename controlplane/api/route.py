@@ -1,6 +1,6 @@
 """Defines a route of the API, and derives it from its use case.
 
-The tables in ``…_routes.py`` contain these. The permission is declared at the use case. The route
+The tables in ``routes/`` contain these. The permission is declared at the use case. The route
 refuses a request without it before the body is read, and the use case checks it again.
 """
 

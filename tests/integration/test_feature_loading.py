@@ -13,7 +13,7 @@ import pytest
 
 from controlplane.api.openapi import build_document
 from controlplane.api.route import BASE
-from controlplane.api.routes import CORE_ROUTES
+from controlplane.api.routes.core import CORE_ROUTES
 from controlplane.feature import Feature
 from controlplane.feature_loader import is_at, routes_of
 from controlplane.features.installed import INSTALLED, OnFirstUse

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from controlplane.api.library_routes import resource_routes
 from controlplane.api.route import Route, delete, get, patch, post, put
+from controlplane.api.routes.library import resource_routes
 from controlplane.services.resources import image_catalog, images
 from controlplane.services.schemas.requests import IMAGE_IMMUTABLE
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from controlplane.api.library_routes import resource_routes
 from controlplane.api.route import Route, delete, get, patch, post
+from controlplane.api.routes.library import resource_routes
 from controlplane.services.vm import disk_moves, disks, volumes
 
 _VOLUME = "/volumes/{volume}"

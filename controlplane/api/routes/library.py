@@ -61,7 +61,7 @@ def resource_routes(kind: ResourceKind[Any, Any, Any]) -> Iterator[Route]:
         )
 
 
-# Images, volumes and pools are in ``image_routes.py``, ``disk_routes.py`` and ``pool_routes.py``.
+# Images, volumes and pools are in ``image.py``, ``disk.py`` and ``pool.py``.
 ROUTES: tuple[Route, ...] = (
     *(
         route

@@ -1,0 +1,1 @@
+"""The routes of the core, by topic; ``core.py`` lists them."""
