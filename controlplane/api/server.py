@@ -11,13 +11,12 @@ import socket
 import ssl
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import Any, cast
 
 import uvicorn
 from msgspec import Struct
 from starlette.applications import Starlette
 from uvicorn.protocols.http.httptools_impl import STATUS_LINE, HttpToolsProtocol
-from uvicorn.protocols.websockets.websockets_sansio_impl import WebSocketsSansIOProtocol
-from websockets.http11 import Request
 
 from controlplane.api.answer import WRITE_WHOLE
 from controlplane.api.endpoint import ABORT
@@ -185,18 +184,10 @@ class _Protocol(HttpToolsProtocol):
             self._head_timer = None
 
 
-class _Socket(WebSocketsSansIOProtocol):
-    """Adds an abort, as above. ``_Protocol`` has already checked the headers."""
+def _socket_protocol(**arguments: Any) -> asyncio.Protocol:
+    from controlplane.api.socket_protocol import SocketProtocol
 
-    def handle_connect(self, event: Request) -> None:
-        super().handle_connect(event)
-        if not self.close_sent:
-            self.scope[ABORT] = self.transport.abort  # type: ignore[literal-required]
-
-    def shutdown(self) -> None:
-        # uvicorn would raise InvalidState for a WebSocket that the client has begun to close.
-        if not self.transport.is_closing():
-            super().shutdown()
+    return SocketProtocol(**arguments)
 
 
 def _config(app: Starlette, settings: ApiServerSettings) -> uvicorn.Config:
@@ -207,7 +198,7 @@ def _config(app: Starlette, settings: ApiServerSettings) -> uvicorn.Config:
         host="" if settings.host == "::" else settings.host,
         port=settings.port,
         http=_Protocol,
-        ws=_Socket,
+        ws=cast(type[asyncio.Protocol], _socket_protocol),
         ws_max_size=SOCKET_MESSAGE_BYTES_MAX,
         # VNC already compresses the screen; and the compressed size of other data could reveal its
         # content to an eavesdropper.
