@@ -104,6 +104,9 @@ def _add_differences(
         is_now = default if after is None else getattr(after, name)
         if was is is_now or was == is_now or (not path and name in _FOLLOWS):
             continue
+        if before is None and _is_shown_as_is(name, is_now):
+            found.append(FieldChange(object=subject, field=path + name, before=None, after=is_now))
+            continue
         old, new = None if before is None else was, None if after is None else is_now
         if name in _BY_ITEM and isinstance(old, tuple) and isinstance(new, tuple):
             old, new = _without(old, new), _without(new, old)
@@ -115,6 +118,13 @@ def _add_differences(
                 object=subject, field=path + name, before=_shown(name, old), after=_shown(name, new)
             )
         )
+
+
+def _is_shown_as_is(name: str, value: Any) -> bool:
+    """Return whether ``_shown`` would return a value itself, as for most fields of a new object."""
+    if type(value) is str:
+        return len(value) <= VALUE_CHARS_MAX and name not in SECRET and name != "webhook"
+    return type(value) is int
 
 
 def _without(items: tuple[Any, ...], others: tuple[Any, ...]) -> tuple[Any, ...]:

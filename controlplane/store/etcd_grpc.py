@@ -134,11 +134,9 @@ class GrpcMember:
         return Ranged(_header(reply), _key_values(reply.kvs), reply.more, reply.count)
 
     async def txn(self, request: Txn, deadline_s: float) -> TxnDone:
-        message = pb.TxnRequest(
-            compare=[_compare(compare) for compare in request.compares],
-            success=[_op(each) for each in request.success],
-            failure=[_op(each) for each in request.failure],
-        )
+        message = pb.TxnRequest(compare=[_compare(compare) for compare in request.compares])
+        _add_ops(message.success, request.success)
+        _add_ops(message.failure, request.failure)
         reply = await self._call(self._txn, message, deadline_s)
         reads = tuple(
             _key_values(response.response_range.kvs)
@@ -405,14 +403,17 @@ def _range_request(op: RangeOp) -> Any:
     )
 
 
-def _op(op: Op) -> Any:
-    if isinstance(op, PutOp):
-        put = pb.PutRequest(key=_encode(op.key), value=op.value, lease=op.lease)
-        return pb.RequestOp(request_put=put)
-    if isinstance(op, DeleteOp):
-        delete = pb.DeleteRangeRequest(key=_encode(op.key), range_end=_encode(op.range_end))
-        return pb.RequestOp(request_delete_range=delete)
-    return pb.RequestOp(request_range=_range_request(op))
+def _add_ops(added: Any, ops: Sequence[Op]) -> None:
+    """Fill the messages in place: protobuf copies each one that is passed to another."""
+    for op in ops:
+        if isinstance(op, PutOp):
+            put = added.add().request_put
+            put.key, put.value, put.lease = _encode(op.key), op.value, op.lease
+        elif isinstance(op, DeleteOp):
+            delete = added.add().request_delete_range
+            delete.key, delete.range_end = _encode(op.key), _encode(op.range_end)
+        else:
+            added.add(request_range=_range_request(op))
 
 
 def _compare(compare: Compare) -> Any:

@@ -19,6 +19,7 @@ CELL_LENGTH = 6
 UNIQUE_LENGTH = 20
 RANDOM_BITS = 52
 
+_PAIRS = [first + second for first in ALPHABET for second in ALPHABET]
 _ID = re.compile(rf"^[a-z]+(?:-[a-z]+)*-[0-9a-v]{{{CELL_LENGTH + UNIQUE_LENGTH}}}\Z")
 _DOMAIN_NAMESPACE = uuid.UUID("6f1e0c7e-5d0b-5b8e-9d0a-6e6f76616372")
 
@@ -26,7 +27,8 @@ _DOMAIN_NAMESPACE = uuid.UUID("6f1e0c7e-5d0b-5b8e-9d0a-6e6f76616372")
 def base32hex(value: int, length: int) -> str:
     """Return ``value`` as ``length`` base32hex digits, most significant first."""
     assert 0 <= value < 32**length, "the value fits the digits"
-    return "".join([ALPHABET[value >> shift & 31] for shift in range(5 * length - 5, -1, -5)])
+    pairs = [_PAIRS[value >> shift & 1023] for shift in range((length - 1) // 2 * 10, -1, -10)]
+    return "".join(pairs)[-length:]
 
 
 def looks_like_id(text: str) -> bool:
