@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import sys
+import traceback
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -43,7 +44,7 @@ from tests.bench.clouds import bench_clouds
 from tests.bench.containers import bench_containers
 from tests.bench.importing import bench_import, bench_vsphere
 from tests.bench.policies import bench_rules
-from tests.bench.result import BenchResult
+from tests.bench.result import BenchResult, none
 
 BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "create": bench_create.run,
@@ -114,11 +115,23 @@ def main() -> int:
     results: list[BenchResult] = []
     for name in arguments.names or benches:
         print(f"measuring {name} …", file=sys.stderr)
-        results += benches[name]()
-    _print_table(results)
-    if arguments.json is not None:
-        arguments.json.write_bytes(msgspec.json.format(msgspec.json.encode(results), indent=2))
-    return 0 if all(result.holds for result in results) else 1
+        found = _measured(name, benches[name])
+        _print_table(found)
+        results += found
+        if arguments.json is not None:
+            arguments.json.write_bytes(msgspec.json.format(msgspec.json.encode(results), indent=2))
+    missed = [result.name for result in results if not result.holds]
+    print(f"missed: {', '.join(missed)}" if missed else "no gate was missed")
+    return 1 if missed else 0
+
+
+def _measured(name: str, bench: Callable[[], list[BenchResult]]) -> list[BenchResult]:
+    """Return the results of a benchmark; one that breaks is a missed gate, and others still run."""
+    try:
+        return bench()
+    except Exception:
+        traceback.print_exc()
+        return [none(f"{name}.errors", 1, "")]
 
 
 def _print_table(results: list[BenchResult]) -> None:
@@ -126,7 +139,7 @@ def _print_table(results: list[BenchResult]) -> None:
     for result in results:
         verdict = "" if not result.gate else ("holds" if result.holds else "FAILS")
         line = f"{result.name:<{width}}  {result.value:>12,.3f} {result.unit:<10}"
-        print(f"{line}  {result.gate}  {verdict}".rstrip())
+        print(f"{line}  {result.gate}  {verdict}".rstrip(), flush=True)
 
 
 if __name__ == "__main__":
