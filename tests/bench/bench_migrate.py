@@ -37,7 +37,7 @@ from tests.lab.scenarios.byte_relay import ByteRelay
 from tests.lab.scenarios.virsh_migration import VirshMigration
 
 COUPLES = 6
-PAIRS_PER_COUPLE = 5
+PAIRS_PER_COUPLE = 9
 PAIRS = COUPLES * PAIRS_PER_COUPLE
 # A guest's first move also makes what the later ones find.
 WARM_UP_PAIRS = 1

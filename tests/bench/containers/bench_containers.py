@@ -42,7 +42,7 @@ LAYERS = (
 )
 # A few large files would fill a layer, and hide the cost of entries.
 FILE_BYTES_MAX = 4 * MIB
-PAIRS = 5
+PAIRS = 11
 CONVERT_RATIO_MAX = 2.5
 BOOT_RATIO_MAX = 1.5
 BOOT_LIMIT_S = 120
