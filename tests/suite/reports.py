@@ -8,6 +8,7 @@ from collections.abc import Generator
 from pathlib import Path
 from typing import Literal
 
+import _pytest.pathlib
 import msgspec
 import pytest
 from msgspec import Struct
@@ -47,7 +48,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--report", type=Path, metavar="FILE", help="report to the runner there")
 
 
+def _remove_dead_links(root: Path) -> None:
+    """Replace pytest's own, which fails if another worker removes a link at the same time."""
+    for entry in root.iterdir():
+        if entry.is_symlink() and not entry.exists():
+            entry.unlink(missing_ok=True)
+
+
 def pytest_configure(config: pytest.Config) -> None:
+    _pytest.pathlib.cleanup_dead_symlinks = _remove_dead_links
     config.pluginmanager.register(Reporter(config.getoption("report")))
 
 
