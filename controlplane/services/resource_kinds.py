@@ -1,4 +1,4 @@
-"""Lists the resource kinds of the core; ``controlplane/registry.py`` adds those of features."""
+"""Lists the resource kinds of the core; ``feature_loader.py`` adds those of features."""
 
 from __future__ import annotations
 
