@@ -23,6 +23,7 @@ from controlplane.api.app import build_app
 from controlplane.api.server import ApiServer, ApiServerSettings
 from controlplane.app import ControlPlane
 from controlplane.config import DEFAULT_CONFIG, ControlPlaneConfig
+from controlplane.encryption import Encryptor
 from controlplane.features.backups.tls_calls import TlsVaults
 from controlplane.features.traces.settings import trace_export
 from controlplane.images.download import fetcher
@@ -61,7 +62,7 @@ from controlplane.telemetry.stalls import watch_stalls
 from controlplane.telemetry.windows import Windows
 from shared.records.public_certificate import PublicCertificate
 from shared.relay.credentials import TlsFiles
-from shared.runtime.clock import SystemClock
+from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.config import load_config
 from shared.runtime.daemon import run_daemon
 from shared.runtime.docstrings import free_docstrings
@@ -133,16 +134,6 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
     peers = PeerDialler(tls)
     encryptor = read_key_ring(config.sealing)
     agents_ca = b"" if issuer is None else issuer.agents_ca
-    adapters = Adapters(
-        config=config,
-        api_host=_api_listen(config)[0],
-        agents_host=host_and_port(_agents_listen(config))[0],
-        tls=_tls_files(config),
-        agents_ca=agents_ca,
-        encryptor=encryptor,
-        clock=clock,
-        ledger_thread=ledger_thread,
-    )
     ports = ReplicaPorts(
         store=store,
         history=history,
@@ -163,7 +154,7 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         hashing=password_thread,
         prometheus=None if config.prometheus is None else PrometheusQuery(config.prometheus),
         vaults=TlsVaults(bootstrap.cluster.cell, _tls_files(config), agents_ca),
-        adapters_of=adapters.of,
+        adapters_of=_adapters(config, encryptor, agents_ca, clock, ledger_thread).by_feature(),
     )
     replica = ControlPlane(_settings(config, end_of(tls.certificate)), ports)
     agents = _agents_port(bootstrap.cluster.cell, replica)
@@ -187,6 +178,26 @@ async def serve(config: ControlPlaneConfig, load: Callable[[], ControlPlaneConfi
         threads = (history_thread, planning_thread, image_threads, password_thread, metrics_thread)
         for each in (*threads, ledger_thread):
             each.close()
+
+
+def _adapters(
+    config: ControlPlaneConfig,
+    encryptor: Encryptor | None,
+    agents_ca: bytes,
+    clock: Clock,
+    ledger_thread: ThreadOffload,
+) -> Adapters:
+    return Adapters(
+        config=config,
+        api_host=_api_listen(config)[0],
+        agents_host=host_and_port(_agents_listen(config))[0],
+        tls=_tls_files(config),
+        agents_ca=agents_ca,
+        encryptor=encryptor,
+        clock=clock,
+        ledger_thread=ledger_thread,
+        traces=trace_export(config.traces, os.environ, "of the control plane"),
+    )
 
 
 def _agents_port(cell: str, replica: ControlPlane) -> AgentServer:

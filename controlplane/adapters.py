@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+from collections.abc import Callable
 
 from msgspec import Struct
 
@@ -10,11 +10,12 @@ from controlplane.config import ControlPlaneConfig
 from controlplane.encryption import Encryptor
 from controlplane.features.alerts.port import Receivers
 from controlplane.features.alerts.receivers import ConfiguredReceivers
+from controlplane.features.clouds.settings import CloudSettings
 from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
 from controlplane.features.ovn.databases import OvnDatabases
 from controlplane.features.ovn.host_lookup import HostLookup, SystemHostLookup
 from controlplane.features.ovn.port import Databases
-from controlplane.features.traces.settings import TraceExport, trace_export
+from controlplane.features.traces.settings import TraceExport
 from controlplane.ports.registry import Ports
 from controlplane.replica_files import index_file, ledger_directory, ovn_directory
 from shared.relay.credentials import TlsFiles
@@ -34,8 +35,22 @@ class Adapters(Struct, frozen=True, kw_only=True):
     encryptor: Encryptor | None
     clock: Clock
     ledger_thread: Offload
+    traces: TraceExport
 
-    def of(self, feature: str) -> Ports:
+    def by_feature(self) -> Callable[[str], Ports]:
+        """Return ``ReplicaPorts.adapters_of``. Raises ConfigInvalid.
+
+        Adapters that check settings or read their files are created now, so that no error waits
+        for a feature's first use.
+        """
+        is_configured = {
+            "webhooks": self.config.alerts.ca is not None,
+            "clouds": self.config.clouds != CloudSettings(),
+        }
+        ready = {feature: self._of(feature) for feature, is_set in is_configured.items() if is_set}
+        return lambda feature: ready.get(feature) or self._of(feature)
+
+    def _of(self, feature: str) -> Ports:
         ports = Ports()
         if (add := _BY_FEATURE.get(feature)) is not None:
             add(self, ports)
@@ -60,7 +75,7 @@ def _ovn(own: Adapters, ports: Ports) -> None:
 
 
 def _traces(own: Adapters, ports: Ports) -> None:
-    ports[TraceExport] = trace_export(own.config.traces, os.environ, "of the control plane")
+    ports[TraceExport] = own.traces
 
 
 def _webhooks(own: Adapters, ports: Ports) -> None:

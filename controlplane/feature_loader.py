@@ -44,6 +44,7 @@ class FeatureLoader:
         self._unused = {name: uses for name, uses in INSTALLED.items() if uses is not None}
         self._awaited_kinds = self._kinds_of_unused()
         self._changes = Changes()
+        self._failure: Exception | None = None
         self._extensions = setup.ports[Extensions] = Extensions(load_for_kind=self._load_for_kind)
         self._extensions.add_kinds(CORE_KINDS)
         setup.ports.find = self._find_port
@@ -64,10 +65,15 @@ class FeatureLoader:
         return self._sagas[operation_kind]
 
     async def run(self) -> None:
-        """Run the replica's jobs of all features, until cancelled."""
+        """Run the replica's jobs of all features, until cancelled.
+
+        Raises the error of a feature that has records and could not be loaded.
+        """
         started = 0
         async with asyncio.TaskGroup() as tasks:
             while True:
+                if self._failure is not None:
+                    raise self._failure
                 for job in self.setup.jobs[started:]:
                     tasks.create_task(job())
                 started = len(self.setup.jobs)
@@ -92,8 +98,14 @@ class FeatureLoader:
 
     def _note_record(self, before: Record | None, after: Record | None) -> None:
         for name, is_use in self._awaited_kinds.get(type(after), ()):
-            if is_use(after):
+            if self._failure is not None or not is_use(after):
+                continue
+            try:
                 self._load(name)
+            except Exception as error:  # the rest of the record's commit must still be applied
+                log.exception("cannot load the feature %s", name)
+                self._failure = error
+                self._changes.notify()
 
     def _load_for_kind(self, kind: type[Record]) -> None:
         self._load_where(lambda uses: kind in uses.records)
@@ -116,17 +128,19 @@ class FeatureLoader:
     def _load(self, name: str) -> None:
         if name in self.loaded:
             return
-        feature, ports = import_feature(name), self.setup.ports
+        feature, defaults = import_feature(name), Ports()
         for required in feature.requires:
             self._load(required)
+        # Whatever may fail comes first, so that the next use can try again.
+        feature.defaults(defaults)
+        ports = Ports(defaults, self.setup.resources.adapters_of(name))
+        routes = list(routes_of(feature))
         if self._unused.pop(name, None) is not None:
             log.info("loaded the feature %s", name)
         self._awaited_kinds = self._kinds_of_unused()
         self.loaded[name] = feature
-        defaults = Ports()
-        feature.defaults(defaults)
-        ports.add_missing(Ports(defaults, self.setup.resources.adapters_of(name)))
-        self.routes += routes_of(feature)
+        self.setup.ports.add_missing(ports)
+        self.routes += routes
         self.secrets += feature.secrets
         self._sagas |= {saga.kind: saga for saga in feature.sagas}
         extend(self._extensions, feature)
@@ -149,8 +163,13 @@ def is_at(uses: OnFirstUse, path: str) -> bool:
 
 def all_routes() -> tuple[Route, ...]:
     """Return the routes of the core and of all features; this imports them, but starts none."""
-    features = map(import_feature, INSTALLED)
-    return (*CORE_ROUTES, *(route for feature in features for route in routes_of(feature)))
+    features = [import_feature(name) for name in INSTALLED]
+    kinds = (kind for feature in features for kind in feature.kinds)
+    return (
+        *CORE_ROUTES,
+        *(route for kind in kinds for route in resource_routes(kind)),
+        *(route for feature in features for route in feature.routes),
+    )
 
 
 def routes_of(feature: Feature) -> Iterator[Route]:

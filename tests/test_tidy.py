@@ -92,8 +92,9 @@ ENTRY_POINTS = {
     "vault.importer.loader",
     "vault.importer.main",
 }
-# Imports its commands by the names it spells, so that each start loads only one.
+# These import commands and features by the names that they spell, and only the needed ones.
 COMMAND_TABLE = "controlplane/cli/main.py"
+FEATURE_TABLE = "controlplane/features/installed.py"
 # What only the simulation and the simulated demo run on is alive through these.
 SIMULATIONS = ("tests/lab", "tests/sim")
 
@@ -254,6 +255,7 @@ def test_no_module_is_dead() -> None:
     users = [*CODE, *files(*SIMULATIONS)]
     imported = {name for file in users for name in imports(file) if name != module_name(file)}
     imported |= {f"controlplane.cli.{name}" for name in spelled(COMMAND_TABLE)}
+    imported |= {f"controlplane.features.{name}.feature" for name in spelled(FEATURE_TABLE)}
     modules = {module_name(file) for file in CODE if not file.endswith("__init__.py")}
 
     assert modules - imported - ENTRY_POINTS == set()

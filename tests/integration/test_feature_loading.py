@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import errno
 import hashlib
 import subprocess
 import sys
@@ -11,6 +12,7 @@ from collections.abc import Awaitable, Callable
 import httpx
 import pytest
 
+from controlplane import feature_loader
 from controlplane.api.openapi import build_document
 from controlplane.api.route import BASE
 from controlplane.api.routes.core import CORE_ROUTES
@@ -156,3 +158,31 @@ async def test_feature_that_is_loaded_during_a_term_starts_its_loops() -> None:
             await cluster.control_plane.state.until_any(Vm)
 
     await in_a_cluster(story)
+
+
+def unimportable(name: str) -> Feature:
+    raise OSError(errno.EMFILE, "Too many open files")
+
+
+async def test_request_tries_again_after_a_failed_load(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(cluster: SimulatedCluster, client: httpx.AsyncClient) -> None:
+        with monkeypatch.context() as patch:
+            patch.setattr(feature_loader, "import_feature", unimportable)
+            assert (await client.get("/webhooks")).status_code == 500
+        assert (await client.get("/webhooks")).status_code == 200
+
+    await in_a_cluster(story)
+
+
+async def test_replica_ends_without_a_feature_that_has_records(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story(cluster: SimulatedCluster, client: httpx.AsyncClient) -> None:
+        state = cluster.control_plane.state
+        monkeypatch.setattr(feature_loader, "import_feature", unimportable)
+        state.put(next(each for each in SAMPLES if type(each) is VmSchedule), state.revision)
+        await asyncio.sleep(10)
+
+    with pytest.raises(ExceptionGroup) as raised:
+        await in_a_cluster(story)
+    assert raised.group_contains(OSError, match="Too many open files")

@@ -39,6 +39,10 @@ def _no_cell(config: dict[str, Any]) -> None:
     }
 
 
+def _wrong_clouds(config: dict[str, Any]) -> None:
+    config["clouds"] = {"hosts": ["cloud.example.net:99999"], "ca": "/nonexistent/ca"}
+
+
 @pytest.mark.parametrize(
     ("change", "messages"),
     [
@@ -56,8 +60,9 @@ def _no_cell(config: dict[str, Any]) -> None:
         ),
         (_no_files, ("/tls/ca: ", "/tls/certificate: ", "/tls/key: ", "/nonexistent/key")),
         (_no_cell, ("/nonexistent/cluster.json: ", "ca.crt: ")),
+        (_wrong_clouds, ("/clouds/hosts/0: ", "/clouds/ca: ")),
     ],
-    ids=["fields", "TLS files", "bootstrap files"],
+    ids=["fields", "TLS files", "bootstrap files", "a feature that is not used yet"],
 )
 async def test_every_fault_of_a_configuration_is_told_at_once(
     shared_world: World, change: Change, messages: tuple[str, ...]

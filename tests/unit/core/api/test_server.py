@@ -18,6 +18,7 @@ from websockets.protocol import State
 
 from controlplane.api import server as server_module
 from controlplane.api.server import HEAD_BYTES_MAX, ApiServer, ApiServerSettings
+from controlplane.api.socket_protocol import SocketProtocol
 from controlplane.pki import issue, key_pem, make_authority, new_key
 from shared.errors import ConfigInvalid
 from shared.transport.tls import Identity, ProcessRole
@@ -215,7 +216,7 @@ async def test_a_port_that_is_taken_is_an_error(world: World) -> None:
 
 
 async def test_a_stop_sends_nothing_to_a_websocket_that_its_client_is_closing() -> None:
-    socket = server_module._Socket(uvicorn.Config(Mock(), log_config=None), ServerState(), {})
+    socket = SocketProtocol(uvicorn.Config(Mock(), log_config=None), ServerState(), {})
     # With TLS, a connection stays in this state until the client has closed its side too.
     socket.handshake_complete, socket.conn.state = True, State.CLOSING
     socket.transport = Mock(is_closing=lambda: True)
