@@ -21,6 +21,8 @@ CURRENT = PLACE.parents[1] / "current"
 TMPFILES = Path(f"/etc/tmpfiles.d/{AGENT}.conf")
 # Installed with the agent; only an administrator enables it.
 BRIDGE_FIREWALL = "novacron-bridge-firewall"
+# Installed with the agent, whose unit starts it.
+START_GUARD = "novacron-start-guard"
 # Installed and enabled with the agent.
 HARDWARE = "novacron-hardware"
 HARDWARE_SCRIPT = Path(f"/usr/local/lib/novacron/{HARDWARE}.sh")
@@ -35,10 +37,11 @@ def place(service: str, environment: Path) -> None:
     set_timeout_factor(unit_file(service), timeouts.TIMEOUT_FACTOR)
     if service == AGENT:
         _write(TMPFILES, (units / f"{service}.tmpfiles").read_text(encoding="utf-8"))
-        if (helper := units / f"{BRIDGE_FIREWALL}.service").exists():
-            _write(unit_file(BRIDGE_FIREWALL), helper.read_text(encoding="utf-8"))
-        else:
-            remove(BRIDGE_FIREWALL)  # a rollback to a version without its command
+        for helper in (BRIDGE_FIREWALL, START_GUARD):
+            if (unit := units / f"{helper}.service").exists():
+                _write(unit_file(helper), unit.read_text(encoding="utf-8"))
+            else:
+                remove(helper)  # a rollback to a version without it
         _place_hardware_timer(units)
     if service == VAULT_SERVICE:
         _write(_vault_drop_in(), f"[Service]\nReadWritePaths=-{SYSTEM.target_dir.parent}\n")
@@ -58,6 +61,7 @@ def remove(service: str) -> None:
     if service == AGENT:
         TMPFILES.unlink(missing_ok=True)
         remove(BRIDGE_FIREWALL)
+        remove(START_GUARD)
         _remove_hardware_timer()
     if service == VAULT_SERVICE:
         _vault_drop_in().unlink(missing_ok=True)

@@ -40,7 +40,9 @@ from tests.release.parts import (
 DIST_DIR = REPOSITORY / "dist"
 # What the wheel of the whole project is made of.
 WHOLE = ("agent", "controlplane", "sdk", "shared", "standalone", "vault")
-HELPER_UNITS = {"novacron-agent": ("novacron-bridge-firewall", "novacron-hardware")}
+HELPER_UNITS = {
+    "novacron-agent": ("novacron-bridge-firewall", "novacron-hardware", "novacron-start-guard")
+}
 
 
 def archive_name(part: Part, version: str = VERSION) -> str:

@@ -160,7 +160,13 @@ def test_archive_of_a_part_holds_its_systemd_files(part: Part, archives: Path) -
     with tarfile.open(archives / archive_name(part)) as archive:
         units = {name for name in archive.getnames() if name.startswith("systemd/")}
     kinds = ("service", "sysusers", "tmpfiles")
-    names = ("bridge-firewall.service", "hardware.service", "hardware.timer", "hardware.sh")
+    names = (
+        "bridge-firewall.service",
+        "hardware.service",
+        "hardware.timer",
+        "hardware.sh",
+        "start-guard.service",
+    )
     helpers = {f"systemd/novacron-{name}" for name in names if part.name == "agent"}
     assert units == {f"systemd/{part.distribution}.{kind}" for kind in kinds} | helpers
 

@@ -27,6 +27,7 @@ def test_role_starts_the_timer_and_the_agent_reads_its_file(tmp_path: Path) -> N
         assert node.run(f"stat -c '%U %a' {FILE}").strip() == "root 644"
         assert '"scanned":true' in node.run(f"cat {FILE}")
         node.run("systemd-analyze verify novacron-hardware.service novacron-hardware.timer")
+        assert node.run("systemctl is-active novacron-start-guard").strip() == "active"
         next_run = "systemctl show -P NextElapseUSecMonotonic novacron-hardware.timer"
         wait_until(lambda: node.run(next_run).strip() != "infinity", "the next run to be due")
 

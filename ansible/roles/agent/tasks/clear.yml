@@ -50,6 +50,11 @@
     - novacron-agent
     - novacron-firewall
 
+- name: Remove the start guard
+  ansible.builtin.file:
+    path: /etc/systemd/system/novacron-start-guard.service
+    state: absent
+
 - name: Remove the hardware timer
   ansible.builtin.include_tasks: hardware_remove.yml
 

@@ -89,6 +89,9 @@
     - name: Configure the bridge firewall
       ansible.builtin.include_tasks: bridge_firewall.yml
 
+    - name: Install the start guard
+      ansible.builtin.include_tasks: start_guard.yml
+
     - name: Set up the hardware timer
       ansible.builtin.include_tasks: hardware.yml
 
