@@ -45,6 +45,7 @@ from tests.bench.containers import bench_containers
 from tests.bench.importing import bench_import, bench_vsphere
 from tests.bench.policies import bench_rules
 from tests.bench.result import BenchResult, none
+from tests.lab.start_guard import guarding_labs
 
 BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "create": bench_create.run,
@@ -128,7 +129,8 @@ def main() -> int:
 def _measured(name: str, bench: Callable[[], list[BenchResult]]) -> list[BenchResult]:
     """Return the results of a benchmark; one that breaks is a missed gate, and others still run."""
     try:
-        return bench()
+        with guarding_labs():
+            return bench()
     except Exception:
         traceback.print_exc()
         return [none(f"{name}.errors", 1, "")]

@@ -42,6 +42,7 @@ STARTS = (
     ("blocked_ms", "blocked", 150),
 )
 FRAME_RATIO_MAX = 1.5
+SCROLL_PAIRS = 5
 ELEMENTS_MAX = 900
 SEEN_MEDIAN_MS, SEEN_LATE_MS = 100, 250
 # Or as much longer than the bare page, which hears of the same changes.
@@ -197,22 +198,20 @@ class _Bench:
 
     def scroll(self) -> list[BenchResult]:
         """Scroll through both lists, 20 rows a frame."""
-        frames, longest = {}, {}
-        for path in (BARE_PATH, "/vms"):
+        frames: dict[str, list[float]] = {BARE_PATH: [], "/vms": []}
+        longest = dict.fromkeys(frames, 0.0)
+        for path in list(frames) * SCROLL_PAIRS:
             page, cdp = self._open(path)
             before = _task_ms(cdp)
-            elements, longest[path] = page.evaluate(SCROLL, [STEPS, STEP_PX])
-            frames[path] = (_task_ms(cdp) - before) / STEPS
+            elements, longest_ms = page.evaluate(SCROLL, [STEPS, STEP_PX])
+            frames[path].append((_task_ms(cdp) - before) / STEPS)
+            longest[path] = max(longest[path], longest_ms)
             page.context.close()
+        ratio = statistics.median(own / bare for bare, own in zip(*frames.values(), strict=True))
         return [
-            figure("console.bare_frame", frames[BARE_PATH], "ms"),
-            figure("console.frame", frames["/vms"], "ms"),
-            at_most(
-                "console.frame_ratio",
-                frames["/vms"] / frames[BARE_PATH],
-                "ratio",
-                FRAME_RATIO_MAX,
-            ),
+            figure("console.bare_frame", statistics.median(frames[BARE_PATH]), "ms"),
+            figure("console.frame", statistics.median(frames["/vms"]), "ms"),
+            at_most("console.frame_ratio", ratio, "ratio", FRAME_RATIO_MAX),
             figure("console.bare_longest_task", longest[BARE_PATH], "ms"),
             figure("console.longest_task", longest["/vms"], "ms"),
             at_most("console.list_elements", elements, "elements", ELEMENTS_MAX),

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -13,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.lab.link import wait_until
-from tests.source_tree import ROOT
+from tests.lab.start_guard import script
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root reads /proc/PID/syscall")
 
@@ -34,11 +33,6 @@ WAITS = {
     "start_thread(); futex(0x80)": False,
     "time.sleep(3600)": False,
 }
-
-
-def script() -> str:
-    unit = (ROOT / "systemd/novacron-start-guard.service").read_text().replace("\\\n", " ")
-    return re.search(r"^ExecStart=/bin/sh -c '(.*)'$", unit, re.MULTILINE)[1].replace("$$", "$")
 
 
 def is_waiting(process: subprocess.Popen) -> bool:

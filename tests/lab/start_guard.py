@@ -1,0 +1,36 @@
+"""Runs the script of ``novacron-start-guard.service`` for lab nodes, which have no systemd."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from tests.lab.layout import MARK
+from tests.source_tree import ROOT
+
+_OF_LABS = (
+    'pidof() { for each in $(command pidof "$1"); do '
+    f"grep -qsz '^{MARK}$' /proc/$each/environ && echo $each; done; }}; "
+)
+
+
+def script() -> str:
+    unit = (ROOT / "systemd/novacron-start-guard.service").read_text().replace("\\\n", " ")
+    found = re.search(r"^ExecStart=/bin/sh -c '(.*)'$", unit, re.MULTILINE)
+    assert found is not None, "the unit has its script on one line"
+    return found[1].replace("$$", "$")
+
+
+@contextmanager
+def guarding_labs() -> Iterator[None]:
+    """Guard the libvirtds of labs, and no others, for the length of the block."""
+    command = ("setpriv", "--pdeathsig=KILL", "sh", "-c", _OF_LABS + script())
+    with subprocess.Popen(command, start_new_session=True) as guard:
+        try:
+            yield
+        finally:
+            os.killpg(guard.pid, signal.SIGKILL)
