@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import threading
 import time
 from collections import Counter
@@ -51,8 +50,6 @@ _PROGRESS_STEP_BYTES = 16 * 1024 * 1024
 _BURST_S = 0.5
 # Within a node, streams copy less than this before a helper domain has started.
 _HELPER_BYTES_MIN = 32 * MIB
-# From this size, a copy is written back while it is verified, which shortens the final flush.
-_WRITEBACK_BYTES_MIN = 512 * MIB
 # A helper ends within a second.
 _CANCEL_LIMIT_S = 10.0
 
@@ -205,11 +202,7 @@ class LibvirtFetch:
                     source, target, file, throttle.bytes_per_s, lambda more: count(2 * more)
                 )
                 upload(here, target.volume, 0, [head])
-                return
-            sent = copy(source, target, head, count, throttle.wait_after)
-            if isinstance(target, OpenVolume) and original.allocated_bytes >= _WRITEBACK_BYTES_MIN:
-                threading.Thread(target=os.sync, name="writeback", daemon=True).start()
-            if digest(target, count) != sent:
+            elif copy(source, target, head, count, throttle.wait_after) != digest(target, count):
                 raise HypervisorError(
                     f"volume {file.name!r} differs from the original after the transfer"
                 )
