@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import contextmanager
 from typing import Any
 from unittest.mock import patch
 
 from msgspec.structs import replace
 
+from controlplane.feature_loader import FeatureLoader
 from controlplane.registry import SAGAS
 from controlplane.sagas.context import Act, Done, Outcome, Step, StepContext, StepFailed
 from shared.derived.problems import problem
@@ -48,9 +49,15 @@ def both(one: Disturb, other: Disturb) -> Disturb:
     return enter
 
 
-def _changed(kind: str, change: Callable[[Step], Step]) -> AbstractContextManager[object]:
-    saga = SAGAS[kind]
-    return patch.dict(SAGAS, {kind: replace(saga, steps=tuple(map(change, saga.steps)))})
+@contextmanager
+def _changed(kind: str, change: Callable[[Step], Step]) -> Iterator[None]:
+    """Have leaders run a saga with changed steps; changes within this block add to these."""
+    changed = replace(SAGAS[kind], steps=tuple(map(change, SAGAS[kind].steps)))
+    with (
+        patch.dict(SAGAS, {kind: changed}),
+        patch.object(FeatureLoader, "saga", lambda _, wanted: SAGAS[wanted]),
+    ):
+        yield
 
 
 def twice(world: SagaWorld, act: Act) -> Act:
