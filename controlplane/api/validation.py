@@ -100,7 +100,7 @@ def _fault(keyword: str, value: Any, schema: Schema) -> tuple[str, str] | None:
     rule, kind = schema[keyword], type(value)
     if keyword == "type" and kind not in _TYPES[rule]:
         return "wrong_type", f"must be of type {rule}"
-    if keyword == "enum" and not any(type(each) is kind and each == value for each in rule):
+    if keyword == "enum" and not any(type(choice) is kind and choice == value for choice in rule):
         return "not_allowed", f"must be one of: {', '.join(map(str, rule))}"
     if keyword in _SIZES and kind is _SIZES[keyword][0]:
         return _fault_of_size(keyword, len(value), rule)

@@ -54,7 +54,8 @@ class OnFirstUse(Struct, frozen=True, kw_only=True):
 
 
 def _has_replaced_disks(vm: Vm) -> bool:
-    return bool(vm.disks.snapshots) and any(each.replaced for each in vm.disks.snapshots)
+    snapshots = vm.disks.snapshots
+    return bool(snapshots) and any(snapshot.replaced for snapshot in snapshots)
 
 
 ALWAYS = None

@@ -34,6 +34,7 @@ ALWAYS = {name for name, uses in INSTALLED.items() if uses is None}
 # The simulated cluster has a vault.
 USED = {*ALWAYS, "backups"}
 VM = {"name": "web", "spec": {"vcpus": 1, "memory_mib": 128, "boot": {"kernel": "tiny-kernel"}}}
+SCHEDULE = next(sample for sample in SAMPLES if type(sample) is VmSchedule)
 CORE = "".join(
     (ROOT / file).read_text()
     for file in files("controlplane")
@@ -118,7 +119,7 @@ async def test_unused_features_are_not_loaded_and_would_add_nothing() -> None:
             findings = (await client.get("/findings")).json()["items"]
             upcoming = (await client.get("/vms/web/upcoming")).json()["items"]
             figures = {name: len(table.rows) for name, table in replica.health.tables.items()}
-            return sorted(each["code"] for each in findings), upcoming, figures
+            return sorted(finding["code"] for finding in findings), upcoming, figures
 
         assert (await client.post("/vms?dry_run=true", json=VM)).status_code == 200
         await create_vm(client)
@@ -141,7 +142,7 @@ async def test_first_record_loads_a_feature_and_those_that_it_requires() -> None
     async def story(cluster: SimulatedCluster, client: httpx.AsyncClient) -> None:
         replica = cluster.control_plane
 
-        replica.state.put(next(s for s in SAMPLES if type(s) is VmSchedule), replica.state.revision)
+        replica.state.put(SCHEDULE, replica.state.revision)
 
         assert replica.features.loaded.keys() - USED == {"schedules", "vm_groups"}
 
@@ -180,7 +181,7 @@ async def test_replica_ends_without_a_feature_that_has_records(
     async def story(cluster: SimulatedCluster, client: httpx.AsyncClient) -> None:
         state = cluster.control_plane.state
         monkeypatch.setattr(feature_loader, "import_feature", unimportable)
-        state.put(next(each for each in SAMPLES if type(each) is VmSchedule), state.revision)
+        state.put(SCHEDULE, state.revision)
         await asyncio.sleep(10)
 
     with pytest.raises(ExceptionGroup) as raised:

@@ -13,8 +13,8 @@ from tests.lab.layout import MARK
 from tests.source_tree import ROOT
 
 _OF_LABS = (
-    'pidof() { for each in $(command pidof "$1"); do '
-    f"grep -qsz '^{MARK}$' /proc/$each/environ && echo $each; done; }}; "
+    'pidof() { for found in $(command pidof "$1"); do '
+    f"grep -qsz '^{MARK}$' /proc/$found/environ && echo $found; done; }}; "
 )
 
 
