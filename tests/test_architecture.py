@@ -44,6 +44,7 @@ FEATURE_WIRING = {
 QUICK_PROCESSES = (
     "agent/relay/dial.py",
     "agent/relay/serve.py",
+    "agent/relay/spare.py",
     "agent/relay/own_certificate.py",
 )
 # Of the standard library, what takes as long to load as all that such a process needs.

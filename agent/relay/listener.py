@@ -8,6 +8,7 @@ one is a file that records the process, for later agents.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import logging
 import secrets
@@ -17,7 +18,7 @@ from pathlib import Path
 from agent.relay.files import NOBODY, claim, holder, sweep, used_file
 from agent.relay.orders import Admitted, ServeOrder, encode
 from agent.relay.settings import RelaySettings, checked
-from agent.relay.spawn import RelaySpawner, kill
+from agent.relay.spawn import RelaySpawner, SpareProcess, kill
 from shared.errors import Overloaded, StateConflict
 from shared.relay.credentials import TOKEN_BYTES
 from shared.runtime.tracing import log_fields
@@ -47,6 +48,7 @@ class RelayListener:
         self._admitted: dict[str, Admitted] = {}
         self._places = asyncio.Semaphore(PROCESSES_MAX)
         self._listening: socket.socket | None = None
+        self._spare: SpareProcess | None = None
         settings.directory.mkdir(parents=True, exist_ok=True, mode=0o700)
 
     def start(self, host: str, port: int) -> int:
@@ -79,6 +81,7 @@ class RelayListener:
 
     def stop(self) -> None:
         """Stop listening; do nothing if it never listened."""
+        self._close_spare()
         if self._listening is not None:
             self._listening.close()
 
@@ -96,6 +99,9 @@ class RelayListener:
             self._settings.agent_identity(source_node),
             log_fields(),
         )
+        if self._spare is None or not self._spare.is_waiting:
+            with contextlib.suppress(OSError):  # the connection then starts a process
+                self._spare = SpareProcess(self._spawner, name)
         return token.hex()
 
     async def withdraw(self, name: str) -> None:
@@ -113,10 +119,16 @@ class RelayListener:
         """Mark the token as used; return the file that records its holder."""
         sweep(self._settings.directory)
         self._admitted.pop(checked(name), None)
+        if not self._admitted:
+            self._close_spare()
         used = used_file(self._settings.directory, name)
         # A process that has the token already finds it marked as used.
         claim(used, NOBODY)
         return used
+
+    def _close_spare(self) -> None:
+        if self._spare is not None:
+            self._spare.close()
 
     def _hand_over(self, connection: socket.socket, address: str) -> None:
         if not self._admitted:
@@ -135,13 +147,14 @@ class RelayListener:
             linger_limit_s=settings.linger_limit_s,
             in_journal=self._spawner.in_journal,
         )
-        self._spawner.spawn(
-            SERVE_MODULE,
-            address,
-            encode(order),
-            connection=connection.fileno(),
-            ended=lambda status: self._free_place(after_refusal=status != 0),
-        )
+        data, descriptor = encode(order), connection.fileno()
+        if self._spare is None or not self._spare.hand_over(data, descriptor, self._on_exit):
+            self._spawner.spawn(
+                SERVE_MODULE, address, data, connection=descriptor, ended=self._on_exit
+            )
+
+    def _on_exit(self, status: int) -> None:
+        self._free_place(after_refusal=status != 0)
 
     def _free_place(self, *, after_refusal: bool) -> None:
         if after_refusal:

@@ -12,6 +12,7 @@ import contextlib
 import json
 import os
 import select
+import socket
 import sys
 import time
 from collections.abc import Mapping
@@ -46,14 +47,26 @@ _settings = _LogSettings()
 
 def begin(handed_over: int) -> bytes:
     """Close every descriptor except ``handed_over`` ones; return the order."""
-    sys.excepthook = _log_crash
-    _fill_standard_descriptors()
-    os.closerange(CONNECTION_FD + handed_over, os.sysconf("SC_OPEN_MAX"))
+    _detach(handed_over)
     parts = []
     while part := os.read(0, 65536):
         parts.append(part)
     _redirect_to_null(0)
     return b"".join(parts)
+
+
+def receive_descriptors() -> bool:
+    """Wait for an order and a connection, as ``begin`` expects them; False if none will come."""
+    _detach(handed_over=0)
+    channel = socket.socket(fileno=0)
+    descriptors = socket.recv_fds(channel, 1, 2)[1]
+    channel.detach()
+    if not descriptors:
+        return False
+    order, connection = descriptors
+    os.dup2(order, 0)
+    os.dup2(connection, CONNECTION_FD)
+    return True
 
 
 def answer(line: str) -> None:
@@ -84,6 +97,12 @@ def log(level: str, message: str, **extra: object) -> None:
     }
     with contextlib.suppress(OSError):
         journal.send(entry, wait=False)
+
+
+def _detach(handed_over: int) -> None:
+    sys.excepthook = _log_crash
+    _fill_standard_descriptors()
+    os.closerange(CONNECTION_FD + handed_over, os.sysconf("SC_OPEN_MAX"))
 
 
 def _write_line(level: str, message: str, extra: Mapping[str, object]) -> None:

@@ -11,8 +11,9 @@ import asyncio
 import contextlib
 import os
 import signal
+import socket
 import sys
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
 from agent.relay.files import ProcessKey, lives
@@ -30,6 +31,9 @@ KILL_LIMIT_S = 10.0
 # The exit status of a process that other code has waited for, or the kernel where SIGCHLD is
 # ignored.
 UNKNOWN_STATUS = 255
+SPARE_MODULE = "agent.relay.spare"
+# A source connects within a second after the admission. A later connection starts its own process.
+SPARE_LIMIT_S = 2.0
 
 # The agent's own interpreter and path, but without ``site``, which takes longer than TLS to load.
 # The name argument is for people who look at processes.
@@ -66,25 +70,36 @@ class RelaySpawner:
 
         Raises OSError if the machine cannot start another process.
         """
+        with _order_file(order) as given:
+            return self.spawn_with_stdin(
+                module, name, given, stdout=stdout, connection=connection, ended=ended
+            )
+
+    def spawn_with_stdin(
+        self,
+        module: str,
+        name: str,
+        stdin: int,
+        *,
+        stdout: int | None = None,
+        connection: int | None = None,
+        ended: Ended,
+    ) -> int:
+        """Do the same as ``spawn`` with any descriptor as the standard input."""
         program = (sys.executable, *_INTERPRETER_OPTIONS, "-c", _PROGRAM.format(module=module))
-        given = _order_file(order)
-        try:
-            actions: list[tuple[int, ...]] = [(os.POSIX_SPAWN_DUP2, given, 0)]
-            with Path(os.devnull).open("wb") as null:
-                output = null.fileno() if stdout is None else stdout
-                actions.append((os.POSIX_SPAWN_DUP2, output, 1))
-                if connection is not None:
-                    actions.append((os.POSIX_SPAWN_DUP2, connection, CONNECTION_FD))
-                pid = os.posix_spawn(
-                    sys.executable,
-                    (*program, str(_ROOT), name),
-                    self._environment,
-                    file_actions=actions,
-                    setsid=True,  # the process ignores signals to the agent's group
-                    setsigmask=(),
-                )
-        finally:
-            os.close(given)
+        actions: list[tuple[int, ...]] = [(os.POSIX_SPAWN_DUP2, stdin, 0)]
+        with Path(os.devnull).open("wb") as null:
+            actions.append((os.POSIX_SPAWN_DUP2, null.fileno() if stdout is None else stdout, 1))
+            if connection is not None:
+                actions.append((os.POSIX_SPAWN_DUP2, connection, CONNECTION_FD))
+            pid = os.posix_spawn(
+                sys.executable,
+                (*program, str(_ROOT), name),
+                self._environment,
+                file_actions=actions,
+                setsid=True,  # the process ignores signals to the agent's group
+                setsigmask=(),
+            )
         self._watch(pid, ended)
         return pid
 
@@ -132,6 +147,47 @@ class RelaySpawner:
             ended(_exit_status(pid))
 
         loop.add_reader(pidfd, reap)
+
+
+class SpareProcess:
+    """A relay process that waits for one connection (``agent.relay.spare``). Raises OSError."""
+
+    def __init__(self, spawner: RelaySpawner, name: str) -> None:
+        self._ended: Ended | None = None
+        self._channel, theirs = socket.socketpair()
+        try:
+            spawner.spawn_with_stdin(SPARE_MODULE, name, theirs.fileno(), ended=self._on_exit)
+        except OSError:
+            self.close()
+            raise
+        finally:
+            theirs.close()
+        asyncio.get_running_loop().call_later(SPARE_LIMIT_S, self.close)
+
+    @property
+    def is_waiting(self) -> bool:
+        return self._channel.fileno() >= 0
+
+    def hand_over(self, order: bytes, connection: int, ended: Ended) -> bool:
+        """Pass a connection on, as ``RelaySpawner.spawn`` does; False if the process is gone."""
+        try:
+            with _order_file(order) as given:
+                socket.send_fds(self._channel, [b"\0"], [given, connection])
+        except OSError:
+            return False
+        finally:
+            self.close()
+        self._ended = ended
+        return True
+
+    def close(self) -> None:
+        """Let the process exit, unless it has a connection."""
+        self._channel.close()
+
+    def _on_exit(self, status: int) -> None:
+        self.close()
+        if self._ended is not None:
+            self._ended(status)
 
 
 def _exit_status(pid: int) -> int:
@@ -202,9 +258,13 @@ async def _until_readable(descriptor: int) -> None:
         loop.remove_reader(descriptor)
 
 
-def _order_file(order: bytes) -> int:
-    """Return a file in memory with the order: unlike a pipe, it never breaks or fills up."""
+@contextlib.contextmanager
+def _order_file(order: bytes) -> Iterator[int]:
+    """Open a file in memory with the order: unlike a pipe, it never breaks or fills up."""
     descriptor = os.memfd_create("relay-order")
-    os.write(descriptor, order)
-    os.lseek(descriptor, 0, os.SEEK_SET)
-    return descriptor
+    try:
+        os.write(descriptor, order)
+        os.lseek(descriptor, 0, os.SEEK_SET)
+        yield descriptor
+    finally:
+        os.close(descriptor)

@@ -296,9 +296,11 @@ async def test_a_name_is_open_once_and_another_agent_finds_it(
 
     with pytest.raises(StateConflict):
         await later.open(NAME, world.target, "00" * 32)
+    dial = holder(dial_file(world.root / SOURCE, NAME))
     await later.close(NAME)
 
-    assert world.processes() == []
+    assert dial is not None
+    assert not lives(dial)
     await later.open(NAME, world.target, "00" * 32)
     await later.close(NAME)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import os
+import signal
 import socket
 import ssl
 import subprocess
@@ -16,10 +17,12 @@ from collections.abc import AsyncIterator, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
+import psutil
 import pytest
 
 from agent.relay import files as relay_files
 from agent.relay import listener as relay_listener
+from agent.relay import spawn
 from agent.relay.files import ProcessKey, claim, holder, key_of, lives, used_file
 from agent.relay.node import NodeRelays, own_identity
 from shared.errors import ConfigInvalid, Overloaded, StateConflict
@@ -66,6 +69,10 @@ async def destination(world: RelayWorld) -> AsyncIterator[NodeRelays]:
 
 def used(world: RelayWorld) -> ProcessKey | None:
     return holder(used_file(world.root / DESTINATION, NAME))
+
+
+def has_connection(pid: int, peer: socket.socket) -> bool:
+    return peer.getsockname() in [found.raddr for found in psutil.Process(pid).net_connections()]
 
 
 class Peer:
@@ -241,7 +248,7 @@ async def test_a_process_that_was_handed_the_token_before_it_was_revoked_refuses
     early = await asyncio.to_thread(
         socket.create_connection, ("127.0.0.1", world.port), WAIT_LIMIT_S
     )
-    await until(lambda: len(world.processes()) == 1)
+    await until(lambda: any(has_connection(key.pid, early) for key in world.processes()))
     await destination.revoke(NAME)
 
     def greet() -> bytes:
@@ -251,6 +258,40 @@ async def test_a_process_that_was_handed_the_token_before_it_was_revoked_refuses
 
     assert await asyncio.to_thread(greet) == b""
     assert world.libvirtd.connections == 0
+
+
+@pytest.mark.parametrize("is_killed", [False, True])
+async def test_the_process_of_the_admission_relays_unless_it_has_died(
+    world: RelayWorld, destination: NodeRelays, monkeypatch: pytest.MonkeyPatch, is_killed: bool
+) -> None:
+    monkeypatch.setattr(spawn, "SPARE_LIMIT_S", WAIT_LIMIT_S)
+    token = await destination.admit(NAME, SOURCE)
+    await until(lambda: bool(world.processes()))
+    (spare,) = world.processes()
+    if is_killed:
+        os.kill(spare.pid, signal.SIGKILL)
+    uri = await world.relays(world.settings(SOURCE)).open(NAME, world.target, token)
+    async with connected(uri) as (reader, writer):
+        assert await exchange(reader, writer, b"x") == b"x"
+        relay = used(world)
+        assert relay is not None
+        assert (relay.pid != spare.pid) is is_killed
+
+
+@pytest.mark.parametrize("cause", ["withdrawal", "stop", "time"])
+async def test_a_process_without_a_connection_exits(
+    world: RelayWorld, monkeypatch: pytest.MonkeyPatch, cause: str
+) -> None:
+    monkeypatch.setattr(spawn, "SPARE_LIMIT_S", 0.3 if cause == "time" else 2 * WAIT_LIMIT_S)
+    destination = world.relays(world.settings(DESTINATION))
+    await destination.admit(NAME, SOURCE)
+    await until(lambda: bool(world.processes()))
+    if cause == "withdrawal":
+        await destination.withdraw(NAME)
+    elif cause == "stop":
+        destination.stop()
+    await world.until_none_is_left()
+    assert not world.processes()
 
 
 @pytest.mark.parametrize("by_a_later_agent", [False, True])
