@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import logging
 from collections.abc import Callable, Iterable, Mapping
@@ -35,6 +36,10 @@ from shared.records.images import Image
 
 log = logging.getLogger("controlplane.sessions.agent_sessions")
 
+# The VMs of all new sessions that one iteration of the event loop handles: about 10 ms. After a
+# failover, all agents connect at once.
+INITIAL_VMS_PER_ITERATION = 100
+
 
 class DesiredSender:
     def __init__(
@@ -52,6 +57,7 @@ class DesiredSender:
         self._replicas = replicas
         self._migration_report = migration_report
         self._ends_at_reboot = ends_at_reboot
+        self._initial_vms = 0
         self.pools = PoolAssignments(state, encryptor)
 
     async def run(self, session: AgentSession) -> None:
@@ -59,7 +65,9 @@ class DesiredSender:
         await self._send_pools(session)
         vm_ids = tuple(self._state.vm_ids_on(session.node_id))
         for start in range(0, len(vm_ids), TOGETHER_MAX):
-            await self._send(session, vm_ids[start : start + TOGETHER_MAX])
+            batch = vm_ids[start : start + TOGETHER_MAX]
+            await self._wait_for_turn(len(batch))
+            await self._send(session, batch)
         await session.channel.send(InSync(term=self._applier.term, vm_ids=vm_ids))
         while True:
             await session.wake.wait()
@@ -71,6 +79,17 @@ class DesiredSender:
                 for vm_id in dirty:
                     del session.dirty[vm_id]
                 await self._send(session, dirty)
+
+    async def _wait_for_turn(self, vms: int) -> None:
+        """Return in an iteration of the event loop that has time left for these VMs."""
+        while self._initial_vms >= INITIAL_VMS_PER_ITERATION:  # noqa: ASYNC110 - one iteration
+            await asyncio.sleep(0)
+        if not self._initial_vms:
+            asyncio.get_running_loop().call_soon(self._start_iteration)
+        self._initial_vms += vms
+
+    def _start_iteration(self) -> None:
+        self._initial_vms = 0
 
     async def _send(self, session: AgentSession, vm_ids: Iterable[str]) -> None:
         due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)

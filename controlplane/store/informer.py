@@ -35,7 +35,7 @@ log = logging.getLogger(__name__)
 # The store's client has tried every member before it fails.
 RETRY_S = 1.0
 # Records decoded and indexed before other tasks run: about 15 ms.
-APPLIED_AT_ONCE = 500
+APPLIED_AT_ONCE = 150
 # At most this many differences are logged one by one; the rest only as a number.
 DIFFERENCES_LOGGED_MAX = 20
 

@@ -1,0 +1,36 @@
+"""The desired states for many agents that connect at once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from types import SimpleNamespace
+
+from controlplane.sessions.desired_sender import INITIAL_VMS_PER_ITERATION, DesiredSender
+from controlplane.state import ClusterState
+from shared.messages.protocol import TOGETHER_MAX, InSync
+from shared.model import Term
+
+AGENTS = 20
+
+
+async def test_sessions_that_start_together_leave_time_for_other_tasks(monkeypatch):
+    state = ClusterState()
+    monkeypatch.setattr(state, "vm_ids_on", lambda _: [f"vm-{n}" for n in range(TOGETHER_MAX)])
+    sender = DesiredSender(SimpleNamespace(term=Term(1, 1)), state, None, dict, None, None)
+    iteration, in_sync = 0, Counter()
+
+    async def send(message):
+        in_sync[iteration] += isinstance(message, InSync)
+
+    channel, wake = SimpleNamespace(send=send), asyncio.Event()
+    session = SimpleNamespace(node_id="n", channel=channel, wake=wake, sent={}, migrations={})
+    tasks = [asyncio.create_task(sender.run(session)) for _ in range(AGENTS)]
+    while iteration < 2 * AGENTS:
+        await asyncio.sleep(0)
+        iteration += 1
+    for task in tasks:
+        task.cancel()
+
+    assert in_sync.total() == AGENTS
+    assert max(in_sync.values()) == INITIAL_VMS_PER_ITERATION // TOGETHER_MAX
