@@ -92,6 +92,12 @@ QUICK: dict[str, Callable[[], list[BenchResult]]] = {
     "footprint": partial(bench_footprint.run, settle_s=20, measure_s=30),
 }
 
+# Their full series take five hours, so a run of all benchmarks causes each fault only once.
+FAULTS_ONCE: dict[str, Callable[[], list[BenchResult]]] = {
+    "failover": partial(bench_failover.run, runs=1),
+    "node-loss": partial(bench_node_loss.run, runs=1),
+}
+
 # These take their data from outside of the repository.
 WITH_DATA: dict[str, Callable[[Path | None], list[BenchResult]]] = {
     "packing": bench_packing.run,
@@ -109,6 +115,7 @@ def main() -> int:
     parser.add_argument("--json", type=Path, metavar="FILE")
     arguments = parser.parse_args()
     benches = BENCHES | {name: partial(run, arguments.data) for name, run in WITH_DATA.items()}
+    benches = benches if arguments.names else benches | FAULTS_ONCE
     benches = QUICK if arguments.quick else benches
     unknown = [name for name in arguments.names if name not in benches]
     if unknown:

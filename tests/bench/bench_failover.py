@@ -48,7 +48,7 @@ GATES = {
 }
 
 
-def run() -> list[BenchResult]:
+def run(runs: int = RUNS) -> list[BenchResult]:
     """Do every fault as often as asked for, and hold what came of it against the gates."""
     wanted = os.environ.get("NOVACRON_BENCH_FAULTS", "")
     faults = [f for f in FAULTS if not wanted or f.name in wanted.split(",")]
@@ -61,9 +61,9 @@ def run() -> list[BenchResult]:
         results: list[BenchResult] = []
         every: list[Run] = []
         for fault in faults:
-            runs = [_print_run(fault, number, done_to(cell, fault)) for number in range(RUNS)]
-            results += _held(fault, runs)
-            every += runs
+            done = [_print_run(fault, number, done_to(cell, fault)) for number in range(runs)]
+            results += _held(fault, done)
+            every += done
         results.append(_stalls(every))
         results += _nothing_lost(cell)
         results.append(_guests_stopped(cell, boots, since))
@@ -72,7 +72,7 @@ def run() -> list[BenchResult]:
 
 def _print_run(fault: Fault, number: int, run: Run) -> Run:
     heard = ", ".join(run.errors) or "no errors"
-    line = f"  {fault.name} {number + 1}/{RUNS}: {run.gap_s:.2f} s; {heard}"
+    line = f"  {fault.name} {number + 1}: {run.gap_s:.2f} s; {heard}"
     print(line, file=sys.stderr, flush=True)
     return run
 

@@ -84,24 +84,24 @@ EVERY = (
 )
 
 
-def run() -> list[BenchResult]:
+def run(runs: int = RUNS) -> list[BenchResult]:
     """Lose nodes until all that was asked for is done, and hold it against the gates."""
     faults = [fault for fault in EVERY if not FAULTS or fault.name in FAULTS.split(",")]
     with tempfile.TemporaryDirectory(prefix="novacron-losses-") as scratch:
         notes = Path(RESUME or Path(scratch) / "losses")
         for kind in dict.fromkeys((fault.locks, fault.standbys) for fault in faults):
             alike = [fault for fault in faults if (fault.locks, fault.standbys) == kind]
-            _lose(alike, notes, Path(scratch))
+            _lose(alike, runs, notes, Path(scratch))
         losses = _read(notes)
     return [result for fault in faults for result in _held(fault, losses)]
 
 
-def _lose(faults: Sequence[Fault], notes: Path, scratch: Path) -> None:
+def _lose(faults: Sequence[Fault], runs: int, notes: Path, scratch: Path) -> None:
     """Do what is left of these faults by turns, in one cell."""
     left = [
         (fault, number)
         for fault in faults
-        for number in range(_count(fault, _read(notes)), min(fault.runs, RUNS))
+        for number in range(_count(fault, _read(notes)), min(fault.runs, runs))
     ]
     if not left:
         return
