@@ -36,8 +36,9 @@ from tests.lab.cluster import Lab, LabPlan
 from tests.lab.scenarios.byte_relay import ByteRelay
 from tests.lab.scenarios.virsh_migration import VirshMigration
 
+# The difference of one pair has a standard deviation of 500 ms, nearly all of it QEMU's transfer.
 COUPLES = 6
-PAIRS_PER_COUPLE = 9
+PAIRS_PER_COUPLE = 18
 PAIRS = COUPLES * PAIRS_PER_COUPLE
 # A guest's first move also makes what the later ones find.
 WARM_UP_PAIRS = 1

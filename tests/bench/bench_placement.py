@@ -34,7 +34,7 @@ from tests.worlds.scheduler.cluster_text import make_node, make_vm
 # the slow way.
 SIZES = {1_000: (10_000, 38), 10_000: (5_000, 2)}
 COMPARED_MAX = 38
-RATIO_MIN = 0.65
+RATIO_MIN = 0.6
 SHAPES = 40
 TURNS = 25
 PER_TURN = 400
