@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import itertools
 import logging
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 
 from msgspec.structs import replace
@@ -57,7 +58,7 @@ class DesiredSender:
         self._replicas = replicas
         self._migration_report = migration_report
         self._ends_at_reboot = ends_at_reboot
-        self._initial_vms = 0
+        self._waiting: deque[tuple[asyncio.Future[None], int]] = deque()
         self.pools = PoolAssignments(state, encryptor)
 
     async def run(self, session: AgentSession) -> None:
@@ -82,14 +83,22 @@ class DesiredSender:
 
     async def _wait_for_turn(self, vms: int) -> None:
         """Return in an iteration of the event loop that has time left for these VMs."""
-        while self._initial_vms >= INITIAL_VMS_PER_ITERATION:  # noqa: ASYNC110 - one iteration
-            await asyncio.sleep(0)
-        if not self._initial_vms:
-            asyncio.get_running_loop().call_soon(self._start_iteration)
-        self._initial_vms += vms
+        loop = asyncio.get_running_loop()
+        if not self._waiting:
+            loop.call_soon(self._admit)
+        turn = loop.create_future()
+        self._waiting.append((turn, vms))
+        await turn
 
-    def _start_iteration(self) -> None:
-        self._initial_vms = 0
+    def _admit(self) -> None:
+        admitted = 0
+        while self._waiting and admitted < INITIAL_VMS_PER_ITERATION:
+            turn, vms = self._waiting.popleft()
+            if not turn.cancelled():
+                turn.set_result(None)
+                admitted += vms
+        if self._waiting:
+            asyncio.get_running_loop().call_soon(self._admit)
 
     async def _send(self, session: AgentSession, vm_ids: Iterable[str]) -> None:
         due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)
