@@ -23,7 +23,7 @@ NAME = "original"
 DATA_BYTES = 2 * GIB
 PIECE_BYTES = 64 * MIB
 SHARE_MIN = 0.9
-# The baseline depends on the disk and the clone on the CPU: 3.2 to 4.7 were measured.
+# The baseline depends on the disk and the clone on the CPU: 3.2 to 5.7 were measured.
 FACTOR_MAX = 5.0
 CLONE_LIMIT_S = 600.0
 

@@ -41,7 +41,7 @@ PIECE_BYTES = 64 * MIB
 CHANGED_SHARE = 0.05
 INCREMENTS = 3
 RATIO_MAX = 0.4
-# The baseline depends on the disk and the transfer on the CPU: 4.1 to 5.9 were measured.
+# The baseline depends on the disk and the transfer on the CPU: 4.0 to 5.9 were measured.
 FIRST_FACTOR_MAX = 6.0
 SHARE_MIN = 0.9
 WATCHED_S = 20.0
