@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import argparse
+import subprocess
 import sys
-import traceback
+import tempfile
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -113,6 +114,7 @@ def main() -> int:
     )
     parser.add_argument("--quick", action="store_true", help=f"only {', '.join(QUICK)}, shortened")
     parser.add_argument("--json", type=Path, metavar="FILE")
+    parser.add_argument("--child", nargs=2, metavar=("NAME", "FILE"), help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     benches = BENCHES | {name: partial(run, arguments.data) for name, run in WITH_DATA.items()}
     benches = benches if arguments.names else benches | FAULTS_ONCE
@@ -120,10 +122,15 @@ def main() -> int:
     unknown = [name for name in arguments.names if name not in benches]
     if unknown:
         parser.error(f"no bench is called {', '.join(unknown)}; there are {', '.join(benches)}")
+    if arguments.child:
+        name, output = arguments.child
+        with guarding_labs():
+            Path(output).write_bytes(msgspec.msgpack.encode(benches[name]()))
+        return 0
     results: list[BenchResult] = []
     for name in arguments.names or benches:
         print(f"measuring {name} …", file=sys.stderr)
-        found = _measured(name, benches[name])
+        found = _measured(name)
         _print_table(found)
         results += found
         if arguments.json is not None:
@@ -133,14 +140,22 @@ def main() -> int:
     return 1 if missed else 0
 
 
-def _measured(name: str, bench: Callable[[], list[BenchResult]]) -> list[BenchResult]:
-    """Return the results of a benchmark; one that breaks is a missed gate, and others still run."""
-    try:
-        with guarding_labs():
-            return bench()
-    except Exception:
-        traceback.print_exc()
-        return [none(f"{name}.errors", 1, "")]
+def _measured(name: str) -> list[BenchResult]:
+    """Return the results of a benchmark; one that breaks is a missed gate, and others still run.
+
+    Each runs in a new process, so that none inherits another's heap or garbage collector settings.
+    """
+    with tempfile.NamedTemporaryFile() as output:
+        command = [sys.executable, "-m", "tests.bench", *sys.argv[1:], "--child", name, output.name]
+        with subprocess.Popen(command) as child:
+            try:
+                child.wait()
+            except KeyboardInterrupt:
+                child.wait()  # it has the signal too, and takes its lab down
+                raise
+        if child.returncode:
+            return [none(f"{name}.errors", 1, "")]
+        return msgspec.msgpack.decode(output.read(), type=list[BenchResult])
 
 
 def _print_table(results: list[BenchResult]) -> None:
