@@ -34,3 +34,20 @@ async def test_sessions_that_start_together_leave_time_for_other_tasks(monkeypat
 
     assert in_sync.total() == AGENTS
     assert max(in_sync.values()) == INITIAL_VMS_PER_ITERATION // TOGETHER_MAX
+
+
+async def test_a_session_that_ends_while_it_waits_does_not_block_the_others(monkeypatch):
+    state = ClusterState()
+    monkeypatch.setattr(state, "vm_ids_on", lambda _: ["vm-1"])
+    sender = DesiredSender(SimpleNamespace(term=Term(1, 1)), state, None, dict, None, None)
+    sent = asyncio.Queue()
+    channel, wake = SimpleNamespace(send=sent.put), asyncio.Event()
+    session = SimpleNamespace(node_id="n", channel=channel, wake=wake, sent={}, migrations={})
+    ended, remaining = (asyncio.create_task(sender.run(session)) for _ in range(2))
+    await asyncio.sleep(0)
+
+    ended.cancel()
+
+    async with asyncio.timeout(5):
+        assert isinstance(await sent.get(), InSync)
+    remaining.cancel()
