@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import select
 import signal
 import socket
 import sys
@@ -16,6 +17,7 @@ from agent.hypervisor.network_names import uplink_port
 from tests.lab.commands import run
 from tests.lab.link import wait_until
 from tests.lab.ovn_node import ROLE_PROGRAMS
+from tests.lab.own_network import network_of
 from tests.worlds.contract.switch_node import (
     CARD_MAC,
     JUMBO,
@@ -32,6 +34,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.skipif(os.geteuid() != 0, reason="nee
 PORT = uplink_port("wan")
 MAPPINGS = "ovs-vsctl --if-exists get Open_vSwitch . external_ids:ovn-bridge-mappings"
 NOT_CONNECTED = "bridge br0 is not connected to Open vSwitch"
+RTMGRP_LINK = 1
 
 
 @pytest.fixture
@@ -100,6 +103,22 @@ def test_uplink_is_repaired_after_its_parts_were_removed(node: SwitchNode) -> No
     # The uplink's port does not hold the bridge's MTU down.
     node.sh("ip link set eth0 mtu 9216; ip link set vnet0 mtu 9216")
     assert node.bridge_identity() == [CARD_MAC, "9216"]
+
+
+def test_check_of_intact_uplinks_causes_no_link_event(node: SwitchNode) -> None:
+    check = (*node.inside, *UPLINKS, "--once", "wan=br0", "gone=br9")
+    node.start_switch()
+    run(*check)
+    node.wait_for_uplink()
+    with network_of(node.pid):
+        events = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE)
+    with events:
+        events.bind((0, RTMGRP_LINK))
+        # The kernel reports a carrier up to a second late.
+        while select.select([events], [], [], 1.2)[0]:
+            events.recv(65536)
+        run(*check)
+        assert not select.select([events], [], [], 0)[0]
 
 
 def test_uplinks_stay_apart_and_leave_other_mappings_alone(node: SwitchNode) -> None:

@@ -158,7 +158,11 @@ def _is_ours(device: str, prefix: str) -> bool:
 
 def _isolate(device: str, alias: str) -> None:
     """Keep the node's own IP stack off a device, which would be a way around its bridge."""
-    _run("ip", "link", "set", device, "arp", "off", "alias", alias)
+    _run("ip", "link", "set", device, "arp", "off")
+    # Setting the same alias again is a link event too. At each one, Open vSwitch reads its routes
+    # and tunnel addresses again, and its userspace datapath can lose a packet meanwhile.
+    if _read(device, "ifalias") != alias:
+        _run("ip", "link", "set", device, "alias", alias)
     # A device without an address fails this check for every packet.
     (SETTINGS / "ipv4/conf" / device / "rp_filter").write_text("1")
     with contextlib.suppress(FileNotFoundError):  # a kernel without IPv6
