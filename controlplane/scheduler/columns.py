@@ -27,6 +27,7 @@ Measure = Callable[[PlacementRequest, "Nodes"], Floats]
 
 # Rows of the array of figures: of vCPUs and then of memory what is taken, and their limits; CPUs.
 _VCPUS, _MEMORY, _VCPUS_LIMIT, _MEMORY_LIMIT, _CPUS = range(5)
+_ALLOCATED, _LIMITS = slice(_VCPUS, _MEMORY + 1), slice(_VCPUS_LIMIT, _MEMORY_LIMIT + 1)
 # Rows of each pool's array: its own free space, what a shared one's follows from, and the fraction
 # of its size that is really free.
 _FREE, _CAPACITY, _NEW_DISKS_MAX, _IS_SHARED, _UNUSED = range(5)
@@ -158,7 +159,8 @@ class Columns:
         return self._pools[name]
 
     def figures(self, rows: Rows | None) -> Floats:
-        return self._figures if rows is None else self._figures.take(rows, 1)
+        """Return a copy of the figures of some nodes, or of all."""
+        return self._figures.copy() if rows is None else self._figures.take(rows, 1)
 
     def free_gib(self, name: str) -> Floats:
         """Return the allocatable space in a pool; infinite on nodes without the pool."""
@@ -282,11 +284,12 @@ class Nodes:
         self._figures = figures = self._columns.figures(rows)
         self._rows = rows
         self._left_gib.clear()
-        self.vcpus_after = figures[_VCPUS] + self._vcpus
-        self.memory_after_mib = figures[_MEMORY] + self._memory_mib
+        self.vcpus_after, self.memory_after_mib = figures[_VCPUS], figures[_MEMORY]
+        self.vcpus_after += self._vcpus
+        self.memory_after_mib += self._memory_mib
         self.vcpus_limit, self.memory_limit_mib = figures[_VCPUS_LIMIT], figures[_MEMORY_LIMIT]
-        self.cpu_used = np.minimum(self.vcpus_after / self.vcpus_limit, ONE)
-        self.memory_used = np.minimum(self.memory_after_mib / self.memory_limit_mib, ONE)
+        used = np.minimum(figures[_ALLOCATED] / figures[_LIMITS], ONE)
+        self.cpu_used, self.memory_used = used[_VCPUS], used[_MEMORY]
 
     @property
     def cpus(self) -> Floats:
@@ -294,11 +297,11 @@ class Nodes:
 
     @property
     def allocated_after(self) -> Floats:
-        return np.array((self.vcpus_after, self.memory_after_mib))
+        return self._figures[_ALLOCATED]
 
     @property
     def limits(self) -> Floats:
-        return self._figures[_VCPUS_LIMIT : _MEMORY_LIMIT + 1]
+        return self._figures[_LIMITS]
 
     def free_gib(self, pool: str) -> Floats:
         """Return the allocatable space in a pool; infinite on nodes without the pool."""
@@ -396,7 +399,7 @@ class Nodes:
         return found if self._rows is None else found[self._rows]
 
     def _of_these(self, figures: Floats) -> Floats:
-        return figures if self._rows is None else figures.take(self._rows)
+        return figures if self._rows is None else figures[self._rows]
 
 
 def _table(lines: list[tuple[float, ...]], width: int) -> Floats:

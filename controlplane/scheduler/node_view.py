@@ -61,7 +61,7 @@ class DeviceView(Struct, frozen=True):
         return self.capacity - self.allocated
 
 
-class GroupCount(Struct, frozen=True):
+class GroupCount(Struct, frozen=True, gc=False):
     """The number of a group's VMs on a node, and how many of them hard-repel the others."""
 
     members: int = 0
@@ -231,14 +231,18 @@ def with_load(view: NodeView, load: Load, sign: int) -> NodeView:
             count = _count(groups.pop(group, _NO_VMS), repels, sign)
             if count.members > 0:
                 groups[group] = count
+    if load.devices or load.hugepages:
+        view = replace(
+            view,
+            devices=_with_device_allocations(view.devices, load.devices, sign),
+            hugepages=_with_device_allocations(view.hugepages, load.hugepages, sign),
+        )
     return replace(
         view,
         allocated_vcpus=view.allocated_vcpus + sign * load.vcpus,
         allocated_memory_mib=view.allocated_memory_mib + sign * load.memory_mib,
         pools=_with_pool_allocations(view.pools, load.disks_gib, sign),
         groups=groups,
-        devices=_with_device_allocations(view.devices, load.devices, sign),
-        hugepages=_with_device_allocations(view.hugepages, load.hugepages, sign),
     )
 
 

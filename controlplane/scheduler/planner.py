@@ -386,8 +386,8 @@ class Planner:
             return
         answer.seen = self._changes
         first, rank = self._evaluate(answer, request, rows)
-        before = answer.first.take(rows)
-        answer.rank.put(rows, rank)
+        before = answer.first[rows]
+        answer.rank[rows] = rank
         if before.tobytes() != first.tobytes():
             answer.first[rows] = first
             # A node may have changed more than once.
@@ -400,12 +400,15 @@ class Planner:
         self, answer: _Answer, request: PlacementRequest, rows: Rows | None
     ) -> tuple[Codes, Floats]:
         """Return the first reason against each node, and the scores; -1 for those that refuse."""
-        answer.nodes.refresh_rows(rows)
-        first = answer.settled.copy() if rows is None else answer.settled.take(rows)
+        nodes = answer.nodes
+        nodes.refresh_rows(rows)
+        first = nodes.first = answer.settled.copy() if rows is None else answer.settled[rows]
         for code, refuses in answer.array_checks:
-            answer.nodes.first = first
-            first = _refuse(first, refuses(request, answer.nodes), code)
-        rank = answer.total.of(request, answer.nodes)
+            refused = refuses(request, nodes)
+            # On few nodes, this is several times faster than ``any``.
+            if refused is not None and 1 in refused.tobytes():
+                first = nodes.first = _refuse(first, refused, code)
+        rank = answer.total.of(request, nodes)
         np.putmask(rank, first != _FITS, _REFUSES)
         return first, rank
 
@@ -454,9 +457,7 @@ def _places(request: PlacementRequest) -> list[tuple[int, Filter]]:
 
 def _refuse(first: Codes, refused: Mask | None, code: int) -> Codes:
     """Return the first reasons against nodes, some of which refuse with ``code`` as well."""
-    if refused is None or 1 not in refused.tobytes():
-        return first
-    return np.minimum(first, np.where(refused, code, FITS))
+    return first if refused is None else np.minimum(first, np.where(refused, code, FITS))
 
 
 def shape_of(request: PlacementRequest) -> bytes:

@@ -150,7 +150,7 @@ class RuleMask:
         self.number, self.messages = number, messages
 
 
-class PlacementRequest(Struct, frozen=True, kw_only=True):
+class PlacementRequest(Struct, frozen=True, kw_only=True, array_like=True):
     """One VM to place.
 
     ``disks_gib`` is the additional space by pool: none for existing disks. ``networks`` must be in
@@ -165,6 +165,8 @@ class PlacementRequest(Struct, frozen=True, kw_only=True):
     ``policy`` is the VM's own or None; ``policies.policy_of`` says which counts. ``rules``: None if
     no rule refuses a node. ``mix`` and ``busy`` are for the policies that preserve capacity for
     typical VMs, or avoid busy nodes. ``source_pools`` are Ceph pools that the node must copy from.
+
+    Its encoding is the key of the planner's cache; without field names, that is faster.
     """
 
     vm_id: str
@@ -350,7 +352,9 @@ def memberships(
     tenant: str, affinity: tuple[GroupRule, ...], anti_affinity: tuple[GroupRule, ...]
 ) -> dict[GroupKey, bool]:
     """Return the groups of a VM, each with whether a hard rule repels the others."""
-    groups: dict[GroupKey, bool] = {(tenant, rule.group): False for rule in affinity}
+    groups: dict[GroupKey, bool] = {}
+    for rule in affinity:
+        groups[tenant, rule.group] = False
     for rule in anti_affinity:
         key = (tenant, rule.group)
         repels = rule.hard and rule.max_skew is None

@@ -104,11 +104,10 @@ def _free(request: PlacementRequest, mix: VmMix, nodes: Nodes) -> tuple[Floats, 
 
 def groups(request: PlacementRequest, nodes: Nodes) -> Floats:
     """Follow the soft rules: towards the VMs of one group, away from those of another."""
-    terms = [
-        np.minimum(nodes.members(rule.group, rule.label), ONE)
-        for rule in request.affinity
-        if not rule.hard
-    ]
+    terms = []
+    for rule in request.affinity:
+        if not rule.hard:
+            terms.append(np.minimum(nodes.members(rule.group, rule.label), ONE))
     for rule in request.anti_affinity:
         if not rule.hard:
             too_many = nodes.members(rule.group, rule.label)
@@ -144,16 +143,17 @@ class Total:
     """The weighted mean of some scores, as a whole number of the last digit that counts."""
 
     def __init__(self, scores: list[Score]) -> None:
+        scale = 10**SCORE_DIGITS / sum(score.weight for score in scores)
         # numpy takes an array without dimensions faster than a number.
-        self._first, *self._others = [(score.measure, np.array(score.weight)) for score in scores]
-        self._scale = np.array(10**SCORE_DIGITS / sum(score.weight for score in scores))
+        self._first, *self._others = [
+            (score.measure, np.array(score.weight * scale)) for score in scores
+        ]
 
     def of(self, request: PlacementRequest, nodes: Nodes) -> Floats:
         measure, weight = self._first
         found = weight * measure(request, nodes)
         for measure, weight in self._others:
             found += weight * measure(request, nodes)
-        found *= self._scale
         return np.rint(found, found)
 
 

@@ -190,7 +190,8 @@ class Snapshot(Struct, frozen=True):
         """Add loads to nodes; raises KeyError for one that is not there."""
         for node_id, load in loads.items():
             view = self.nodes[node_id] = with_load(self.nodes[node_id], load, sign)
-            _add_shared_load(self.shared_gib, view, load, sign)
+            if view.shared_pools:
+                _add_shared_load(self.shared_gib, view, load, sign)
             for group in load.groups:
                 _add(self.group_members, group, sign)
 

@@ -60,15 +60,15 @@ def affinity(request: PlacementRequest, nodes: Nodes) -> Mask:
 
 
 def anti_affinity(request: PlacementRequest, nodes: Nodes) -> Mask | None:
-    refused = [
-        nodes.members(rule.group, rule.label) > 0
-        for rule in request.anti_affinity
-        if rule.hard and rule.max_skew is None
-    ]
-    for rule in (*request.affinity, *request.anti_affinity):
+    refused = []
+    for rule in request.anti_affinity:
+        if rule.hard and rule.max_skew is None:
+            refused.append(nodes.members(rule.group, rule.label) > ZERO)
+    for rule in request.affinity + request.anti_affinity:
         if nodes.has_repelling(rule.group):
-            refused.append(nodes.repelling(rule.group) > 0)
-        refused += [nodes.guarded(rule.group, label) > 0 for label in nodes.guarded_labels]
+            refused.append(nodes.repelling(rule.group) > ZERO)
+        for label in nodes.guarded_labels:
+            refused.append(nodes.guarded(rule.group, label) > ZERO)
     return functools.reduce(np.logical_or, refused) if refused else None
 
 
