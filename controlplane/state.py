@@ -171,15 +171,22 @@ class ClusterState:
         return self._names.get((kind, tenant, name))
 
     def named(self, kind: type[R], reference: str, tenant: str = "") -> R | None:
+        """Return the record of ``get_named`` without its revision."""
+        versioned = self.get_named(kind, reference, tenant)
+        return None if versioned is None else versioned.record
+
+    def get_named(self, kind: type[R], reference: str, tenant: str = "") -> Versioned[R] | None:
         """Return the record with an id or a name, unless it belongs to another tenant.
 
         Names of accounts, tenants and providers may have capitals, and spaces around them.
         """
-        versioned = self.get(kind, self.id_by_name(kind, reference, tenant) or reference)
+        table = self._table(kind)
+        versioned = table.get(self._names.get((kind, tenant, reference), reference))
         if versioned is None and kind in IDENTITY:
-            versioned = self.get(kind, self.id_by_name(kind, normal_name(reference), tenant) or "")
-        is_there = versioned is not None and name_of(versioned.record)[1] == tenant
-        return versioned.record if versioned is not None and is_there else None
+            versioned = table.get(self.id_by_name(kind, normal_name(reference), tenant) or "")
+        if versioned is None or getattr(versioned.record, "tenant", "") != tenant:
+            return None
+        return versioned
 
     def vm_id_by_name(self, tenant: str, name: str) -> str | None:
         return self.id_by_name(Vm, name, tenant)

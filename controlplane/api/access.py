@@ -233,6 +233,6 @@ class AccessLayer:
             route=exchange.route,
             status=status,
             bytes=exchange.sent_bytes,
-            duration_ms=round(duration_s * 1000, 3),
+            duration_ms=round(duration_s * 1e6) / 1000,
         )
         access_log.handle(_AccessRecord(line))

@@ -121,8 +121,7 @@ def find_named(
     context: Context, kind: type[R], word: str, reference: str, tenant: str = ""
 ) -> Versioned[R]:
     """Return the record with this id or name; ``word`` is its kind in messages. Raises NotFound."""
-    record = context.state.named(kind, reference, tenant)
-    versioned = None if record is None else context.state.get(kind, record.id)
+    versioned = context.state.get_named(kind, reference, tenant)
     if versioned is None:
         raise NotFound(f"there is no {word} {shown(reference)}")
     return versioned
