@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import statistics
 import tempfile
 import time
 from pathlib import Path
@@ -23,7 +24,8 @@ NAME = "original"
 DATA_BYTES = 2 * GIB
 PIECE_BYTES = 64 * MIB
 SHARE_MIN = 0.9
-# The baseline depends on the disk and the clone on the CPU: 3.2 to 5.7 were measured.
+# The baseline depends on the disk and the clone on the CPU, so single runs vary: 3.2 to 5.7.
+ROUNDS = 3
 FACTOR_MAX = 5.0
 CLONE_LIMIT_S = 600.0
 
@@ -41,19 +43,26 @@ def run() -> list[BenchResult]:
         made = succeeded(api.wait(api.create_vm(obeying_vm(NAME, disk))))
         guest = ObeyingGuest(lab.node(node_of(api.vm(NAME))), made.target)
         guest.wait_for_agent()
-        convert_s = qemu_convert_s(largest_file(guest.node))
+        original = largest_file(guest.node)
+        convert_s = statistics.median(qemu_convert_s(original) for _ in range(ROUNDS))
         results.append(figure("qemu-img convert before the clones", convert_s, "s"))
         start_writing(guest)
         for node in lab.nodes:
             where = "within a node" if node is guest.node else "to another node"
             order = {"name": "copy", "destination": node.name, "start": False}
-            began, began_s = written(guest), time.monotonic()
-            succeeded(api.wait(api.act(NAME, "clone", order), CLONE_LIMIT_S))
-            took_s = time.monotonic() - began_s
+            times, shares = [], []
+            for _ in range(ROUNDS):
+                began, began_s = written(guest), time.monotonic()
+                succeeded(api.wait(api.act(NAME, "clone", order), CLONE_LIMIT_S))
+                times.append(time.monotonic() - began_s)
+                name = f"writes during a clone {where}"
+                shares.append(kept_share(name, began, written(guest), SHARE_MIN))
+                succeeded(api.wait(api.delete_vm("copy")))
+            took_s = statistics.median(times)
             results += (
                 figure(f"clone of 2 GiB {where}", took_s, "s"),
                 at_most(f"clone {where}, of qemu-img convert", took_s / convert_s, "x", FACTOR_MAX),
-                kept_share(f"writes during a clone {where}", began, written(guest), SHARE_MIN),
+                figure(f"longest clone {where}", max(times), "s"),
+                min(shares, key=lambda share: share.value),
             )
-            succeeded(api.wait(api.delete_vm("copy")))
     return results
