@@ -86,11 +86,11 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
 
 # The API, placement and memory in five minutes: fewer rounds, with the same gates.
 QUICK: dict[str, Callable[[], list[BenchResult]]] = {
-    "api": bench_api.run,
-    "login": partial(bench_login.run, rounds=16),
-    "applier": partial(bench_applier.run, clusters=(1,)),
-    "placement": bench_placement.run,
-    "footprint": partial(bench_footprint.run, settle_s=20, measure_s=30),
+    "api": partial(bench_api.run, count=40),
+    "login": partial(bench_login.run, rounds=12),
+    "applier": partial(bench_applier.run, clusters=(1,), count=8),
+    "placement": partial(bench_placement.run, sizes=(1_000,)),
+    "footprint": bench_footprint.run,
 }
 
 # Their full series take five hours, so a run of all benchmarks causes each fault only once.

@@ -128,21 +128,21 @@ class Writer:
             assert decided.result.startswith("op-"), "a create opens an operation"
 
 
-def run(clusters: tuple[int, ...] = MEMBERS) -> list[BenchResult]:
+def run(clusters: tuple[int, ...] = MEMBERS, count: int = PAIRS) -> list[BenchResult]:
     """Measure on one member, which is held against the gates, and on three."""
     results: list[BenchResult] = []
     for members in clusters:
         with EtcdCluster(members) as cluster:
-            found = asyncio.run(_measure(cluster))
+            found = asyncio.run(_measure(cluster, count))
         results += found if members == MEMBERS[0] else _figures(found, members)
     return results
 
 
-async def _measure(cluster: EtcdCluster) -> list[BenchResult]:
+async def _measure(cluster: EtcdCluster, count: int) -> list[BenchResult]:
     pairs: list[Pair] = []
     late_ms: list[float] = []
     async with writing(cluster) as writer:
-        for number in range(WARM_UP_PAIRS + PAIRS):
+        for number in range(WARM_UP_PAIRS + count):
             if number == WARM_UP_PAIRS:
                 # As a replica does once it has listed what there is.
                 gc.collect()

@@ -27,7 +27,7 @@ CONTROL_PLANE_MEMORY_MAX_MIB = 100.0
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 
 
-def run(settle_s: float = SETTLE_S, measure_s: float = MEASURE_S) -> list[BenchResult]:
+def run() -> list[BenchResult]:
     """Measure one node's agent and one replica, and hold them against their gates."""
     with Lab(LabPlan(nodes=1, cpus=8, memory_mib=8192)) as lab:
         api = lab.api()
@@ -39,11 +39,11 @@ def run(settle_s: float = SETTLE_S, measure_s: float = MEASURE_S) -> list[BenchR
         agent_pid, replica_pid = state.nodes[0].agent_pid, state.replicas[0].pid
         assert agent_pid is not None, "the agent runs"
         assert replica_pid is not None, "the replica runs"
-        time.sleep(settle_s)
+        time.sleep(SETTLE_S)
         agent_cpu_s, replica_cpu_s = cpu_s(agent_pid), cpu_s(replica_pid)
-        time.sleep(measure_s)
-        agent_percent = (cpu_s(agent_pid) - agent_cpu_s) / measure_s * 100
-        replica_percent = (cpu_s(replica_pid) - replica_cpu_s) / measure_s * 100
+        time.sleep(MEASURE_S)
+        agent_percent = (cpu_s(agent_pid) - agent_cpu_s) / MEASURE_S * 100
+        replica_percent = (cpu_s(replica_pid) - replica_cpu_s) / MEASURE_S * 100
         agent_mib, replica_mib = resident_mib(agent_pid), resident_mib(replica_pid)
     return [
         at_most("footprint.agent_memory", agent_mib, "MiB", AGENT_MEMORY_MAX_MIB),

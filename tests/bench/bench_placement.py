@@ -14,7 +14,7 @@ import itertools
 import random
 import statistics
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 import numpy as np
 from msgspec import Struct
@@ -49,9 +49,10 @@ class Turn(Struct, frozen=True):
     bare: float
 
 
-def run() -> list[BenchResult]:
+def run(sizes: Iterable[int] = SIZES) -> list[BenchResult]:
     results = []
-    for nodes, (least, compared) in SIZES.items():
+    for nodes in sizes:
+        least, compared = SIZES[nodes]
         turns, different = _measure(nodes, compared)
         rates = [turn.planner for turn in turns]
         ratio = lower_bound([turn.planner / turn.bare for turn in turns])

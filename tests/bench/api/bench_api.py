@@ -33,7 +33,7 @@ from tests.bench.rigs.served_apps import (
 )
 from tests.worlds.api.world import World
 
-PAIRS = 40
+PAIRS = 100
 RATIO_MIN = 0.65
 # The first pairs pay for caches and connections that later ones find warm.
 WARM_UP_PAIRS = 3
@@ -46,20 +46,20 @@ class Pair(Struct, frozen=True):
     api: float
 
 
-def run() -> list[BenchResult]:
+def run(count: int = PAIRS) -> list[BenchResult]:
     """Measure, and hold the ratio against its gate."""
-    return asyncio.run(_measure())
+    return asyncio.run(_measure(count))
 
 
-async def _measure() -> list[BenchResult]:
+async def _measure(count: int) -> list[BenchResult]:
     with tempfile.TemporaryDirectory(prefix="novacron-bench-") as folder:
         directory = Path(folder)
         with access_log(directory):
-            pairs = await _pairs(directory)
+            pairs = await _pairs(directory, count)
     return _results(pairs)
 
 
-async def _pairs(directory: Path) -> list[Pair]:
+async def _pairs(directory: Path, count: int) -> list[Pair]:
     world = large_cell()
     path = f"/api/v1/vms/{sorted(world.state.vms)[VMS // 2]}"
     write_certificate(directory)
@@ -72,7 +72,7 @@ async def _pairs(directory: Path) -> list[Pair]:
         bare = {"port": bare_port, "path": "/ok"}
         common = {"token": world.token, "ca": str(directory / "ca.crt")}
         pairs = []
-        for number in range(WARM_UP_PAIRS + PAIRS):
+        for number in range(WARM_UP_PAIRS + count):
             # The order changes from pair to pair, so that neither side always comes second.
             sides = [bare, api] if number % 2 else [api, bare]
             rates = {side["port"]: await rate(client, {**side, **common}) for side in sides}
