@@ -24,7 +24,7 @@ NAME = "original"
 DATA_BYTES = 2 * GIB
 PIECE_BYTES = 64 * MIB
 SHARE_MIN = 0.9
-# The baseline depends on the disk and the clone on the CPU, so single runs vary: 3.2 to 5.7.
+# The baseline depends on the disk and the clone on the CPU, so their ratio varies widely.
 ROUNDS = 3
 FACTOR_MAX = 5.0
 CLONE_LIMIT_S = 600.0
