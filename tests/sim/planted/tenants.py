@@ -33,13 +33,10 @@ def cut_off_replicas_admit_users() -> AbstractContextManager[Any]:
 def ids_open_every_tenant() -> AbstractContextManager[Any]:
     """An object is found by its id whoever owns it."""
 
-    def careless(
-        self: ClusterState, kind: type[Record], reference: str, tenant: str = ""
-    ) -> Record | None:
-        found = self.get(kind, self.id_by_name(kind, reference, tenant) or reference)
-        return None if found is None else found.record
+    def careless(self: ClusterState, kind: type[Record], reference: str, tenant: str = "") -> Any:
+        return self.get(kind, self.id_by_name(kind, reference, tenant) or reference)
 
-    return patch.object(ClusterState, "named", careless)
+    return patch.object(ClusterState, "get_named", careless)
 
 
 def changes_count_twice() -> AbstractContextManager[Any]:
