@@ -44,7 +44,8 @@ _PLACE = 1000
 _REASONS = tuple(ReasonCode)
 _REASON_NUMBERS = {code: number for number, code in enumerate(_REASONS)}
 _FITS, _REFUSES = np.array(FITS), np.array(-1.0)
-# Results are cached for this many request shapes: at 10,000 nodes they take 40 MB.
+_NO_ROWS = np.empty(0, np.intp)
+# Results are cached for this many request shapes: 100 MB at 10,000 nodes, if each has a group.
 SHAPES_MAX = 256
 # More than any node has.
 _ALL_MEMORY = Load(memory_mib=2**40)
@@ -375,6 +376,8 @@ class Planner:
     def _answer_all(self, answer: _Answer, request: PlacementRequest) -> None:
         answer.seen = self._changes
         answer.first, answer.rank = self._evaluate(answer, request, None)
+        # A cached answer must not keep its copy of all nodes' figures.
+        answer.nodes.refresh_rows(_NO_ROWS)
         codes, counts = np.unique(answer.first, return_counts=True)
         answer.counts = Counter(dict(zip(codes.tolist(), counts.tolist(), strict=True)))
         answer.refusals = _by_reason(answer.counts)
