@@ -184,7 +184,7 @@ class ClusterState:
         versioned = table.get(self._names.get((kind, tenant, reference), reference))
         if versioned is None and kind in IDENTITY:
             versioned = table.get(self.id_by_name(kind, normal_name(reference), tenant) or "")
-        if versioned is None or getattr(versioned.record, "tenant", "") != tenant:
+        if versioned is None or name_of(versioned.record)[1] != tenant:
             return None
         return versioned
 

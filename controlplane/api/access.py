@@ -233,6 +233,7 @@ class AccessLayer:
             route=exchange.route,
             status=status,
             bytes=exchange.sent_bytes,
+            # Rounding to a whole number is faster than to three places.
             duration_ms=round(duration_s * 1e6) / 1000,
         )
         access_log.handle(_AccessRecord(line))
