@@ -71,9 +71,9 @@ from shared.text.open_enum import OpenEnum
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
 # Level 4 (0.5.0): CPU models, CDs, hot-plug ports, power devices, tenants and accounts. Level 5
 # (0.6.0): moves of disks and of stopped VMs, clones, standbys, spec.hardware, imports, overlay
-# networks. Level 6 (0.7.0): CPU topology and the other fields that are new in 0.7. Older readers
-# would silently drop them.
-SCHEMA_LEVEL = 6
+# networks. Level 6 (0.7.0): CPU topology and the other fields that are new in 0.7. Level 7
+# (0.8.0): those that are new in 0.8. Older readers would silently drop them.
+SCHEMA_LEVEL = 7
 DEFAULT_TENANT = "default"
 
 

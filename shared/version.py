@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-VERSION = "0.7.0"
+VERSION = "0.8.0"
 
 _RELEASE = re.compile(r"([0-9]{1,9})\.([0-9]{1,9})(?![0-9])")
 

@@ -1,7 +1,7 @@
 ---
 # Returns to the previous version, unless the upgrade was finalized: agents first, then vaults and replicas.
 #
-#     ansible-playbook -i mine novacron.cluster.rollback -e novacron_version=0.6.0
+#     ansible-playbook -i mine novacron.cluster.rollback -e novacron_version=0.7.0
 - name: Check that a rollback is possible
   hosts: novacron_controlplane[0]
   any_errors_fatal: true

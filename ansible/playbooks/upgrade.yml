@@ -2,7 +2,7 @@
 # Upgrades the cluster while guests run and clients write. It stops at the first failure; run it again
 # to continue.
 #
-#     ansible-playbook -i mine novacron.cluster.upgrade -e novacron_version=0.7.0
+#     ansible-playbook -i mine novacron.cluster.upgrade -e novacron_version=0.8.0
 #
 # The members of etcd come first, one after the other; one whose files have not changed is left alone. Then come
 # replicas, one at a time, and the leader last, so that leadership changes only once. Then come vaults, and then

@@ -47,6 +47,8 @@ HARDWARE_LEVEL = 4
 STORAGE_LEVEL = 5
 # Allows the fields, records and commands that are new in 0.7, such as a VM's CPU topology.
 TOPOLOGY_LEVEL = 6
+# Allows the fields, records and commands that are new in 0.8, such as the review of a restore.
+REVIEW_LEVEL = 7
 
 _RELEASE = release_of(VERSION)
 # The first release that knows each level which this one can lead.
@@ -56,6 +58,7 @@ FIRST_RELEASES = {
     HARDWARE_LEVEL: (0, 5),
     STORAGE_LEVEL: (0, 6),
     TOPOLOGY_LEVEL: (0, 7),
+    REVIEW_LEVEL: (0, 8),
 }
 
 

@@ -1,6 +1,6 @@
 ---
 # The version to install, and the directory with its release archives.
-novacron_version: 0.7.0
+novacron_version: 0.8.0
 novacron_archive_dir: "{{ inventory_dir }}/../../../dist"
 ansible_host: "{{ novacron_address }}"
 ansible_user: root
