@@ -73,6 +73,16 @@ class TpmFacts(Struct, frozen=True, kw_only=True):
     history: tuple[str, ...] = ()
     # The record's number when ``written`` was copied for a VM that came here stopped; else 0.
     copied_number: int = 0
+    # The record's number at any write of ``written``.
+    written_number: int = 0
+    # The epochs whose leaders knew these two states. The records of another epoch may lack them.
+    written_in: int = 0
+    confirmed_in: int = 0
+
+    def known_in(self, epoch: int) -> tuple[str, ...]:
+        """Return the states that a leader of this epoch has sent or confirmed."""
+        states = ((self.written, self.written_in), (self.confirmed, self.confirmed_in))
+        return tuple(digest for digest, known_in in states if known_in == epoch)
 
 
 class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):

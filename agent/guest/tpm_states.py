@@ -1,8 +1,8 @@
 """Reports the states of guests' TPMs to the control plane, and provides them for each start.
 
 Invariants: a guest gets a new TPM only if its permit says so. A damaged file is never reported. A
-valid file that the leader never confirmed is replaced or deleted only after the leader has retained
-it, unless the VM is deleted. Everything but the polling runs under the VM's lock.
+valid file that no leader of this epoch has confirmed is replaced or deleted only after the leader
+has retained it, unless the VM is deleted. Everything but the polling runs under the VM's lock.
 """
 
 from __future__ import annotations
@@ -118,7 +118,10 @@ class TpmStates:
         if last.digest and last.digest == record.digest:
             generation = max(last.generation, self._fence.facts(desired.vm_id).tpm.generation)
             await self._fence.record_tpm(
-                desired.vm_id, generation=generation, confirmed=last.digest
+                desired.vm_id,
+                generation=generation,
+                confirmed=last.digest,
+                confirmed_in=desired.term.epoch,
             )
 
     async def read_for_snapshot(self, desired: Desired) -> None:
@@ -172,6 +175,7 @@ class TpmStates:
         if not has_tpm(desired):
             return await self.discard(desired)
         vm_id, record, tpm = desired.vm_id, recorded_tpm(desired), self._hypervisor.tpm
+        await self._notice_restore(desired)
         domain = await self._hypervisor.domain(desired.domain_name)
         state = (await read_tpm(self._hypervisor, self._fence, desired, domain)).state
         if not state:
@@ -187,7 +191,7 @@ class TpmStates:
             self._fence.check(desired.term, vm_id, desired.revision)
             if self._fence.facts(vm_id).tpm.copied_number and state == record.state:
                 await self._delete_outdated(desired)
-            await self._fence.record_tpm(vm_id, written=record.digest, copied_number=0)
+            await self._record_write(desired, copied_number=0)
             uuid = desired.domain_uuid
             await (tpm.put(uuid, state) if state else tpm.delete(uuid))
         await self._fence.record_tpm(
@@ -240,10 +244,9 @@ class TpmStates:
             return
         self._fence.check(desired.term, vm_id, desired.revision)
         await self._delete_outdated(desired)
-        await self._fence.record_tpm(
-            vm_id,
+        await self._record_write(
+            desired,
             generation=record.generation,
-            written=record.digest,
             copied_number=record.number,
             identity=identity_of(record.state),
         )
@@ -251,15 +254,29 @@ class TpmStates:
         await self._fence.record_stopped(vm_id, record.generation)
         await self._hypervisor.tpm.put(desired.domain_uuid, record.state)
 
+    async def _record_write(self, desired: Desired, **changes: object) -> None:
+        """Persist that the file is about to get the recorded state."""
+        record = recorded_tpm(desired)
+        await self._fence.record_tpm(
+            desired.vm_id,
+            written=record.digest,
+            written_number=record.number,
+            written_in=desired.term.epoch,
+            **changes,
+        )
+
     async def _delete_outdated(self, desired: Desired) -> None:
         """Delete a file that would pass for a guest's once ``written`` names another state."""
         await self._hypervisor.tpm.delete(desired.domain_uuid)
         self._tracked.pop(desired.vm_id, None)
 
     async def _notice_restore(self, desired: Desired) -> None:
-        """Treat a copy as a guest's unconfirmed file if the record's number has gone back."""
-        if self._fence.facts(desired.vm_id).tpm.copied_number > recorded_tpm(desired).number:
-            await self._fence.record_tpm(desired.vm_id, written="", confirmed="", copied_number=0)
+        """Treat a written state as a guest's own if the record's number has gone back."""
+        facts = self._fence.facts(desired.vm_id).tpm
+        if max(facts.copied_number, facts.written_number) > recorded_tpm(desired).number:
+            await self._fence.record_tpm(
+                desired.vm_id, written="", confirmed="", copied_number=0, written_number=0
+            )
             self._tracked.pop(desired.vm_id, None)
 
     async def _is_expendable(self, desired: Desired) -> bool:
@@ -268,7 +285,7 @@ class TpmStates:
         record, facts = recorded_tpm(desired), self._fence.facts(desired.vm_id).tpm
         content = await self._hypervisor.tpm.read(desired.domain_uuid) or b""
         digest = tpm_digest(content)
-        known = (record.digest, *record.retained, facts.confirmed, facts.written)
+        known = (record.digest, *record.retained, *facts.known_in(desired.term.epoch))
         if not is_valid_state(content) or digest in known:
             self._superseded.pop(desired.vm_id, None)
             return True

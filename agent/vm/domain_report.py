@@ -45,7 +45,11 @@ async def describe_domains(
 def _stopped(facts: VmFacts) -> Sighting:
     """Return the report on a VM that has its files here, and a domain only from its next start."""
     return Sighting(
-        vm_id=facts.vm_id, generation=facts.rests, end=EndState.DOWN, power=ObservedPower.STOPPED
+        vm_id=facts.vm_id,
+        generation=facts.rests,
+        end=EndState.DOWN,
+        power=ObservedPower.STOPPED,
+        tpm_generation=facts.tpm.generation,
     )
 
 
@@ -62,7 +66,14 @@ async def _describe(
         end=_end(end, facts, moving=migrations.is_transferring(facts.vm_id)),
         power=domain.power,
         departing=_is_source(end, facts) or facts.departed == end.generation > 0,
+        tpm_generation=end.generation if _has_tpm(facts, end.generation) else 0,
     )
+
+
+def _has_tpm(facts: VmFacts, generation: int) -> bool:
+    """Return whether a generation was started with a TPM, or has arrived with one."""
+    has_arrived = facts.arrival == generation and bool(facts.tpm.identity)
+    return has_arrived or facts.tpm.generation >= generation
 
 
 def _end(end: MigrationEnd, facts: VmFacts, *, moving: bool) -> EndState:

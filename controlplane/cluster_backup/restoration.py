@@ -39,7 +39,7 @@ from shared.journals.imports import Hold
 from shared.journals.rebalancing import REBALANCE
 from shared.model import Node, NodeState, Operation, Problem, Record, Vm
 from shared.parts.node_power import ended_boot
-from shared.parts.restores import ENTRIES_PER_S, NodeRecovery, Restored, Unproven
+from shared.parts.restores import ENTRIES_PER_S, NUMBERS_PER_S, NodeRecovery, Restored, Unproven
 from shared.records.admission import Admission, JoinToken
 from shared.records.backups import BackupSeries
 from shared.records.clouds import Cloud
@@ -51,10 +51,6 @@ from shared.records.imports import Import, is_import_id
 from shared.records.volumes import Volume
 from shared.runtime.codec import pack, unpack
 
-# An epoch is the time of its restore, in seconds since 1970. In no second does a VM get more
-# generations or requests than this (each is a commit): so all numbers of an epoch stay below the
-# floor of any later one.
-NUMBERS_PER_S = 1_000
 # A release that only knows lower levels would ignore the recovery, and start VMs too early.
 RESTORED_LEVEL_MIN = 2
 

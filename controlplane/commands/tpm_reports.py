@@ -12,6 +12,7 @@ from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import TPM_RUNNING, TPM_SAVED, condition
 from shared.messages.protocol import VmReport
 from shared.model import Condition, Vm
+from shared.parts.restores import NUMBERS_PER_S
 from shared.parts.tpm import EncryptedFirmware, EncryptedTpm, TpmReport
 from shared.records.tpm import SavedFirmware, TpmState, TpmVersion
 from shared.records.volumes import Volume
@@ -50,8 +51,21 @@ def store_state(
         return True
     if state is None or report.number != record.number:
         return False
+    if _has_started_since_backup(transaction, current, report):
+        # The TPM may have been reset or reverted since, and the lost records retained this state.
+        retain_firmware(transaction, vm, "in the cluster backup")
     _advance(transaction, vm, state, report.generation)
     return True
+
+
+def _has_started_since_backup(
+    transaction: Transaction, current: TpmVersion, report: TpmReport
+) -> bool:
+    """Return whether a guest was started between the restored backup and its restore."""
+    cluster = transaction.cluster()
+    if cluster is None or cluster.restored is None or current.state is None:
+        return False
+    return current.generation < report.generation < cluster.epoch * NUMBERS_PER_S
 
 
 def _fall_back(transaction: Transaction, vm: Vm, rejected: str, by: Author) -> None:

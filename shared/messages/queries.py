@@ -76,6 +76,7 @@ class Sighting(Struct, frozen=True, kw_only=True):
     ``departing``: the node or another tool has begun to migrate it away, to an unknown end.
     ``disks``: the files of each disk of a running guest; it writes to the last one. ``size``: the
     vCPUs and MiB of memory that NovaCron has started that guest with; None if unknown.
+    ``tpm_generation``: that of the guest whose TPM state the node has; 0 if the VM has no TPM.
     """
 
     vm_id: str
@@ -85,6 +86,7 @@ class Sighting(Struct, frozen=True, kw_only=True):
     departing: bool = False
     disks: tuple[tuple[str, ...], ...] = ()
     size: tuple[int, int] | None = None
+    tpm_generation: int = 0
 
 
 class OtherDomain(Struct, frozen=True, kw_only=True):

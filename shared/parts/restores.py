@@ -13,6 +13,10 @@ from msgspec import Struct
 # A restored history goes on above its epoch times this. An epoch is the time of its restore in
 # seconds, and no second has so many entries: 28,000 puts were measured.
 ENTRIES_PER_S = 100_000
+# An epoch is the time of its restore, in seconds since 1970. In no second does a VM get more
+# generations or requests than this (each is a commit): so all numbers of an epoch stay below the
+# floor of any later one.
+NUMBERS_PER_S = 1_000
 
 
 class Restored(Struct, frozen=True, kw_only=True, gc=False):

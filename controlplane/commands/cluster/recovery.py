@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.found_firmware import with_found_firmware
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
@@ -185,6 +186,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         power: Power,
         caveat: str = "",
     ) -> None:
+        vm = with_found_firmware(transaction, vm, place.seen.sighting)
         seen, before = place.seen, vm.status
         attempt = Attempt(
             generation=seen.generation,
@@ -192,6 +194,8 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             boot_id=seen.boot_id,
             state=state,
             permitted_at=transaction.now,
+            # Holds a stopped VM on its node until the agent has read its UEFI variables.
+            ended_at=transaction.now if state is AttemptState.ENDED else None,
             # The backup does not know whether the guest has migrated since.
             arrived=state is AttemptState.RUNNING and has_level(transaction, TOPOLOGY_LEVEL),
         )

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable
 import pytest
 from msgspec.structs import replace
 
-from controlplane.cluster_backup.restoration import NUMBERS_PER_S
 from controlplane.commands import upgrade
 from controlplane.commands.cluster.recovery import DeclareGone
 from controlplane.commands.transaction import Author
@@ -31,6 +30,7 @@ from shared.model import (
     VmPhase,
     VmSpec,
 )
+from shared.parts.restores import NUMBERS_PER_S
 from shared.parts.spec_parts import MigrationSpec
 from shared.version import VERSION, release_of
 from tests import previous_release

@@ -6,27 +6,13 @@ import asyncio
 import zlib
 
 from controlplane.commands.vm.vm_patch import BootChange, SpecPatch, VmPatch
-from controlplane.services.schemas.requests import NewVm
-from controlplane.services.vm.vms import change_vm, create_vm
+from controlplane.services.vm.vms import change_vm
 from shared.derived.states import VmAction
 from shared.firmware.variable_store import secure_boot_is_on
-from shared.model import BootSpec, VmSpec
-from shared.parts.spec_parts import Firmware
 from tests.sim.bench import ADMIN, Bench, run
-from tests.sim.components.images import add_image, from_image
-from tests.worlds.sim.clones import NAME, act, clone, node, succeeds, vm
+from tests.worlds.sim.clones import act, clone, node, start_uefi_vm, succeeds, vm
 from tests.worlds.sim.free_vms import cut_off
 from tests.worlds.sim.own_reboot import NEW_MIB, SOON_S, Guest
-
-
-async def start_uefi_vm(bench: Bench) -> None:
-    await bench.cluster.start()
-    await bench.cluster.until_ready()
-    await add_image(bench.cluster)
-    disks = (from_image(),)
-    spec = VmSpec(vcpus=1, memory_mib=512, boot=BootSpec(firmware=Firmware.UEFI), disks=disks)
-    order = NewVm(name=NAME, spec=spec)
-    await succeeds(bench, await create_vm(bench.cluster.context(), ADMIN, order))
 
 
 def test_secure_boot_is_enabled_in_a_clone_that_never_started() -> None:

@@ -18,6 +18,7 @@ SURVEY = queries.Survey(
             power=model.ObservedPower.PAUSED,
             departing=True,
             size=(2, 4096),
+            tpm_generation=7,
             disks=(("vm-1-root.qcow2", "vm-1-root+1.qcow2"),),
         ),
     ),

@@ -6,14 +6,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from controlplane.services.schemas.requests import NewSnapshot
+from controlplane.services.schemas.requests import NewSnapshot, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disks import take_snapshot
-from controlplane.services.vm.vms import act_on_vm
+from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.derived.states import VmAction
-from shared.model import DiskSpec, OperationState, Vm
+from shared.model import BootSpec, DiskSpec, OperationState, Vm, VmSpec
+from shared.parts.spec_parts import Firmware
 from tests.sim.bench import ADMIN, Bench
+from tests.sim.components.images import add_image, from_image
 from tests.sim.components.node import SHARED_POOL, SimNode
 from tests.sim.kept_backups import contents, write
 
@@ -54,6 +56,16 @@ async def original(bench: Bench, *, stopped: bool = False) -> None:
     guest_writes(bench, BEFORE)
     if stopped:
         await act(bench, VmAction.STOP)
+
+
+async def start_uefi_vm(bench: Bench) -> None:
+    await bench.cluster.start()
+    await bench.cluster.until_ready()
+    await add_image(bench.cluster)
+    disks = (from_image(),)
+    spec = VmSpec(vcpus=1, memory_mib=512, boot=BootSpec(firmware=Firmware.UEFI), disks=disks)
+    order = NewVm(name=NAME, spec=spec)
+    await succeeds(bench, await create_vm(bench.cluster.context(), ADMIN, order))
 
 
 async def act(bench: Bench, action: VmAction, name: str = NAME) -> None:

@@ -13,7 +13,7 @@ from agent.simulated.tpms import make_state, secret_of
 from shared.errors import HypervisorError
 from shared.journals.migration import MigrationStage
 from shared.messages.protocol import Intent, MigrationOrder, MigrationRole, VmReport
-from shared.model import ObservedPower
+from shared.model import ObservedPower, Term
 from shared.parts.tpm import DesiredTpm, TpmReport, tpm_digest
 from tests.worlds.agent.agent_world import VM, Node, node
 from tests.worlds.core.world import desired, spec
@@ -216,6 +216,51 @@ async def test_a_copy_wins_only_over_an_earlier_record(number: int, expected: by
         record = replace(RECORD, number=number, digest=tpm_digest(other), state=other)
         await order(there, record, generation=2)
         assert there.state.tpms.read_secret(VM) == expected
+
+
+RESTORED = Term(99, 1)
+
+
+@pytest.mark.parametrize("term", [desired().term, RESTORED], ids=["same-epoch", "restored"])
+@pytest.mark.parametrize("known_as", ["confirmed", "written"])
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"generation": 2},
+        {"generation": 2, "spec": spec()},
+        {"intent": Intent.LEAVE, "migration": LEAVE},
+    ],
+    ids=["replaced", "no-tpm", "leaves"],
+)
+async def test_what_a_leader_knew_counts_only_in_its_epoch(
+    changes: dict[str, Any], known_as: str, term: Term
+) -> None:
+    async with node() as there:
+        if known_as == "written":
+            there.hooks.refuse["start"] = HypervisorError("no memory")
+        await order(there)
+        there.hooks.refuse.clear()
+        content = there.state.tpms.files[UUID]
+        confirms = tpm_digest(content) if known_as == "confirmed" else "another"
+        await order(there, replace(RECORD, digest=confirms), intent=Intent.STOP)
+        await there.fence.accept_term(term)
+        record = DesiredTpm(number=9, generation=2, is_new=True)
+        report = await order(there, record, term=term, **changes)
+        is_retained = there.state.tpms.files.get(UUID) == content
+        assert is_retained == (term == RESTORED)
+        assert (report.tpm is not None and report.tpm.superseded) == is_retained
+
+
+async def test_a_recorded_state_that_no_guest_changed_wins_over_an_earlier_record() -> None:
+    async with node() as there:
+        there.hooks.refuse["start"] = HypervisorError("no memory")
+        await order(there)
+        there.hooks.refuse.clear()
+        await there.fence.accept_term(RESTORED)
+        older = make_state(b"older")
+        record = replace(RECORD, number=3, digest=tpm_digest(older), state=older)
+        await order(there, record, term=RESTORED, generation=2)
+        assert there.state.tpms.read_secret(VM) == b"old"
 
 
 def test_the_doctor_names_missing_programs(tmp_path: Path) -> None:

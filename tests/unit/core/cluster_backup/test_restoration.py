@@ -8,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.cluster_backup.restoration import (
-    NUMBERS_PER_S,
     Restoration,
     new_epoch,
 )
@@ -31,7 +30,7 @@ from shared.model import (
     Vm,
 )
 from shared.parts.audit import ChainEnd
-from shared.parts.restores import ENTRIES_PER_S
+from shared.parts.restores import ENTRIES_PER_S, NUMBERS_PER_S
 from shared.records.admission import Admission, JoinToken
 from shared.records.backups import BackupSeries
 from shared.records.coordination import Applied

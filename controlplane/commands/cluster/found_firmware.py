@@ -1,0 +1,31 @@
+"""Updates a restored VM's TPM and UEFI variables from what its node has.
+
+A guest that has started since the backup may have keys in a TPM that the backup does not know.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.tpm import tpm_of
+from controlplane.commands.tpm_reports import with_tpm_used
+from controlplane.commands.transaction import Transaction
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
+from shared.derived.vm_properties import attempt_generation
+from shared.messages.queries import Sighting
+from shared.model import AttemptState, Vm
+
+
+def with_found_firmware(transaction: Transaction, vm: Vm, found: Sighting) -> Vm:
+    """Return a VM that keeps its node's TPM and variables; call it before the attempt is set."""
+    attempt = vm.status.attempt
+    is_open = attempt is not None and attempt.state is not AttemptState.ENDED
+    if is_open or found.generation > attempt_generation(vm):
+        # The variables that awaited a start have had it, and the node's are newer.
+        vm = replace(vm, uefi_restored=False)
+    # The file of a TPM that was removed or reset before the backup has an earlier generation.
+    is_current = found.tpm_generation >= max(1, tpm_of(transaction, vm.id).current.generation)
+    if not is_current or not has_level(transaction, TOPOLOGY_LEVEL):
+        return vm
+    spec = replace(vm.spec, hardware=replace(vm.spec.hardware, tpm=True))
+    return with_tpm_used(transaction, replace(vm, spec=spec), found.tpm_generation)
