@@ -1,6 +1,7 @@
 """Makes objects match their declarations, for ``novacron apply``, Terraform and Ansible."""
 
-from .changes import ChangeRefused, Created, create, delete, finish, open_operations, update
+from .approval import ChangeRefused
+from .changes import Created, create, delete, finish, open_operations, update
 from .differences import Difference, Effect
 from .inventory import Inventory
 from .kind import Kind

@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from ..errors import ApiError, ClientError, OperationFailed, WaitTimeout
 from ..retries import SystemClock
+from .approval import ApprovedChanges, ChangeRefused, outdated
 from .differences import Difference, Effect
 from .inventory import Inventory
 from .kind import Kind, Request
@@ -22,10 +23,6 @@ REQUESTS_MAX = 150
 # Another caller, a backup or a migration may hold the object: wait for it so often.
 CONFLICTS_MAX = 5
 _OPEN = tuple(("state", state) for state in ("pending", "running", "cancelling"))
-
-
-class ChangeRefused(ClientError):
-    """A change is not allowed, or did not have its effect."""
 
 
 class Created(Struct, frozen=True):
@@ -69,6 +66,10 @@ def finish(
     body = kind.creation(fields)
     later = {name: value for name, value in fields.items() if body.get(name) != value}
     pending = kind.compare(inventory, later, view) if later else []
+    # The plan of a creation has no side effects; the object may be that of another run.
+    for change in pending:
+        if change.effect is not Effect.IN_PLACE or (change.reason and change.path != POWER):
+            raise outdated(change)
     return update(inventory, kind, later, view, pending, timeout_s) if pending else view
 
 
@@ -83,7 +84,7 @@ def update(
     """Remove the approved differences, and return the new view. Raises ClientError.
 
     The object is read and compared again before each request. What has begun to differ since the
-    plan is left alone, and an effect that the plan did not have is refused.
+    plan is left alone, and a stop or a loss that the plan did not have is refused.
     """
     if refused := [change for change in approved if change.effect is Effect.REPLACE]:
         raise ChangeRefused(f"{refused[0].pointer}: {refused[0].reason}")
@@ -157,7 +158,6 @@ class _Update:
         self._fields = fields
         self._id = object_id
         self._approved = approved
-        self._effects = {Effect.IN_PLACE, *(change.effect for change in approved)}
         self._deadline = _Deadline(timeout_s)
 
     def converge(self) -> Fields:
@@ -169,12 +169,13 @@ class _Update:
             for change in self._approved
             if change.path[0] in hidden or self._kind.is_nested_secret(change.path)
         ]
+        approved = ApprovedChanges(self._inventory, self._kind, self._fields, self._approved)
         last, conflicts = None, 0
         for _ in range(REQUESTS_MAX):
-            pending = self._pending(view)
+            fields, pending = approved.pending(view, is_untouched=last is None)
             if not (pending or unseen):
                 return view
-            request = self._kind.next_request(self._fields, view, unseen or pending)
+            request = self._kind.next_request(fields, view, unseen or pending)
             if (request, pending) == last:
                 break
             try:
@@ -196,24 +197,6 @@ class _Update:
         if RESTART_LABEL in view.get("labels", ()):
             self._fields, self._approved = {}, ()
             self.converge()
-
-    def _pending(self, view: Fields) -> list[Difference]:
-        paths = {change.path for change in self._approved}
-        # Without the caller's own record, a secret can only differ as a whole.
-        paths |= {path[:1] for path in paths if path[0] in self._kind.secrets}
-        if RESTART_LABEL in view.get("labels", ()):
-            paths.add(POWER)
-        # Changing the list of NICs moves the remaining ones to other indexes.
-        pending = [
-            change
-            for change in self._kind.compare(self._inventory, self._fields, view)
-            if change.path in paths or change.path[:2] in paths
-        ]
-        for change in pending:
-            if change.effect not in self._effects:
-                reason = f"{change.pointer}: {change.reason}"
-                raise ChangeRefused(f"has changed since the plan: plan again ({reason})")
-        return pending
 
     def _awaited_others(self, error: ApiError | OperationFailed, before: Fields) -> bool:
         """Return whether someone else has changed or held the object, after waiting for them."""

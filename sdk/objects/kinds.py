@@ -205,7 +205,7 @@ class ApiKey(Kind):
         return next((key for key in keys if owner in (key["owner"], key["owner_name"])), None)
 
     def _live(self, inventory: Inventory, view: Fields) -> Fields:
-        is_of_program = view["owner"].startswith("service-account")
+        is_of_program = (view["owner"] or "").startswith("service-account")
         return view | {"service_account": view["owner_name"] if is_of_program else None}
 
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from controlplane.cli.core.invocation import Invocation
 from sdk.errors import ApiError, ClientError
-from sdk.objects import Inventory, Kind
+from sdk.objects import Difference, Inventory, Kind
 from sdk.objects.shapes import Fields, without
 from sdk.transport import Transport, release_of
 from shared.runtime.ids import CELL_LENGTH, UNIQUE_LENGTH
@@ -26,12 +26,26 @@ _VARIABLES = {
 _FORGET_HINT = "if the object is gone for good, remove the resource with terraform state rm"
 
 
+class Approval(Struct, frozen=True, kw_only=True):
+    """What the plan of an update has shown and checked; the apply does nothing else.
+
+    Only the plan sees the configuration with ``ignore_changes`` applied. Terraform plans once more
+    just before the apply, when all values are known, and passes that plan's private data on.
+    """
+
+    declared: Fields
+    fields: Fields
+    differences: list[Difference]
+    is_waiting: bool
+
+
 class Private(Struct, frozen=True, kw_only=True):
     """What the provider stores with a resource, besides its attributes.
 
     The object exists in ``cluster`` and ``tenant`` from ``revision`` on, and ``caller`` could see
     it. ``view`` is the object at the last refresh: a saved plan must come out the same when it is
     applied. ``declared`` are the configured fields of the last apply; None after an import.
+    ``approval`` exists only between the plan and the apply of an update.
     """
 
     cluster: str
@@ -40,6 +54,7 @@ class Private(Struct, frozen=True, kw_only=True):
     caller: str
     view: Fields | None = None
     declared: Fields | None = None
+    approval: Approval | None = None
 
     def encode(self) -> bytes:
         return zlib.compress(msgspec.json.encode(self))

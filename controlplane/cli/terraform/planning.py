@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from controlplane.cli.core.invocation import Duration
-from controlplane.cli.terraform.cluster import Cluster, Private
+from controlplane.cli.terraform.cluster import Approval, Cluster, Private
 from controlplane.cli.terraform.diagnostics import Diagnostics
 from controlplane.cli.terraform.schema import OPTIONS, PENDING, ResourceType
 from controlplane.cli.terraform.values import (
@@ -21,6 +21,7 @@ from controlplane.cli.terraform.values import (
 from sdk.errors import ApiError
 from sdk.objects import Difference, Effect
 from sdk.objects.shapes import FieldPath, Fields, Shape, set_at, value_at
+from sdk.objects.vms import POWER, RESTART_LABEL
 
 # Enough to download a large image, or to move a disk.
 TIMEOUT_S = 1800.0
@@ -75,6 +76,7 @@ def check_deletion(resource: ResourceType, prior: Fields, diagnostics: Diagnosti
 class Change:
     """Compares a configuration with the object as the last refresh saw it.
 
+    Only what also differs from the prior state counts, since a plan can show nothing else.
     ``fields`` are the configured ones, and the defaults of those that were removed from the
     configuration. ``unverified`` names configured fields whose value in the object nobody knows.
     """
@@ -119,16 +121,28 @@ class Change:
                 previous[name] = blank
         for path in kind.secret_paths:
             set_at(previous, path, value_at(self._prior, path))
-        self.differences = kind.compare(self.inventory, self.declared, view, previous)
+        found = kind.compare(self.inventory, self.declared, view, previous)
+        self.differences = [change for change in found if self._is_shown(change.path, view)]
         for name in set(self._removed).intersection(kind.shape.fields) - kind.secrets:
             self._reset(name, kind.shape.fields[name], view)
+
+    def _is_shown(self, path: FieldPath, view: Fields) -> bool:
+        """Return whether the plan shows a change at a path. An ignored one has its prior value."""
+        if path == POWER and RESTART_LABEL in view["labels"]:
+            return True  # As a warning: it finishes the change of an earlier apply.
+        if any(overlap(unknown, path) for unknown in unknown_paths(self._config)):
+            return True
+        # Disks are compared by name, so the prior state may have another one at this index.
+        names = [(*path[: at + 1], "name") for at, part in enumerate(path) if isinstance(part, int)]
+        return any(value_at(self._config, at) != value_at(self._prior, at) for at in (path, *names))
 
     def _reset(self, name: str, shape: Shape, view: Fields) -> None:
         """Give a removed argument its default again, if that is possible in place."""
         default = shape.default
         if default is None and shape.type in ("array", "map", "boolean"):
             default = _EMPTY[shape.type]
-        if default is None and not shape.nullable:
+        is_shown = self._prior[name] != from_json(default, shape)
+        if (default is None and not shape.nullable) or not is_shown:
             return
         compared = self._kind.compare(self.inventory, self.declared | {name: default}, view)
         found = [change for change in compared if change.path == (name,)]
@@ -180,6 +194,17 @@ class Change:
         for field in [] if is_replaced else self.unverified:
             detail = f"The API does not return {field}, so it is only recorded in the state."
             diagnostics.warn("Value of an imported object not verified", detail, (field,))
+
+    def approval(self) -> Approval | None:
+        """Return what the apply may do; None while a stand-in takes the place of a value."""
+        if any(unknown_paths(self._config)):
+            return None
+        return Approval(
+            declared=self.declared,
+            fields=self.fields,
+            differences=self.differences,
+            is_waiting=self.is_waiting,
+        )
 
     def plan(self) -> tuple[Fields, list[FieldPath]]:
         """Return the planned state, and the paths that require a replacement."""

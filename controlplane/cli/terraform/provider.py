@@ -6,6 +6,7 @@ import threading
 from collections.abc import Mapping
 
 import msgpack
+from msgspec.structs import replace
 
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.terraform import planning
@@ -96,7 +97,7 @@ class Provider:
     def plan(self, request: pb.ChangeRequest) -> pb.PlanResponse:
         resource, diagnostics = self._begin(request.type_name)
         prior, config = resource.decode(request.prior), resource.decode(request.config)
-        planned = None
+        planned, planned_private = None, request.private
         replacing: list[FieldPath] = []
         with diagnostics.reporting(f"Cannot plan the {resource.kind.name}"):
             if config is None:
@@ -108,10 +109,12 @@ class Provider:
                 change = planning.Change(self.cluster, resource, prior, config, private)
                 change.check(diagnostics)
                 planned, replacing = change.plan()
+                approval = None if replacing or planned == prior else change.approval()
+                planned_private = replace(private, view=change.view, approval=approval).encode()
         return pb.PlanResponse(
             planned=resource.encode(planned),
             requires_replace=map(resource.attribute_path, replacing),
-            private=request.private,
+            private=planned_private,
             diagnostics=diagnostics.items,
         )
 
@@ -129,7 +132,10 @@ class Provider:
             elif planned is None:
                 served.delete(Stored(prior, Private.decode(private)))
             else:
-                result = served.update(Stored(prior, Private.decode(private)), planned, config)
+                planned_private = Private.decode(private)
+                stored = Stored(prior, replace(planned_private, approval=None))
+                private = stored.private.encode()
+                result = served.update(stored, planned, config, planned_private.approval)
             state, private = _encode(resource, result)
         if self._cluster is not None:
             self._cluster.forget_lists()

@@ -16,10 +16,10 @@ from typing import Any, TypeVar
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.cli.terraform.cluster import Cluster, Private
+from controlplane.cli.terraform.cluster import Approval, Cluster, Private
 from controlplane.cli.terraform.diagnostics import Diagnostics
 from controlplane.cli.terraform.journal import CreationJournal
-from controlplane.cli.terraform.planning import Change, timeout_s
+from controlplane.cli.terraform.planning import timeout_s
 from controlplane.cli.terraform.schema import OPTIONS, PENDING, ResourceType
 from controlplane.cli.terraform.values import from_json, overlay, resolve_unknowns, to_json
 from sdk import objects
@@ -136,15 +136,22 @@ class Resource:
         journal.mark_answered(entry)
         return replace(stored, state=resolve_unknowns(planned, stored.state))
 
-    def update(self, prior: Stored, planned: Fields, config: Fields) -> Stored:
-        change = Change(self._cluster, self._resource, prior.state, config, prior.private)
-        inventory, limit_s = change.inventory, timeout_s(config, "update")
-        stored = Stored(prior.state, replace(prior.private, declared=change.declared))
-        if change.is_waiting:
+    def update(
+        self, prior: Stored, planned: Fields, config: Fields, approval: Approval | None
+    ) -> Stored:
+        """Make the approved changes. ``config`` has the values that the plan ignored, too."""
+        if approval is None:
+            raise ClientError("the plan does not say what to change", "plan again")
+        inventory, limit_s = self._cluster.inventory_of(prior.private), timeout_s(planned, "update")
+        # An argument does not become managed by being ignored.
+        declared = {name: v for name, v in approval.declared.items() if config[name] is not None}
+        stored = Stored(prior.state, replace(prior.private, declared=declared))
+        if approval.is_waiting:
             created = Created(prior.state["id"], prior.state[PENDING])
-            stored = self._await_creation(inventory, stored, created, timeout_s(config, "create"))
-        elif change.differences and change.view:
-            arguments = (inventory, self._kind, change.fields, change.view, change.differences)
+            stored = self._await_creation(inventory, stored, created, timeout_s(planned, "create"))
+        elif approval.differences:
+            before = prior.private.view or {}
+            arguments = (inventory, self._kind, approval.fields, before, approval.differences)
             view = self._interruptibly(lambda: objects.update(*arguments, limit_s))
             stored = self._with_view(inventory, stored, view)
         return replace(stored, state=resolve_unknowns(planned, stored.state))

@@ -99,6 +99,33 @@ resource "novacron_vm" "web" {
   lifecycle { ignore_changes = [labels["owner"], spec.disks[0].size_gib] }
 }
 """
+SHARED_WITH_OTHERS = """
+locals {
+  spec = { vcpus = 1, memory_mib = 64, disks = [{ name = "root", size_gib = 1 }]
+    boot = { kernel = "tiny-kernel", initrd = "tiny-initrd" } }
+}
+resource "terraform_data" "tier" {
+  input = "first"
+}
+resource "novacron_vm" "db" {
+  name       = "db"
+  labels     = { tier = terraform_data.tier.output }
+  spec       = local.spec
+  cloud_init = { user_data = "#cloud-config\\nhostname: first\\n" }
+  lifecycle { ignore_changes = [spec.memory_mib, cloud_init, labels["owner"]] }
+}
+resource "novacron_template" "worker" {
+  name = "worker"
+  spec = local.spec
+}
+resource "novacron_vm_group" "workers" {
+  name           = "workers"
+  template       = novacron_template.worker.name
+  vm_group_count = 1
+  old_first      = false
+  lifecycle { ignore_changes = [vm_group_count] }
+}
+"""
 # Each changes an object of EVERY_KIND in place.
 EDITS = {
     "{ vms = 20 }": "{ vms = 30, volumes = 5 }",
@@ -301,6 +328,39 @@ def test_changes_that_stop_replace_or_destroy_need_consent(terraform: Terraform)
     terraform.edit("allow_stop = true", "lifecycle { create_before_destroy = true }")
     assert "import it" in terraform.apply("-replace=novacron_vm.db", status=1)
     assert terraform.ids() == {second} == {terraform.show("vm", "show", "db")["id"]}
+
+
+@pytest.mark.long
+def test_apply_makes_only_the_changes_of_its_plan(terraform: Terraform) -> None:
+    terraform.write(SHARED_WITH_OTHERS)
+    terraform.apply()
+    novacron = terraform.novacron
+    novacron("vm-group", "set", "workers", "--count", "3")
+    novacron("vm", "stop", "db")
+    novacron("vm", "set", "db", "--memory", "128MiB")
+    novacron("vm", "start", "db")
+    generation = terraform.show("vm", "show", "db")["status"]["generation"]
+
+    terraform.edit('"first"', '"second"')
+    terraform.edit("hostname: first", "hostname: second")
+    terraform.edit("= false", "= true")
+    assert "3 to change" in terraform.run("plan", "-out=saved")
+    novacron("vm", "label", "db", "owner=ada")
+    terraform.run("apply", "saved")
+
+    vm = terraform.show("vm", "show", "db")
+    assert (vm["spec"]["memory_mib"], vm["status"]["generation"]) == (128, generation)
+    assert vm["labels"] == {"tier": "second", "owner": "ada"}
+    assert terraform.show("vm-group", "show", "workers")["count"] == 3
+    terraform.assert_no_changes()
+
+    terraform.edit("[vm_group_count]", "[]")
+    terraform.edit("vm_group_count = 1", "vm_group_count = 4")
+    terraform.edit('[spec.memory_mib, cloud_init, labels["owner"]]', "all")
+    assert "1 to change" in terraform.run("plan", "-out=saved")
+    novacron("vm-group", "set", "workers", "--count", "5")
+    assert "has changed since the plan" in terraform.run("apply", "saved", status=1)
+    assert terraform.show("vm-group", "show", "workers")["count"] == 5
 
 
 @pytest.mark.long

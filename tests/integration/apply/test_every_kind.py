@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from sdk.objects import KINDS
+from controlplane.cli.terraform.values import UNKNOWN, from_json, to_json
+from sdk.objects import KINDS, Inventory
+from tests.worlds.cli.terraform import Instance, Run
 from tests.worlds.integration.declared import Team, simulated_cluster
 
 FILE = Path(__file__).with_name("every_kind.yaml")
@@ -50,6 +52,32 @@ def test_every_kind_is_created_in_one_run_and_has_no_drift(applied):
     applied.assert_no_drift()
     assert applied.get("/vms/db")["protected"]
     assert applied.get("/security-groups/admin")["allow"] == ["tcp@web"]
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_terraform_changes_no_argument_that_is_ignored(applied, login, tmp_path, kind):
+    run = Run(login | {"HOME": str(tmp_path)})
+    transport, shape = run.provider.cluster.transport, KINDS[kind].shape
+    tenant = "shop" if kind in ("api-key", "service-account") else ""
+    views = Inventory(transport, tenant or None).all(kind)
+    view = next(view for view in views if not KINDS[kind].obstacle(view))
+    resource = Instance(run, kind.replace("-", "_"))
+    resource.adopt(f"{tenant}/{view['id']}")
+    others = from_json(to_json(UNKNOWN, shape, resource.state), shape)
+    resource.config = others | {"timeouts": {"update": "5s"}}
+    resource.ignored = [(name,) for name in others]
+    writes, request = [], transport.request
+
+    def record(method, path, **options):
+        writes.extend([path] if method != "GET" else [])
+        return request(method, path, **options)
+
+    transport.request = record
+    resource.apply_saved_plan()
+    transport.close()
+
+    assert resource.state["timeouts"]["update"] == "5s"
+    assert writes == []
 
 
 def test_secrets_reach_only_their_file(applied):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+from copy import deepcopy
 from typing import Any
 
 import msgpack
@@ -14,6 +15,7 @@ from controlplane.cli.terraform import plugin_pb2 as pb
 from controlplane.cli.terraform.provider import Provider
 from controlplane.cli.terraform.values import is_unknown, unknown_paths
 from sdk.objects import Inventory, Shape
+from sdk.objects.shapes import FieldPath, value_at
 from tests.integration import replica_api
 
 SPEC = replica_api.new_vm("")["spec"]
@@ -62,15 +64,19 @@ class Run:
 
 
 class Instance:
-    """A resource with its saved state; ``run`` is the present run."""
+    """A resource with its saved state; ``run`` is the present run.
+
+    ``ignored`` are the paths in its ``ignore_changes``.
+    """
 
     def __init__(self, run: Run, kind: str, **config: Any) -> None:
         self.run = run
         self.type = run.provider.types[f"novacron_{kind}"]
         self.config: dict[str, Any] | None = config
         self.state: Any = None
-        self.private = b""
+        self.private = self._planned_private = b""
         self.replacing: list[str] = []
+        self.ignored: list[FieldPath] = []
 
     def adopt(self, reference: str) -> None:
         request = pb.ImportRequest(type_name=self.type.name, id=reference)
@@ -93,17 +99,38 @@ class Instance:
             self.run.check(provider.validate(request))
         if self.state is not None:
             self.refresh()
-        response = self.run.check(provider.plan(self._request()))
+        return self.plan_without_refresh()
+
+    def plan_without_refresh(self) -> Any:
+        config = deepcopy(configured(self.config, self.type.shape))
+        for path in self.ignored if self.state and config else ():
+            parent, prior = value_at(config, path[:-1]), value_at(self.state, path)
+            parent[path[-1]] = prior
+            if prior is None and self.type.shape.at(*path[:-1]).type == "map":
+                del parent[path[-1]]
+        request = self._request()
+        request.config.CopyFrom(self.type.encode(config))
+        response = self.run.check(self.run.provider.plan(request))
         self.replacing = [path.steps[0].attribute for path in response.requires_replace]
+        self._planned_private = response.private
         return self.type.decode(response.planned)
 
     def is_unchanged(self, **changes: Any) -> bool:
         return self.plan(**changes) == self.state
 
     def apply(self, **changes: Any) -> Instance:
-        planned = self.plan(**changes)
+        self.plan(**changes)
+        return self.apply_saved_plan()
+
+    def apply_saved_plan(self) -> Instance:
+        """Plan again without a refresh, and apply with the configuration as it is written."""
+        planned = self.plan_without_refresh()
         assert not self.replacing
-        self._save(self.run.provider.apply(self._request(planned)))
+        if planned == self.state:
+            return self
+        request = self._request(planned)
+        request.private = self._planned_private
+        self._save(self.run.provider.apply(request))
         assert not list(unknown_paths(self.state))
         return self
 
