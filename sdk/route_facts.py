@@ -6,7 +6,7 @@ Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
 from __future__ import annotations
 
 VERSION = "0.8.0"
-PREVIOUS_RELEASE = "0.6"
+PREVIOUS_RELEASE = "0.7"
 # Writes that ignore an idempotency key, and are not safe to repeat; {} is any name.
 UNREPEATABLE = (
     "POST /api/v1/backup-targets/actions/adopt",

@@ -11,9 +11,9 @@ import stat
 import zipfile
 from pathlib import Path
 
-VERSION = "0.6.0"
+VERSION = "0.7.0"
 # Of what it stores in etcd.
-SCHEMA_LEVEL = 5
+SCHEMA_LEVEL = 6
 ARCHIVE = Path(__file__).parent / "data" / "previous_release" / f"novacron-{VERSION}.zip"
 
 

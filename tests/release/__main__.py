@@ -12,8 +12,7 @@ from tests.release.parts import REPOSITORY
 def main(dist: Path = DIST_DIR, source: Path = REPOSITORY) -> int:
     try:
         build(_say, dist, source)
-        if (source / "sdk").is_dir():  # Releases up to 0.6 have none.
-            _say(str(build_client(dist, source)))
+        _say(str(build_client(dist, source)))
         if debian_release():
             package = build_package(dist, source)
             _say(f"{package}: {package.stat().st_size / 2**20:.1f} MiB")

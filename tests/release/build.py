@@ -84,8 +84,7 @@ def build_whole(dist: Path, source: Path = REPOSITORY) -> Path:
         tree.mkdir()
         for name in ("pyproject.toml", "README.md"):
             shutil.copy(source / name, tree / name)
-        # Releases up to 0.6 have no SDK.
-        for name in (name for name in WHOLE if (source / name).is_dir()):
+        for name in WHOLE:
             shutil.copytree(
                 source / name, tree / name, ignore=shutil.ignore_patterns("__pycache__")
             )

@@ -75,8 +75,7 @@ def write_projects(directory: Path, source: Path = REPOSITORY) -> tuple[Path, ..
     project = tomllib.loads((source / "pyproject.toml").read_text())
     project["project"]["version"] = version_of(source)
     shared = _metadata(project, SHARED, (), ())
-    # Releases up to 0.6 have no SDK.
-    common = [path for path in (source / "shared", source / "sdk") if path.is_dir()]
+    common = [source / "shared", source / "sdk"]
     return (
         _write(directory, SHARED, common, shared, project),
         *(

@@ -1,7 +1,7 @@
 """The previous release beside the present one, in this process: its packages under another name.
 
 Its modules are read from the archive that skew tests unpack. Every import of its own packages is
-led to ``previous.…``, but for modules whose text, and that of all they import, is the same in both
+led to ``previous_…``, but for modules whose text, and that of all they import, is the same in both
 releases: those are shared, and so are the errors, of which the present ones are a superset. What
 passes between the two is translated by the names of its classes and fields, as it would be on a
 wire; fields, and members of sets, that the other side does not know are dropped.
@@ -15,6 +15,7 @@ import importlib
 import importlib.abc
 import importlib.machinery
 import importlib.util
+import re
 import sys
 import zipfile
 from collections.abc import Iterator, Sequence
@@ -29,13 +30,16 @@ from tests.sim.previous_names import CLASSES, FIELDS, METHODS
 from tests.source_tree import ROOT, files, module_name
 from tests.source_tree import text as text_of
 
-PREFIX = "previous."
+PREFIX = "previous_"
 PACKAGES = ("agent", "controlplane", "shared")
 # Errors are caught by class, wherever they come from; and a process knows one form of each message
 # of etcd's, which neither release uses here.
 SHARED_BY_DECREE = frozenset({"shared.errors", "controlplane.store.etcd_pb2"})
-# A package whose modules are looked for at run time: each release has to find its own.
-SEARCHED = "controlplane.commands"
+# Packages whose modules are looked for at run time: each release has to find its own.
+FEATURES = "controlplane.features"
+SEARCHED = ("controlplane.commands", FEATURES)
+# Modules that define errors which the present ports raise.
+_PORT = re.compile(r"agent\.hypervisor\..+|.+\.port")
 _OTHER_FIELDS = FIELDS | {previous: today for today, previous in FIELDS.items()}
 _CLASSES_TODAY = {previous: today for today, previous in CLASSES.items()}
 
@@ -175,18 +179,19 @@ class _Loader(importlib.abc.Loader):
         self._name = name
 
     def exec_module(self, module: ModuleType) -> None:
-        if self._name:
-            module.__file__ = path = _path(self._name)
-            code = compile(_renamed(_texts()[self._name]), path, "exec", dont_inherit=True)
-            exec(code, module.__dict__)
+        module.__file__ = path = _path(self._name)
+        code = compile(_renamed(_texts()[self._name]), path, "exec", dont_inherit=True)
+        exec(code, module.__dict__)
+        if _PORT.fullmatch(self._name) and _present_text(self._name) is not None:
+            for name, kind in vars(importlib.import_module(self._name)).items():
+                if isinstance(kind, type) and issubclass(kind, Exception):
+                    setattr(module, name, kind)
 
 
 class _Finder(importlib.abc.MetaPathFinder):
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> importlib.machinery.ModuleSpec | None:
-        if f"{fullname}." == PREFIX:
-            return importlib.machinery.ModuleSpec(fullname, _Loader(""), is_package=True)
         name = fullname.removeprefix(PREFIX)
         if name == fullname or name not in _texts():
             return None
@@ -256,6 +261,8 @@ def _renamed(text: str) -> ast.Module:
             wanted = names or {str(node.module)}
             if not wanted <= _shared():
                 node.module = f"{PREFIX}{node.module}"
+        elif isinstance(node, ast.Constant) and node.value in (FEATURES, f"{FEATURES}."):
+            node.value = f"{PREFIX}{node.value!s}"
         elif isinstance(node, ast.Import):
             assert not any(_is_ours(name.name) for name in node.names), "imports are from-imports"
     return tree

@@ -49,7 +49,8 @@ def make_replica(
     rng: random.Random,
 ) -> tuple[Any, Any]:
     """Return its ``ControlPlane`` and its ``EtcdStore``."""
-    app, windows = load("controlplane.app"), load("controlplane.telemetry.windows").Windows()
+    parts = load("controlplane.replica_ports")
+    windows = load("controlplane.telemetry.windows").Windows()
     links = [Translated(EtcdLink(cluster.network, process, each)) for each in cluster.etcd.members]
     store = load("controlplane.store.etcd_pool").EtcdStore(
         links, rng, to_previous(cluster.settings.store)
@@ -58,7 +59,7 @@ def make_replica(
     past, offload, points = disk
     name = replica.name
     clock = cluster.clock_of(name)
-    ports = app.ReplicaPorts(
+    ports = parts.ReplicaPorts(
         store=store,
         history=_history(past, offload),
         clock=clock,
@@ -80,16 +81,11 @@ def make_replica(
         ),
         encryptor=Translated(PlainEncryptor()),
         power=Translated(PowerOfProcess(cluster, process)),
-        receivers=Translated(cluster.receivers),
         vaults=Translated(VaultsOfProcess(cluster.network, process, cluster.vaults)),
-        webhooks=Translated(cluster.webhooks),
-        ovn=Translated(replica.ovn),
-        providers=Translated(cluster.providers),
-        ledger_files=replica.ledger_files,
-        ledger_work=process.offload,
+        adapters=_adapters(cluster, replica, process),
     )
     process.at_death(replica.ovn.kill)
-    settings = app.ReplicaSettings(
+    settings = parts.ReplicaSettings(
         name=name,
         incarnation=process.incarnation,
         url=f"https://{name}:8443",
@@ -99,26 +95,40 @@ def make_replica(
         sessions=to_previous(cluster.settings.sessions),
         exchange_period_s=cluster.settings.exchange_period_s,
         comparison_period_s=cluster.settings.comparison_period_s,
-        ledger=to_previous(cluster.settings.ledger),
     )
-    return app.ControlPlane(settings, ports), store
+    return load("controlplane.app").ControlPlane(settings, ports), store
+
+
+def _adapters(cluster: SimCluster, replica: SimReplica, process: Process) -> Any:
+    def of(module: str) -> Any:
+        return load(f"controlplane.features.{module}")
+
+    ports = load("controlplane.ports.registry").Ports()
+    ports[of("alerts.port").Receivers] = Translated(cluster.receivers)
+    ports[of("webhooks.port").WebhookTransport] = Translated(cluster.webhooks)
+    ports[of("ovn.port").Databases] = Translated(replica.ovn)
+    ports[of("sign_on.port").ProviderTransport] = Translated(cluster.providers)
+    ports[of("clouds.port").Providers] = Translated(cluster.cloud)
+    storage = of("ledger.files").LedgerStorage
+    ports[storage] = storage(replica.ledger_files, process.offload)
+    ports[of("ledger.times").LedgerTimes] = to_previous(cluster.settings.ledger)
+    return ports
 
 
 def replica_kinds() -> dict[str, Any]:
     """Return what such a replica takes the messages of each method for."""
-    protocol = load("shared.protocol")
     return {
-        SESSION_METHOD: protocol.AgentMessage,
-        TELEMETRY_METHOD: protocol.TelemetryMessage,
-        IMAGE_METHOD: load("shared.images").ImageRequest,
-        CONSOLE_METHOD: load("shared.consoles").FromGuest,
+        SESSION_METHOD: load("shared.messages.protocol").AgentMessage,
+        TELEMETRY_METHOD: load("shared.messages.telemetry").TelemetryMessage,
+        IMAGE_METHOD: load("shared.records.images").ImageRequest,
+        CONSOLE_METHOD: load("shared.messages.consoles").FromGuest,
         PEER_METHOD: load("controlplane.sessions.peer_messages").PeerRequest,
     }
 
 
 def serve_as(control_plane: Any, cell: str) -> Serve:
     """Return what its controlplane/sessions/grpc_server.py does with what a peer has opened."""
-    tls, protocol = load("shared.tls"), load("shared.protocol")
+    tls, protocol = load("shared.transport.tls"), load("shared.messages.protocol")
     greeting_timeout_s = load("controlplane.sessions.agent_sessions").GREETING_TIMEOUT_S
 
     async def serve(method: str, stream: Stream, host: str) -> None:
@@ -158,13 +168,13 @@ def make_agent(
 ) -> Any:
     """Return its ``Agent``, which gets the ports of a present one."""
     app = load("agent.app")
-    answers = load("shared.protocol").LeaderMessage
+    answers = load("shared.messages.protocol").LeaderMessage
 
     async def dial(address: str) -> Stream:
         return await cluster.network.dial(address, SESSION_METHOD, answers)
 
     async def dial_image(address: str, request: Any) -> Stream:
-        pieces = load("shared.images").ImageAnswer
+        pieces = load("shared.records.images").ImageAnswer
         stream = await cluster.network.dial(address, IMAGE_METHOD, pieces)
         await stream.send(request)
         return stream
@@ -179,13 +189,14 @@ def make_agent(
     assert ports.guests is not None
 
     async def dial_console(address: str) -> Stream:
-        typed = load("shared.consoles").ConsoleData
+        typed = load("shared.messages.consoles").ConsoleData
         return await cluster.network.dial(address, CONSOLE_METHOD, typed)
 
     guests = app.GuestPorts(
         consoles=Translated(ports.guests.consoles),
         agents=Translated(ports.guests.agents),
         dial=dial_console,
+        check_service=Translated(ports.guests).check_service,
     )
     return app.Agent(
         to_previous(replace(facts, agent_version=VERSION)),

@@ -58,7 +58,7 @@ LISTED = 100
 # What is measured, what it is compared with, and the least ratio of their rates.
 GATES = (
     ("get_vm", "bare", 0.6),
-    ("get_vm", "previous", 1.2),
+    ("get_vm", "previous", 0.95),
     ("list_vms", "bare_list", 0.9),
 )
 ATTEMPTS_PER_S = 500

@@ -23,9 +23,8 @@ KINDS: tuple[type[Record], ...] = (Cluster, ApiKey, Node, Vm)
 def previous_app(world: World) -> Starlette:
     """Return its application over the world's VMs and nodes; the tokens are the same."""
     state = load("controlplane.state").ClusterState()
-    model = load("shared.model")
     for kind in KINDS:
-        its_kind = getattr(model, kind.__name__)
+        its_kind = getattr(load(kind.__module__), kind.__name__)
         for stored in world.state.all_of(kind):
             state.put(unpack(pack(stored.record), its_kind), stored.revision)
     state.advanced(world.state.revision)
@@ -38,5 +37,7 @@ def previous_app(world: World) -> Starlette:
     metrics = load("controlplane.telemetry.exporter").Metrics(
         CollectorRegistry(), replica="r1", version=VERSION, windows=windows
     )
-    app: Starlette = load("controlplane.api.app").build_app(context(**parts), metrics)
+    parts["ports"] = load("controlplane.ports.registry").Ports()
+    routes = load("controlplane.registry").ROUTES
+    app: Starlette = load("controlplane.api.app").build_app(context(**parts), metrics, routes)
     return app

@@ -158,7 +158,7 @@ async def test_an_operation_is_awaited_although_the_leader_dies_with_the_request
                 assert [vm.status.phase for vm in client.vms.list()] == ["Running"]
 
 
-def test_the_previous_release_works_and_names_what_it_lacks(tmp_path: Path) -> None:
+def test_the_previous_release_works(tmp_path: Path) -> None:
     environment = previous_release.environment(previous_release.unpack(tmp_path))
     with (
         EtcdCluster() as etcd,
@@ -169,11 +169,4 @@ def test_the_previous_release_works_and_names_what_it_lacks(tmp_path: Path) -> N
         client.flavors.create(name="small", vcpus=1, memory_mib=64)
         client.vms.create(name="web", spec=SMALL, wait=False)
         assert [vm.name for vm in client.vms.list()] == ["web"]
-        lacking = {
-            "GET /api/v1/vm-groups": client.vm_groups.list,
-            "POST /api/v1/pools": lambda: client.pools.create(name="fast"),
-            "/expiry of POST /api/v1/vms": lambda: client.vms.create(name="a", expiry=None),
-        }
-        for what, call in lacking.items():
-            with pytest.raises(sdk.UnsupportedServer, match=f"0.6.0, which does not have {what}"):
-                call()
+        assert client.vm_groups.list() == ()

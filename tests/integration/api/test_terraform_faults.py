@@ -1,4 +1,4 @@
-"""Terraform against real replicas with simulated nodes: at scale, interrupted, and with 0.6."""
+"""Terraform against real replicas with simulated nodes: at scale, interrupted, one release back."""
 
 from __future__ import annotations
 
@@ -162,9 +162,7 @@ async def test_apply_survives_the_loss_of_the_leader(program: str, tmp_path: Pat
             await asyncio.to_thread(terraform.assert_no_changes)
 
 
-async def test_previous_release_is_managed_and_named_for_what_it_lacks(
-    program: str, tmp_path: Path
-) -> None:
+async def test_previous_release_is_managed(program: str, tmp_path: Path) -> None:
     old = previous_release.environment(previous_release.unpack(tmp_path))
     with (
         EtcdCluster() as etcd,
@@ -185,11 +183,8 @@ def manage_previous_release(terraform: Terraform) -> None:
     terraform.novacron("vm", "rm", "web-1", "--yes")
     assert "1 added, 1 changed" in terraform.apply()
 
-    newer = terraform.directory / "newer.tf"
-    newer.write_text('resource "novacron_security_group" "web" { name = "web" }')
-    assert f"runs NovaCron {previous_release.VERSION}" in terraform.apply(status=1)
-    newer.unlink()
-
+    group = terraform.directory / "group.tf"
+    group.write_text('resource "novacron_security_group" "web" { name = "web" }')
     terraform.edit("count  = 2", "count = 2\nexpiry = { for_s = 3600 }")
-    assert f"runs NovaCron {previous_release.VERSION}" in terraform.apply(status=1)
-    assert "2 destroyed" in terraform.run("destroy", "-auto-approve")
+    assert "1 added, 2 changed" in terraform.apply()
+    assert "3 destroyed" in terraform.run("destroy", "-auto-approve")

@@ -16,7 +16,6 @@ import pytest
 
 from agent.__main__ import _load as load_agent
 from shared.version import VERSION
-from tests import previous_release
 from tests.ansible_play import COLLECTION, ON_THIS_MACHINE, run_playbook
 from tests.lab.commands import run
 from tests.lab.link import wait_until
@@ -24,6 +23,7 @@ from tests.lab.link import wait_until
 ROLES = COLLECTION / "roles"
 # The last release whose agent refuses the section [ovn].
 WITHOUT_OVN = "0.5.0"
+WITHOUT_UPLINKS = "0.6.0"
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="builds network namespaces")
 
 
@@ -38,7 +38,7 @@ def test_only_nodes_with_ovn_and_their_replicas_get_its_ports_and_settings(tmp_p
         "replica": {"controlplane_settings": {"ovn": {"nodes_port": 16642}}},
         "with": tunnels,
         "rolled-back": tunnels | {"novacron_version": WITHOUT_OVN},
-        "previous": tunnels | {"novacron_version": previous_release.VERSION},
+        "previous": tunnels | {"novacron_version": WITHOUT_UPLINKS},
         "without": {},
     }
     for number, variables in enumerate(machines.values(), 1):

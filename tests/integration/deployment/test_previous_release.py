@@ -21,7 +21,8 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
 READ_SAMPLES = """
 import sys
 from pathlib import Path
-from shared import model, protocol
+from shared import model
+from shared.messages import protocol
 from shared.runtime.codec import unpack
 for path in sorted(Path(sys.argv[1]).glob("*.msgpack")):
     kind = getattr(model, path.stem, None) or getattr(protocol, path.stem, None)

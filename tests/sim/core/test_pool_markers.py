@@ -9,6 +9,7 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from agent.pools.markers import PERIOD_S, RETRY_S, PoolMarkers
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.services.node.nodes import confirm_off
 from controlplane.services.pools.changes import change_pool, create_pool, delete_pool
 from controlplane.services.pools.views import get_pool
@@ -21,7 +22,6 @@ from controlplane.services.vm.volumes import AttachOrder, NewVolume, attach_volu
 from shared.derived.states import VmAction
 from shared.errors import NovacronError, ValidationFailed
 from shared.model import BootSpec, DiskSpec, OperationState, Power, VmSpec
-from tests import previous_release
 from tests.sim.bench import ADMIN, run
 from tests.sim.client import Client
 from tests.sim.components.node import SHARED_POOL as POOL
@@ -148,7 +148,7 @@ def test_every_vm_starts_after_an_upgrade_with_a_shared_pool_that_is_local():
             assert await succeeds(bench, act_on_vm, name, VmAction.START)
         assert bench.places() == places
 
-    run(story, 3, previous_release.SCHEMA_LEVEL)
+    run(story, 3, TOPOLOGY_LEVEL - 1)
 
 
 def test_deleted_marker_blocks_clones_until_it_is_reset():

@@ -21,6 +21,7 @@ from sdk import Client, errors, inputs
 from sdk.views.node import NewJoinTokenView
 from sdk.views.plan import PlanView
 from shared import model
+from tests import previous_release
 from tests.client_package import client_path
 from tests.reference.sdk_names import name_of
 from tests.worlds.cli.fake_api import FakeApi, Reply, a_vm, an_operation, listing, problem
@@ -167,6 +168,24 @@ def test_a_server_that_is_too_old_gets_no_request(client: Client, api: FakeApi) 
         client.vms.stop("web-1")
 
     assert api.sent("POST") == []
+
+
+def test_what_the_previous_release_lacks_is_named(client: Client, api: FakeApi) -> None:
+    api.on("GET", "openapi.json", {"info": {"version": previous_release.VERSION}})
+    api.on("GET", "vm-groups", problem(404, "not_found", "the API has no such path"))
+    api.on("POST", "pools", problem(405, "method_not_allowed"))
+    unknown = [{"pointer": "/expiry", "code": "unknown_field", "message": "is unknown"}]
+    api.on("POST", "vms", problem(422, "validation", errors=unknown))
+    lacking = {
+        "GET /api/v1/vm-groups": client.vm_groups.list,
+        "POST /api/v1/pools": lambda: client.pools.create(name="fast"),
+        "/expiry of POST /api/v1/vms": lambda: client.vms.create(name="a", expiry=None),
+    }
+
+    for what, call in lacking.items():
+        text = f"{previous_release.VERSION}, which does not have {what}"
+        with pytest.raises(sdk.UnsupportedServer, match=text):
+            call()
 
 
 def test_a_newer_server_causes_one_warning(client: Client, api: FakeApi) -> None:

@@ -54,7 +54,7 @@ def test_every_command_of_a_service_may_leave_its_process() -> None:
 
 
 def test_every_command_that_the_previous_release_forwards_is_known() -> None:
-    previous = load("controlplane.commands.forwardable").FORWARDABLE
+    previous = get_args(load("controlplane.commands.forwardable").forwardable(None))
     tags = {kind.__struct_config__.tag for kind in get_args(forwardable(None))}
 
     assert len(previous) > 100
