@@ -13,6 +13,7 @@ from starlette.applications import Starlette
 from shared.model import ApiKey, Node, Record, Vm
 from shared.records.cluster import Cluster
 from shared.runtime.codec import pack, unpack
+from shared.runtime.executor import inline
 from tests.previous_release import VERSION
 from tests.sim.previous import load
 from tests.worlds.api.world import World
@@ -32,12 +33,13 @@ def previous_app(world: World) -> Starlette:
     # A read of records needs none of the other parts.
     parts: dict[str, Any] = dict.fromkeys(context.__struct_fields__)
     parts |= {"state": state, "clock": world.clock, "version": VERSION, "replica": "r1"}
+    parts["offload"] = inline
     parts["key_uses"] = load("controlplane.services.key_uses").KeyUses()
     windows = load("controlplane.telemetry.windows").Windows()
     metrics = load("controlplane.telemetry.exporter").Metrics(
         CollectorRegistry(), replica="r1", version=VERSION, windows=windows
     )
-    parts["ports"] = load("controlplane.ports.registry").Ports()
-    routes = load("controlplane.registry").ROUTES
+    registry = load("controlplane.registry")
+    parts["ports"], routes = registry.default_ports(), registry.ROUTES
     app: Starlette = load("controlplane.api.app").build_app(context(**parts), metrics, routes)
     return app

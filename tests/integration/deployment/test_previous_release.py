@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.previous_release import VERSION, environment, unpack
-from tests.worlds.samples.records import write_samples
+from tests.worlds.samples.records import SAMPLES, write_samples
 
 
 @pytest.fixture(scope="module")
@@ -19,16 +19,17 @@ def root(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 # Reads every sample whose kind the release knows, and prints the names of those.
 READ_SAMPLES = """
-import sys
+import importlib, sys
 from pathlib import Path
-from shared import model
-from shared.messages import protocol
 from shared.runtime.codec import unpack
-for path in sorted(Path(sys.argv[1]).glob("*.msgpack")):
-    kind = getattr(model, path.stem, None) or getattr(protocol, path.stem, None)
-    if kind is not None:
-        unpack(path.read_bytes(), kind)
-        print(path.stem)
+for module, _, name in (each.rpartition(".") for each in sys.argv[2:]):
+    try:
+        kind = getattr(importlib.import_module(module), name)
+    except (ImportError, AttributeError):
+        continue
+    if Path(sys.modules[module].__file__).is_relative_to(Path.cwd()):
+        unpack(Path(sys.argv[1], f"{name}.msgpack").read_bytes(), kind)
+        print(name)
 """
 
 
@@ -59,5 +60,7 @@ def test_previous_release_reports_its_version(root: Path) -> None:
 
 def test_previous_release_reads_records_written_by_this_one(root: Path, tmp_path: Path) -> None:
     write_samples(tmp_path)
-    read = run(root, "-c", READ_SAMPLES, str(tmp_path)).split()
+    kinds = (f"{type(sample).__module__}.{type(sample).__name__}" for sample in SAMPLES)
+    read = run(root, "-c", READ_SAMPLES, str(tmp_path), *kinds).split()
+    assert len(read) > 130
     assert {"Vm", "Operation", "Node", "Cluster", "Hello", "VmReport", "Desired"} <= set(read)

@@ -8,11 +8,11 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.encryption import KEY_BYTES, KeyRing
 from controlplane.features.federation.checks import check_cells
 from controlplane.features.federation.feature import FEATURE
 from controlplane.features.federation.reconcilers.directory import DirectoryChanges, keep_cells
-from shared.model import SCHEMA_LEVEL
 from shared.records.federation import MEMBERSHIP, Cell, CellState, HubCopy, Membership
 from shared.records.identity import Role, User
 from tests.worlds.api.logins import PASSWORD
@@ -124,7 +124,7 @@ async def test_nothing_joins_before_the_upgrade_is_finalized(cells: Federation) 
     for site, request in ((cells.oslo, "/federation/join-tokens"), (cells.berlin, "/cells")):
         cluster = site.state.cluster()
         assert cluster is not None
-        site.state.put(replace(cluster, schema_level=SCHEMA_LEVEL - 1), 1)
+        site.state.put(replace(cluster, schema_level=TOPOLOGY_LEVEL - 1), 1)
         answer = await send(site, f"POST {request}", body if site is cells.berlin else {})
         assert answer.json()["code"] == "upgrade_unfinished"
 
