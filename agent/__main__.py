@@ -144,7 +144,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
     relays = NodeRelays(relay_settings(config), os.environ)
     hypervisor = open_driver(config, node.boot_id, clock, rng)
     dialler = Dialler(tls, rng, partial(_diagnose, config))
-    renewal = _renewal(config, dialler, disk, clock, rng)
+    renewal = _renewal(config, node.boot_id, dialler, disk, clock, rng)
     buffer = SampleBuffer(config.telemetry.batch_period_s)
     ports = AgentPorts(
         hypervisor=hypervisor,
@@ -162,6 +162,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
         backups=hypervisor.backups,
         standbys=hypervisor.standbys,
         read_hardware=lambda: sampling(lambda: read_hardware(Path("/"), node.boot_id, clock.now())),
+        read_identity=hypervisor.identity,
     )
     agent = Agent(node, config.controlplane, ports)
     sampler = _sampler(config, agent, hypervisor, buffer, sampling)
@@ -241,12 +242,17 @@ def _on_sighup(
 
 
 def _renewal(
-    config: AgentConfig, dialler: Dialler, disk: Offload, clock: Clock, rng: random.Random
+    config: AgentConfig,
+    boot_id: str,
+    dialler: Dialler,
+    disk: Offload,
+    clock: Clock,
+    rng: random.Random,
 ) -> CertificateRenewal:
     return CertificateRenewal(
         IdentityFiles(config),
         config.controlplane,
-        dialler.renew,
+        lambda address, renewal: dialler.renew(address, replace(renewal, boot_id=boot_id)),
         lambda key: request_in_a_process(config.node_name, key),
         lambda: dialler.use(_material(config)),
         disk,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -41,6 +41,7 @@ from agent.pools.markers import PoolMarkers
 from agent.pools.queries import PoolListings, answer_pool_query
 from agent.relay.port import Relays, VaultExports
 from agent.relay.reach import Reach, answer_probe, cannot_reach
+from agent.session.machine import ReadIdentity
 from agent.session.session import Answering, Dial, Joined, ReadHardware, ReportQueue, Session
 from agent.standby.captures import Captures
 from agent.standby.orders import StandbyOrders
@@ -94,7 +95,7 @@ class AgentPorts(Struct, frozen=True):
 
     Without ``guests`` the agent manages VMs, but offers no consoles and no data of guests; without
     ``backups`` it refuses backups, and without ``standbys`` standbys. Without ``read_hardware`` it
-    reports no hardware health.
+    reports no hardware health, and without ``read_identity`` no hardware identity.
     """
 
     hypervisor: Hypervisor
@@ -112,6 +113,7 @@ class AgentPorts(Struct, frozen=True):
     backups: GuestBackups | None = None
     standbys: StandbyDisks | None = None
     read_hardware: ReadHardware | None = None
+    read_identity: ReadIdentity | None = None
 
 
 class VmManagement(Struct, frozen=True):
@@ -221,8 +223,7 @@ class Agent:
         self._joined: Joined | None = None
         self._outgoing = ReportQueue()
         self._vms = build_vm_management(node, ports, self._report, self._outgoing.put_progress)
-        self.fence = self._vms.fence
-        self.reconciler = self._vms.reconciler
+        self.fence, self.reconciler = self._vms.fence, self._vms.reconciler
         self._uefi = UefiVariableWatcher(
             ports.hypervisor,
             self.reconciler.desired,
@@ -285,6 +286,7 @@ class Agent:
             self._note_joined,
             others,
             ports.read_hardware,
+            ports.read_identity,
         )
 
     async def _read_firmware(self, ports: AgentPorts, vm_id: str) -> FirmwareState | None:
@@ -316,6 +318,7 @@ class Agent:
             node_name=self._node.name,
             node_id=self._joined.node_id,
             incarnation=self._node.incarnation,
+            boot_id=self._node.boot_id,
         )
 
     async def stop_session(self) -> None:
@@ -328,7 +331,7 @@ class Agent:
         try:
             async with asyncio.TaskGroup() as tasks:
                 if self._standbys is not None:
-                    tasks.create_task(self._standbys.run())
+                    tasks.create_task(self._once_accepted(self._standbys.run))
                 tasks.create_task(self._vms.disks.run())
                 tasks.create_task(self.reconciler.run())
                 tasks.create_task(self._vms.health.run())
@@ -339,7 +342,7 @@ class Agent:
                 if self._guest_monitor is not None:
                     tasks.create_task(self._guest_monitor.run())
                 if self._sendings is not None:
-                    tasks.create_task(self._sendings.run())
+                    tasks.create_task(self._once_accepted(self._sendings.run))
         finally:
             self._vms.migrations.close()
             if self._probes is not None:
@@ -354,6 +357,14 @@ class Agent:
                 await self._sendings.close()
             if self._consoles is not None:
                 await self._consoles.close()
+
+    async def _once_accepted(self, clean_up: Callable[[], Awaitable[None]]) -> None:
+        """Delete the node's temporary files in shared pools only as the node.
+
+        On a copy of the node they are no leftovers: the original may be using them.
+        """
+        await self.session.machine.wait_accepted()
+        await clean_up()
 
     def _report(self, report: VmReport) -> None:
         report = self._with_readiness(self._uefi.record_report(report))

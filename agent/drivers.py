@@ -17,6 +17,7 @@ from agent.hypervisor.restores import DiskRestores
 from agent.hypervisor.standbys import StandbyDisks
 from agent.kvm.state import known_finding, probe_file
 from agent.libvirt.settings import LibvirtSettings
+from shared.parts.machines import MachineIdentity
 from shared.parts.virtualization import KvmFinding
 from shared.runtime.clock import Clock
 
@@ -49,6 +50,10 @@ class Driver(Hypervisor, Protocol):
 
     async def wait_connected(self) -> None:
         """Return once the hypervisor answers."""
+        ...
+
+    async def identity(self) -> MachineIdentity:
+        """Return the machine's hardware identity. Raises HypervisorError."""
         ...
 
     async def kvm(self) -> KvmFinding:

@@ -5,7 +5,8 @@ The fence applies fencing tokens; it has no part in powering off nodes. It store
 - the highest *term* seen, so that a deposed leader's orders are refused;
 - each VM's highest accepted *revision*, so that a delayed desired state is refused;
 - each VM's highest used *generation*, so that a start permit is used at most once;
-- the progress of migrations, disk moves and file fetches, for recovery after a crash.
+- the progress of migrations, disk moves and file fetches, for recovery after a crash;
+- the last boots with their hardware, so that a copy of this state is recognized as one.
 
 Invariant: a fact is on disk before the agent acts on it. Facts are appended to a log, which is
 replayed at startup and compacted now and then. A restore of etcd begins a new *epoch*, in which
@@ -28,6 +29,7 @@ from shared.derived.vm_properties import disk_of_file
 from shared.errors import StaleRevision, StaleTerm
 from shared.model import Term
 from shared.parts.disk_moves import DiskMove, MovedFile
+from shared.parts.machines import MachineIdentity
 from shared.runtime.codec import pack, unpack
 from shared.runtime.executor import Offload
 
@@ -38,10 +40,21 @@ REWRITE_FACTOR = 4
 REWRITE_RECORDS_MIN = 256
 # A restored record may name files from before several moves of a disk with all its snapshots.
 MOVED_FILES_MAX = 128
+# The leader asks about the last boot that it has recorded, or that a restored backup has.
+BOOTS_MAX = 16
+
+
+class Boot(Struct, frozen=True, kw_only=True):
+    id: str
+    identity: MachineIdentity
+    had_session: bool = False
 
 
 class TermSeen(Struct, frozen=True, tag="term"):
+    """``boots`` replace the known ones. 0.7 would refuse a new kind of record for them."""
+
     term: Term
+    boots: tuple[Boot, ...] = ()
 
 
 class OutgoingMigration(Struct, frozen=True, kw_only=True):
@@ -151,6 +164,7 @@ class Fence:
         self._records = 0
         self._writing = asyncio.Lock()
         self.term = Term(0, 0)
+        self.boots: tuple[Boot, ...] = ()
         for data in log.read():
             self._apply(unpack(data, FenceRecord))  # type: ignore[arg-type]
 
@@ -163,6 +177,16 @@ class Fence:
             self.check_term(term)
             if term > self.term:
                 await self._write(TermSeen(term))
+
+    async def record_boot(self, boot: Boot) -> None:
+        """Persist the present boot; the last one with a session outlasts any number without."""
+        async with self._writing:
+            if self.boots[-1:] == (boot,):
+                return
+            boots = [other for other in self.boots if other.id != boot.id]
+            if len(boots) >= BOOTS_MAX:
+                boots.remove(next((other for other in boots if not other.had_session), boots[0]))
+            await self._write(TermSeen(self.term, (*boots, boot)))
 
     async def accept_revision(self, term: Term, vm_id: str, revision: int) -> None:
         """Persist a VM's revision before it is acted on. Raises StaleTerm, StaleRevision."""
@@ -349,7 +373,7 @@ class Fence:
             await self._rewrite()
 
     async def _rewrite(self) -> None:
-        records: list[FenceRecord] = [TermSeen(self.term), *self._vms.values()]
+        records: list[FenceRecord] = [TermSeen(self.term, self.boots), *self._vms.values()]
         records += self._fetches.values()
         try:
             await self._offload(lambda: self._log.rewrite([pack(entry) for entry in records]))
@@ -361,6 +385,7 @@ class Fence:
         self._records += 1
         if isinstance(record, TermSeen):
             self.term = max(self.term, record.term)
+            self.boots = record.boots or self.boots
         elif isinstance(record, VmForgotten):
             self._vms.pop(record.vm_id, None)
         elif isinstance(record, FetchFact):

@@ -34,6 +34,7 @@ from shared.parts.firewall import GroupNames
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.hardware import HardwareSpec, NicSlot
 from shared.parts.inventory import Inventory
+from shared.parts.machines import MachineIdentity, OtherMachine
 from shared.parts.membership import Membership
 from shared.parts.next_size import EarlierSize, NextSize
 from shared.parts.nic_places import NicPlaces
@@ -426,6 +427,7 @@ class Node(Record, frozen=True, kw_only=True):
     running guests; agents before 0.5 report none. ``standby_gib`` is the space that its pools have
     allocated to standbys. ``ovn_behind_since``: it has not applied a change of overlay networks.
     ``failing_parts`` are the ids of the parts in its ``NodeHardware`` for which new VMs avoid it.
+    ``machine`` is the hardware on which ``boot_id`` runs; None until an agent has reported it.
     """
 
     name: Name
@@ -451,11 +453,18 @@ class Node(Record, frozen=True, kw_only=True):
     standby_gib: dict[str, int] = {}
     ovn_behind_since: datetime | None = None
     failing_parts: tuple[str, ...] = ()
+    machine: MachineIdentity | None = None
+    other_machine: OtherMachine | None = None
 
     @property
     def is_off(self) -> bool:
         """Whether the node is proven off, so that no guest runs there."""
         return ended_boot(self.boot_id) is not None
+
+    @property
+    def last_boot_id(self) -> str:
+        """The ID of the node's last known boot, also while the node is off."""
+        return ended_boot(self.boot_id) or self.boot_id
 
     @property
     def libvirt_down_since(self) -> datetime | None:

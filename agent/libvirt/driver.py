@@ -52,6 +52,7 @@ from agent.libvirt.node import networks
 from agent.libvirt.node.devices import NodeDevices
 from agent.libvirt.node.facts import FactsReader
 from agent.libvirt.node.firewalls import LibvirtFirewalls
+from agent.libvirt.node.identity import read_identity
 from agent.libvirt.node.open_vswitch import OpenVswitch
 from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.settings import LibvirtSettings
@@ -73,6 +74,7 @@ from shared.messages.protocol import DestinationLayout
 from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
 from shared.parts.attachments import PoolFile
+from shared.parts.machines import MachineIdentity
 from shared.parts.ovn import OvnFacts
 from shared.parts.virtualization import EMULATION, KvmFinding
 from shared.runtime.clock import Clock
@@ -152,6 +154,9 @@ class LibvirtDriver:
 
     async def try_guest(self) -> str:
         return await self._own_guests.refusal()
+
+    async def identity(self) -> MachineIdentity:
+        return await self._link.read(read_identity)
 
     async def facts(self) -> HypervisorFacts:
         """Return the node's facts; the first call may take 10 s to probe KVM."""

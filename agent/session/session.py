@@ -23,6 +23,7 @@ from agent.hypervisor.port import Caution, Hypervisor
 from agent.inventory import NodeFacts, inventory_of
 from agent.node_health import POLL_PERIOD_S, NodeHealth
 from agent.pools.markers import PoolMarkers
+from agent.session.machine import MachineHistory, ReadIdentity
 from agent.vm.reconciler import VmReconciler
 from shared.derived.problems import problem_of
 from shared.errors import (
@@ -171,12 +172,14 @@ class Session:
         joined: Callable[[Joined], None],
         others: Mapping[QueryKind, Answering],
         read_hardware: ReadHardware | None = None,
+        read_identity: ReadIdentity | None = None,
     ) -> None:
         """``others`` answer queries of their kinds, with limits of their own: a slow guest must not
         delay other queries.
         """
         self._others = others
         self._read_hardware = read_hardware
+        self.machine = MachineHistory(node.boot_id, fence, read_identity)
         self._replicas = replicas
         self._dial = dial
         self._node = node
@@ -260,6 +263,7 @@ class Session:
         self, channel: LeaderChannel
     ) -> tuple[Welcome | NotLeader | Rejected, InventoryReport]:
         report, domains = await self._describe_node()
+        machine, term = await self.machine.evidence()
         await channel.send(
             Hello(
                 node_name=self._node.name,
@@ -267,18 +271,20 @@ class Session:
                 incarnation=self._node.incarnation,
                 address=self._node.address,
                 agent_version=self._node.agent_version,
-                highest_term=self._fence.term,
+                highest_term=term,
                 labels=self._node.labels,
                 inventory=report.inventory,
                 domains=domains,
                 foreign_domains=report.foreign_domains,
                 together=True,
                 faults=report.faults,
+                machine=machine,
             )
         )
         answer = await channel.receive()
         if isinstance(answer, Welcome):
             await self._fence.accept_term(answer.term)
+            await self.machine.note_session()
             await channel.send(TermAccepted(term=answer.term))
         elif not isinstance(answer, NotLeader | Rejected):
             raise Disconnected("the replica did not respond to the handshake")

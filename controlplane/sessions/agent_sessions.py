@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from controlplane.commands.node.admission import refusal_of
 from controlplane.commands.node.fencing import RecordLeft
 from controlplane.commands.node.nodes import JoinNode, SetNodeState
+from controlplane.commands.node.replacement import RecordOtherMachine
 from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Author
 from controlplane.encryption import Encryptor
@@ -29,6 +30,7 @@ from controlplane.sessions.revocation import check_admitted
 from controlplane.sessions.session import AgentChannel, AgentSession
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
+from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import filtered_nics, nodes_of
 from shared.errors import (
     Conflict,
@@ -268,22 +270,8 @@ class AgentSessions:
         first = await channel.receive()
         check_admitted(self._state, identity.name, serial)
         hello = checked_hello(first, identity)
-        self._refuse_duplicate(hello)
-        by = Author(f"agent:{hello.node_name}")
-        node_id = await self._applier.submit(
-            JoinNode(
-                name=hello.node_name,
-                address=hello.address,
-                boot_id=hello.boot_id,
-                labels=hello.labels,
-                inventory=hello.inventory,
-                foreign_domains=hello.foreign_domains,
-                faults=hello.faults,
-                serial=serial,
-                has_state=hello.highest_term > Term(0, 0),
-                by=by,
-            )
-        )
+        await self._refuse_duplicate(hello)
+        node_id = await self._join(hello, serial)
         await channel.send(
             Welcome(
                 term=self._applier.term,
@@ -300,7 +288,7 @@ class AgentSessions:
             raise Forbidden("the agent did not accept the term")
         # Its certificate may have been revoked during the greeting.
         check_admitted(self._state, identity.name, serial)
-        self._refuse_if_off(node_id)
+        self._refuse_if_superseded(node_id, hello)
         session = self._admit(node_id, hello, channel, serial)
         try:
             await self._record_hello(session, hello)
@@ -308,6 +296,38 @@ class AgentSessions:
             self._forget(session)
             raise
         return session
+
+    async def _join(self, hello: Hello, serial: str) -> str:
+        join = JoinNode(
+            name=hello.node_name,
+            address=hello.address,
+            boot_id=hello.boot_id,
+            labels=hello.labels,
+            inventory=hello.inventory,
+            foreign_domains=hello.foreign_domains,
+            faults=hello.faults,
+            serial=serial,
+            has_state=hello.highest_term > Term(0, 0),
+            machine=hello.machine,
+            by=Author(f"agent:{hello.node_name}"),
+        )
+        try:
+            return await self._applier.submit(join)
+        except Conflict:
+            await self._record_other_machine(hello, concurrent=False)
+            raise
+
+    async def _record_other_machine(self, hello: Hello, *, concurrent: bool) -> None:
+        await self._applier.submit(
+            RecordOtherMachine(
+                name=hello.node_name,
+                address=hello.address,
+                boot_id=hello.boot_id,
+                identity=None if hello.machine is None else hello.machine.identity,
+                running_guests=sum(report.power in RUNNING_POWERS for report in hello.domains),
+                concurrent=concurrent,
+            )
+        )
 
     async def _record_hello(self, session: AgentSession, hello: Hello) -> None:
         """Record the agent's list of domains; only then may the node get new work."""
@@ -318,28 +338,33 @@ class AgentSessions:
             SetNodeState(node_id=session.node_id, state=NodeState.READY, by=Author("leader"))
         )
 
-    def _refuse_duplicate(self, hello: Hello) -> None:
+    async def _refuse_duplicate(self, hello: Hello) -> None:
         """Refuse a second machine with a node's certificate: its boot ID would end the first's
         attempts.
 
-        A node that has rebooted is accepted once its earlier session has ended or timed out.
+        A node that has rebooted is accepted once its earlier session has ended or timed out. A
+        session that goes on for longer than that proves that there are two machines.
         """
         node_id = self._state.node_id_by_name(hello.node_name)
         living = None if node_id is None else self._sessions.get(node_id)
         if living is None or living.boot_id == hello.boot_id:
             return
-        idle_s = asyncio.get_running_loop().time() - living.last_message_s
-        if idle_s < self._settings.silence_limit_s:
+        now_s, limit_s = asyncio.get_running_loop().time(), self._settings.silence_limit_s
+        if now_s - living.last_message_s < limit_s:
+            if living.last_message_s - living.note_contender(hello.boot_id, now_s) >= limit_s:
+                await self._record_other_machine(hello, concurrent=True)
             raise Conflict(
                 f"{hello.node_name!r} is already connected with another boot ID "
                 f"({living.boot_id}): check whether two machines use its certificate"
             )
 
-    def _refuse_if_off(self, node_id: str) -> None:
-        """Refuse a node that was recorded as off during its greeting: its next one clears that."""
-        node = self._state.nodes.get(node_id)
-        if node is not None and node.record.is_off:
-            raise Conflict(f"{node.record.name!r} was recorded as off while it connected")
+    def _refuse_if_superseded(self, node_id: str, hello: Hello) -> None:
+        """Refuse a boot that stopped being the node's during its greeting; the agent retries."""
+        node = self._state.find(Node, node_id)
+        if node is not None and node.is_off:
+            raise Conflict(f"{node.name!r} was recorded as off while it connected")
+        if node is not None and node.boot_id != hello.boot_id:
+            raise Conflict(f"another machine has connected as {node.name!r} at the same time")
 
     def _admit(
         self, node_id: str, hello: Hello, channel: AgentChannel, serial: str
@@ -440,10 +465,10 @@ class AgentSessions:
             is_elsewhere = before.replicas != after.replicas
             for vm_id in self._state.vm_ids_of_image(after.id) if is_elsewhere else ():
                 self.mark(self._state.vms[vm_id].record)
-        if isinstance(after, Node) and after.is_off:
-            # If the node lives after all, it has to greet again, which reveals that.
+        if isinstance(after, Node):
+            # If a machine that is off or replaced lives after all, its next greeting reveals that.
             session = self._sessions.get(after.id)
-            if session is not None:
+            if session is not None and session.boot_id != after.boot_id:
                 session.displaced.set()
         if isinstance(after, TpmState) and (vm := self._state.find(Vm, after.id)) is not None:
             self.mark(vm)

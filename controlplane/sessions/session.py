@@ -29,6 +29,8 @@ AgentChannel = Channel[LeaderMessage, AgentMessage]
 QueuedReports = tuple[VmReport, ...] | InventoryReport | Heartbeat
 # An agent has five workers, and each waits for one such heartbeat at a time.
 PROBES_MAX = 8
+# Other boots with a node's certificate that are tracked at once.
+CONTENDERS_MAX = 16
 
 
 class AgentSession:
@@ -56,10 +58,17 @@ class AgentSession:
         self.queries: dict[str, asyncio.Future[bytes]] = {}
         self.displaced = asyncio.Event()
         self.migrations: dict[str, MigrationReport] = {}
+        self._contenders: dict[str, float] = {}
         self._reports: dict[str, VmReport] = {}
         self._inventory: InventoryReport | None = None
         self._probes: tuple[Heartbeat, ...] = ()
         self._has_reports = asyncio.Event()
+
+    def note_contender(self, boot_id: str, now_s: float) -> float:
+        """Return when another boot first tried to take this session's place."""
+        if boot_id not in self._contenders and len(self._contenders) >= CONTENDERS_MAX:
+            del self._contenders[next(iter(self._contenders))]
+        return self._contenders.setdefault(boot_id, now_s)
 
     def mark(self, vm_id: str) -> None:
         """Mark a VM as changed, so that its desired state is sent again if it differs."""

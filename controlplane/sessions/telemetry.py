@@ -57,7 +57,7 @@ class TelemetryServer:
         ``serial`` is the serial number of its certificate; empty for connections without TLS.
         """
         try:
-            node_id = await self._greet(channel, identity)
+            hello = await self._greet(channel, identity)
             check_admitted(self._state, identity.name, serial)
         except NovacronError as error:
             await channel.send(TelemetryRefused(problem=problem_of(error)))
@@ -69,7 +69,8 @@ class TelemetryServer:
             message = await channel.receive()
             check_admitted(self._state, identity.name, serial)
             if isinstance(message, Batch):
-                self._take(node_id, message)
+                if self._is_current(hello):
+                    self._take(hello.node_id, message)
                 if message.spans or message.spans_dropped:
                     tracing.take_from_agent(identity.name, message.spans, message.spans_dropped)
                 unanswered, now_s = unanswered + 1, loop.time()
@@ -77,6 +78,11 @@ class TelemetryServer:
                 if unanswered >= limit or now_s - answered_s >= ACKNOWLEDGED_AFTER_S:
                     unanswered, answered_s = 0, now_s
                     await channel.send(BatchSeen(number=message.number, wants_spans=tracing.is_on))
+
+    def _is_current(self, hello: TelemetryHello) -> bool:
+        """Return whether a stream is from the node's machine, and not one that it has replaced."""
+        stored = self._state.nodes.get(hello.node_id)
+        return stored is None or hello.boot_id in ("", stored.record.last_boot_id)
 
     def _take(self, node_id: str, batch: Batch) -> None:
         for sample in batch.samples:
@@ -87,14 +93,14 @@ class TelemetryServer:
 
     async def _greet(
         self, channel: Channel[TelemetryAnswer, TelemetryMessage], identity: Identity
-    ) -> str:
+    ) -> TelemetryHello:
         hello = await channel.receive()
         if not isinstance(hello, TelemetryHello):
             raise Forbidden("a telemetry stream must begin with a hello message")
         node_id = self._state.node_id_by_name(identity.name)
         if hello.node_name != identity.name or hello.node_id != node_id:
             raise Forbidden(f"the agent's certificate is valid only for node {identity.name!r}")
-        return hello.node_id
+        return hello
 
     def _may_report(self, node_id: str, sample: Sample) -> bool:
         """Return whether a sample is about the node itself or a VM that is bound to it."""

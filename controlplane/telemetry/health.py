@@ -68,6 +68,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         OF_NODE,
         "1 if the node is confirmed off, and neither in maintenance nor being removed.",
     ),
+    "novacron_node_duplicate": (
+        OF_NODE,
+        "1 if another machine has used the node's certificate in the last 10 minutes.",
+    ),
     "novacron_node_cannot_run_guests": (
         OF_NODE,
         "1 if libvirt on the connected node does not respond or cannot start guests.",
@@ -277,6 +281,7 @@ class HealthFigures:
         left_alone = timedelta(seconds=settings.left_alone_s)
         unreachable: Rows = {}
         off: Rows = {}
+        duplicates: Rows = {}
         unable: Rows = {}
         power: Rows = {}
         differences: Rows = {}
@@ -289,6 +294,7 @@ class HealthFigures:
             key = (node.name, node.id)
             unreachable[key] = int(is_missing(node, now, left_alone))
             off[key] = int(node.is_off and not (node.lost or node.hands_off))
+            duplicates[key] = int(bool(node.other_machine and node.other_machine.is_recent(now)))
             unable[key] = int(cannot_run_guests(node))
             emulated[key] = vms.emulated.get(node.id, 0)
             pools.add(node)
@@ -306,6 +312,7 @@ class HealthFigures:
             "novacron_silent_nodes": {(): sum(unreachable.values())},
             "novacron_node_silent": unreachable,
             "novacron_node_off": off,
+            "novacron_node_duplicate": duplicates,
             "novacron_node_cannot_run_guests": unable,
             "novacron_node_power_unreachable": power,
             "novacron_node_clock_difference_seconds": differences,

@@ -20,6 +20,21 @@ class Taint(Struct, frozen=True):
     effect: str = ""
 
 
+class MachineIdentity(Struct, frozen=True):
+    firmware_uuid: str = ""
+    macs: tuple[str, ...] = ()
+
+
+class OtherMachine(Struct, frozen=True):
+    address: str = ""
+    boot_id: str = ""
+    identity: MachineIdentity | None = None
+    running_guests: int = 0
+    identical: bool = False
+    since: datetime | None = None
+    seen_at: datetime | None = None
+
+
 class CpuFacts(Struct, frozen=True):
     model: str = ""
     vendor: str = ""
@@ -216,6 +231,8 @@ class NodeView(Struct, frozen=True):
     left_at: datetime | None = None
     address: str = ""
     boot_id: str = ""
+    machine: MachineIdentity | None = None
+    other_machine: OtherMachine | None = None
     inventory: Inventory | None = None
     foreign_domains: tuple[str, ...] = ()
     must_tell: bool = False

@@ -78,10 +78,10 @@ CLUSTER_EVENTS = _kinds(
     "network: created deleted shared",
     """node:
         admitted booted came_back cannot_run_guests cordoned declared_gone drain_requested
-        drained fault_accepted fence_requested hardware_failing hardware_repaired hardware_worn
-        joined lost not_switched_off off ovn_changed power_changed
+        drained duplicate fault_accepted fence_requested hardware_failing hardware_repaired
+        hardware_worn joined lost not_switched_off off ovn_changed power_changed
         power_failed power_proven power_reachable power_says_off power_test_requested
-        power_unreachable ready removed revoked runs_guests_again shared silent stays_off
+        power_unreachable ready removed replaced revoked runs_guests_again shared silent stays_off
         switched_on switching_off tainted uncordoned unrecorded_vms untainted
         waits_for_approval was_not_off""",
     "placement_rule: created deleted",

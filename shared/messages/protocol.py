@@ -22,6 +22,7 @@ from shared.parts.disk_moves import DiskMove
 from shared.parts.firewall import NicFirewall
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.inventory import Inventory
+from shared.parts.machines import MachineEvidence
 from shared.parts.membership import Probe, ProbeResult
 from shared.parts.nic_places import NicPlaces
 from shared.parts.node_faults import ReportedFault
@@ -237,7 +238,7 @@ class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
     """An agent introduces its node; ``domains`` are all managed domains that libvirt has.
 
     ``together``: it accepts ``DesiredTogether``. All agents do; a leader of 0.3 needs the field.
-    ``faults`` are as in ``InventoryReport``.
+    ``faults`` are as in ``InventoryReport``. ``machine`` is None from agents of 0.7.
     """
 
     protocol: int = PROTOCOL_LEVEL
@@ -253,6 +254,7 @@ class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
     foreign_domains: tuple[str, ...] = ()
     together: bool = False
     faults: tuple[ReportedFault, ...] = ()
+    machine: MachineEvidence | None = None
 
 
 class TermAccepted(Struct, frozen=True, kw_only=True, tag="term_accepted"):

@@ -12,9 +12,12 @@ TELEMETRY_METHOD = "/novacron.Agents/Telemetry"
 
 
 class TelemetryHello(Struct, frozen=True, kw_only=True, tag="telemetry_hello"):
+    """``boot_id`` is empty from agents of 0.7."""
+
     node_name: str
     node_id: str
     incarnation: str
+    boot_id: str = ""
 
 
 class Batch(Struct, frozen=True, kw_only=True, tag="batch"):

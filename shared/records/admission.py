@@ -62,10 +62,14 @@ class Admission(Record, frozen=True, kw_only=True):
 
 
 class Renewal(Struct, frozen=True, kw_only=True):
-    """An agent's request for new certificates, over a connection that uses its present one."""
+    """An agent's request for new certificates, over a connection that uses its present one.
+
+    ``boot_id`` is its machine's; empty from agents of 0.7.
+    """
 
     agent_request: str
     qemu_request: str
+    boot_id: str = ""
 
 
 class Issued(Struct, frozen=True, kw_only=True, tag="issued"):

@@ -75,6 +75,11 @@ default_tls_x509_verify = 1
 migrate_tls_x509_cert_dir = "{pki}"
 migrate_tls_x509_verify = 1
 """
+# libvirtd takes the firmware's UUID from this program. All nodes would have the test machine's.
+DMIDECODE = """\
+#!/bin/sh
+printf 'System Information\\n\\tManufacturer: Lab\\n\\tUUID: {uuid}\\n\\n'
+"""
 LEASES_CONF = 'lock_manager = "lockd"\n'
 POOL_XML = "<pool type='dir'><name>{name}</name><target><path>{path}</path></target></pool>\n"
 
@@ -90,6 +95,7 @@ if [ -e /dev/kvm ]; then
     mount --bind {dir}/kvm /dev/kvm
 fi
 mount --bind {dir}/boot_id /proc/sys/kernel/random/boot_id
+mount --bind {dir}/dmidecode /usr/sbin/dmidecode
 {etc}
 mount --bind {dir}/etc-libvirt /etc/libvirt
 mount --bind {dir}/var-log-libvirt /var/log/libvirt
@@ -143,6 +149,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
         (self.directory / "var-log-swtpm").mkdir()
         self._write_libvirt_files()
         self._write_accounts()
+        write_dmidecode(self.directory / "dmidecode")
         for place in (NODE_ARTEFACT_DIR, NODE_CONFIG_DIR, NODE_STATE_DIR, runtime.RUNTIME_DIR):
             self.inside(place).mkdir(parents=True)
         os.chown(self.inside(NODE_STATE_DIR), AGENT_UID, AGENT_UID)
@@ -293,6 +300,12 @@ class LightNode(Struct, frozen=True, kw_only=True):
             run=self.directory / "run",
             ready=READY_FILE,
         )
+
+
+def write_dmidecode(path: Path) -> None:
+    """Write the program that gives a node a firmware UUID of its own."""
+    path.write_text(DMIDECODE.format(uuid=uuid.uuid4()))
+    path.chmod(0o755)
 
 
 def entering(anchor: int) -> tuple[str, ...]:

@@ -40,6 +40,7 @@ from controlplane.cli.vm.adoption import adopt, release_node
 from sdk.views.node import (
     DeviceFacts,
     Inventory,
+    MachineIdentity,
     NodeOff,
     NodeRow,
     NodeView,
@@ -261,8 +262,29 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         ("Versions", ", ".join(f"{k} {v}" for k, v in has.versions.items()) or out.NOTHING),
         ("Labels", out.labels(seen.labels)),
         ("Boot id", seen.boot_id or out.NOTHING),
+        *_machines(seen),
         ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),
     ]
+
+
+def _machines(seen: NodeView) -> list[tuple[str, str]]:
+    """Return the node's hardware identity, and the last other machine with its certificate."""
+    rows = [] if seen.machine is None else [("Hardware identity", _identity(seen.machine))]
+    if (other := seen.other_machine) is not None:
+        lines = [
+            f"{other.address} used this node's certificate, last at {out.stamp(other.seen_at)}",
+            f"running VMs: {other.running_guests}",
+            *([] if other.identity is None else [_identity(other.identity)]),
+        ]
+        rows.append(("Other machine", "\n".join(lines)))
+    return rows
+
+
+def _identity(machine: MachineIdentity) -> str:
+    return (
+        f"firmware UUID: {machine.firmware_uuid or out.NOTHING}\n"
+        f"permanent MACs: {', '.join(machine.macs) or out.NOTHING}"
+    )
 
 
 def _overlay_networks(seen: NodeView, has: Inventory) -> list[tuple[str, str]]:

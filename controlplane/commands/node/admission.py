@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.node.replacement import check_replacement, is_same_machine
+from controlplane.commands.node.replacement import NO_STATE, check_replacement, has_state_of
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from shared.errors import Conflict, Forbidden, NotFound, StateConflict, Unauthenticated
@@ -88,7 +88,7 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
 
     ``serial`` is of the certificate that is issued when this returns APPROVED; WAITING issues none.
     A node that exists already must be revoked first. Another machine takes its place only if no
-    guest can still run there; ``boot_id`` and ``generations`` show that it is the same machine.
+    guest can still run there; ``boot_id`` and ``generations`` show that it has the node's state.
     Raises Unauthenticated for an expired token or one used by another node, Forbidden for a name
     that the token is not for, Conflict for a name or an address that another machine has.
     """
@@ -191,10 +191,8 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
                 "sure that the old one is off, and revoke it first (novacron node revoke "
                 f"{self.name})"
             )
-        if node is not None and not is_same_machine(
-            transaction, node, self.boot_id, self.generations
-        ):
-            check_replacement(transaction, node)
+        if node is not None and not has_state_of(transaction, node, self.boot_id, self.generations):
+            check_replacement(transaction, node, NO_STATE)
         revoked = {each.id for each in transaction.all_of(Admission) if each.revoked_at is not None}
         in_use = {each.id: each.address for each in transaction.all_of(Admission)}
         in_use |= {node.name: node.address for node in transaction.nodes()}
@@ -280,7 +278,8 @@ def revoke_certificates(transaction: Transaction, name: str, reason: str) -> Non
 class RenewCertificate(Struct, frozen=True, kw_only=True, tag="renew_certificate"):
     """Records a node's new certificate, given for the one that it shows. Returns its name.
 
-    Raises Unauthenticated when the shown certificate was revoked or replaced.
+    Raises Unauthenticated when the shown certificate was revoked or replaced. Raises Conflict in a
+    boot that has not joined: a copy's renewal would invalidate the original's newer certificate.
     """
 
     name: str
@@ -288,11 +287,18 @@ class RenewCertificate(Struct, frozen=True, kw_only=True, tag="renew_certificate
     shown: str
     serial: str
     expires_at: datetime
+    boot_id: str = ""
 
     def decide(self, transaction: Transaction) -> str:
         known = transaction.find(Admission, self.name)
         if (why := refusal_of(known, self.shown)) is not None:
             raise Unauthenticated(why)
+        node = transaction.node_by_name(self.name)
+        if node is not None and self.boot_id not in ("", node.last_boot_id):
+            raise Conflict(
+                f"this machine has not connected as node {self.name!r} since it booted: its "
+                "certificate is renewed once it has"
+            )
         admission = known or Admission(
             id=self.name, address=self.address, approved=True, created_at=transaction.now
         )

@@ -31,7 +31,8 @@ NodeCheck = Callable[[Transaction, Vm, str], None]
 class ConfirmOff(Struct, frozen=True, kw_only=True, tag="confirm_off"):
     """Records an operator's confirmation that an unreachable node is off. Returns the node's id.
 
-    Raises NotFound, StateConflict while the node's agent is connected.
+    It also lets a machine in that was refused the node's name. Raises NotFound, StateConflict while
+    the node's agent is connected.
     """
 
     node_id: str
@@ -40,6 +41,9 @@ class ConfirmOff(Struct, frozen=True, kw_only=True, tag="confirm_off"):
     def decide(self, transaction: Transaction) -> str:
         node = transaction.node(self.node_id)
         if node.is_off:
+            if node.other_machine is not None:
+                transaction.audit("node.confirm_off", node.id, self.by)
+                transaction.put(replace(node, other_machine=None, updated_at=transaction.now))
             return node.id
         if node.state is NodeState.READY:
             raise StateConflict(
@@ -47,7 +51,7 @@ class ConfirmOff(Struct, frozen=True, kw_only=True, tag="confirm_off"):
                 f"drain it (novacron node drain {node.name})"
             )
         transaction.audit("node.confirm_off", node.id, self.by)
-        record_off(transaction, node, OffProof.PERSON, self.by)
+        record_off(transaction, replace(node, other_machine=None), OffProof.PERSON, self.by)
         return node.id
 
 

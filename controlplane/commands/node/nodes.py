@@ -7,7 +7,14 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.admission import refusal_of, revoke_certificates
 from controlplane.commands.node.hardware import forget_hardware, record_hardware
-from controlplane.commands.node.replacement import check_replacement
+from controlplane.commands.node.replacement import (
+    NO_STATE,
+    check_not_spared,
+    check_replacement,
+    doubt_about,
+    has_returned,
+    with_other_machine,
+)
 from controlplane.commands.pool_markers import record_markers
 from controlplane.commands.resources.shares import forget_share
 from controlplane.commands.resources.volumes import reassign_volumes
@@ -15,6 +22,7 @@ from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
     HARDWARE_LEVEL,
+    REVIEW_LEVEL,
     TOPOLOGY_LEVEL,
     check_agent,
     has_level,
@@ -26,6 +34,7 @@ from shared.journals.migration import DrainJournal
 from shared.messages.hardware import HardwareReport
 from shared.model import Node, NodeState, Vm
 from shared.parts.inventory import Inventory
+from shared.parts.machines import MachineEvidence, OtherMachine
 from shared.parts.node_faults import NodeFault, ReportedFault
 from shared.parts.node_power import PowerTestJournal, ended_boot
 from shared.parts.restores import NodeRecovery
@@ -36,6 +45,10 @@ WAS_NOT_OFF = (
     "it was recorded as off, but it never stopped running: another machine may have been powered "
     "off. Check its power devices (novacron node power show), then uncordon it"
 )
+REPLACED = (
+    "it may be another machine now, and its power devices may still control the old one. Check "
+    "them (novacron node power show), then uncordon it"
+)
 
 
 class JoinNode(Struct, frozen=True, kw_only=True):
@@ -43,9 +56,9 @@ class JoinNode(Struct, frozen=True, kw_only=True):
 
     The caller has checked that the certificate has this name; this checks that the one with
     ``serial`` is still valid. A new node gets its record here, and becomes ready only when its
-    agent has accepted the term. ``has_state`` is False for an agent that has never had a session:
-    it may be on another machine, with a copy of the certificate. Raises Unauthenticated, Forbidden
-    for an agent that is too old, Conflict while guests may run on the node's last machine.
+    agent has accepted the term. ``has_state`` is False for an agent that has never had a session
+    on its hardware. Raises Unauthenticated, Forbidden for an agent that is too old, Conflict for
+    what may be another machine while guests may run on the node's last one.
     """
 
     name: str
@@ -57,6 +70,7 @@ class JoinNode(Struct, frozen=True, kw_only=True):
     faults: tuple[ReportedFault, ...] = ()
     serial: str = ""
     has_state: bool = True
+    machine: MachineEvidence | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -64,8 +78,7 @@ class JoinNode(Struct, frozen=True, kw_only=True):
             raise Unauthenticated(why)
         check_agent(transaction, self.inventory.versions.agent)
         known = transaction.node_by_name(self.name)
-        if known is not None and known.boot_id != self.boot_id and not self.has_state:
-            check_replacement(transaction, known)
+        is_replaced = known is not None and self._check_machine(transaction, known)
         node = known or Node(
             id=transaction.new_id("node"),
             name=self.name,
@@ -84,6 +97,7 @@ class JoinNode(Struct, frozen=True, kw_only=True):
             left_at=None,
             faults=_recorded(transaction, node, self.faults),
         )
+        joined = self._with_machine(transaction, node, joined, is_replaced=is_replaced)
         was_not_off = ended_boot(node.boot_id) == self.boot_id
         if was_not_off:
             # Guests that were restarted elsewhere are destroyed here, as after any move; the others
@@ -106,6 +120,46 @@ class JoinNode(Struct, frozen=True, kw_only=True):
         if has_level(transaction, TOPOLOGY_LEVEL):
             record_markers(transaction, joined)
         return node.id
+
+    def _check_machine(self, transaction: Transaction, node: Node) -> bool:
+        """Return whether another machine may be taking the node's place. Raises Conflict."""
+        doubt = doubt_about(transaction, node, self.boot_id, self.machine)
+        if doubt:
+            check_not_spared(node, self.boot_id)
+        if doubt or (node.boot_id != self.boot_id and not self.has_state):
+            check_replacement(transaction, node, doubt or NO_STATE)
+        return bool(doubt)
+
+    def _with_machine(
+        self, transaction: Transaction, node: Node, joined: Node, *, is_replaced: bool
+    ) -> Node:
+        """Return the joined node with its hardware, and with what follows from a change of it."""
+        if is_replaced and node.power is not None and node.power.devices:
+            # The old machine's "off" must not count as proof about the new one.
+            transaction.event("node.cordoned", node.id, self.by, name=self.name, reason=REPLACED)
+            power = replace(node.power, proven_at=None)
+            joined = replace(
+                joined, power=power, cordoned=True, cordon_reason=REPLACED, hands_off=True
+            )
+        if self.machine is None or not has_level(transaction, REVIEW_LEVEL):
+            return joined
+        joined = replace(joined, machine=self.machine.identity)
+        if is_replaced:
+            transaction.event(
+                "node.replaced", node.id, self.by, name=self.name, address=self.address
+            )
+        if not node.is_off and has_returned(transaction, node, self.boot_id, self.machine):
+            displaced = OtherMachine(
+                address=node.address,
+                boot_id=node.boot_id,
+                identity=node.machine,
+                since=transaction.now,
+                seen_at=transaction.now,
+            )
+            return with_other_machine(transaction, joined, displaced)
+        if node.other_machine is not None and node.other_machine.boot_id == self.boot_id:
+            return replace(joined, other_machine=None)
+        return joined
 
 
 class ReportInventory(Struct, frozen=True, kw_only=True):

@@ -193,6 +193,15 @@ RULES: tuple[AlertRule, ...] = (
         summary="The {kind} {part} of {node} is failing: {counter} rose from {before} to {value}",
     ),
     AlertRule(
+        name="node_duplicate",
+        figure="novacron_node_duplicate",
+        by=("node",),
+        above=0,
+        for_s=0,
+        severity=Severity.CRITICAL,
+        summary="Another machine uses the certificate of node {node}",
+    ),
+    AlertRule(
         name="node_cannot_run_guests",
         figure="novacron_node_cannot_run_guests",
         by=("node",),

@@ -81,6 +81,8 @@ _PHRASES = {
     "node.silent": "is unreachable",
     "node.off": "is off",
     "node.booted": "has booted",
+    "node.duplicate": "has its certificate used by another machine",
+    "node.replaced": "runs on other hardware now",
     "node.came_back": "is online again",
     "node.cannot_run_guests": "accepts no new VMs",
     "node.runs_guests_again": "can run VMs again",
@@ -188,6 +190,7 @@ _PHRASES = {
 _BAD_ENDS = (
     *("failed", "failing", "crashed", "damaged", "fired", "unusable", "unreachable"),
     *("lost", "lost_with_node", "silent", ".off", "was_not_off", "old_runs", "vm.gone"),
+    "node.duplicate",
 )
 _DETAILS = ("summary", "detail", "why", "reason")
 # The word before a node, by the kind of event and the key of its data.

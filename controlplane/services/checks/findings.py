@@ -18,6 +18,7 @@ from controlplane.services.checks.nodes import (
     check_admissions,
     check_clocks,
     check_cpu_models,
+    check_machines,
     check_nodes,
 )
 from controlplane.services.checks.operations import check_operation
@@ -150,6 +151,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_untrusted_proxies(context),
         *_of_features(context, now),
         *check_nodes(state, versions),
+        *check_machines(nodes, now),
         *check_hardware(state),
         *check_pools(state, nodes),
         *check_cpu_models(settings),

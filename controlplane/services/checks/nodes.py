@@ -218,6 +218,34 @@ def _issue(
     )
 
 
+def check_machines(nodes: Iterable[Node], now: datetime) -> Iterator[Issue]:
+    """Yield nodes whose certificate another machine uses, and those without an identity."""
+    for node in nodes:
+        if (other := node.other_machine) is not None and other.is_recent(now):
+            guests = other.running_guests
+            runs = f", and runs {counted(guests, 'VM')}, which may now run twice" if guests else ""
+            yield _issue(
+                node,
+                FindingCode.NODE_DUPLICATE,
+                "another machine uses its certificate",
+                "if that is a copy, power it off. If it replaces the node, or is the node with new "
+                f"hardware, make sure that the old machine is off: novacron node confirm-off "
+                f"{NAME} (see docs/runbooks/node-duplicate.md)",
+                own=f": it has the address {other.address}{runs}",
+                verdict=FindingVerdict.FAILED,
+                since=other.since,
+            )
+        if node.machine is not None and node.machine.is_empty:
+            yield _issue(
+                node,
+                FindingCode.NODE_WITHOUT_IDENTITY,
+                "has neither a firmware UUID nor a permanent MAC address, so a reboot cannot be "
+                "told from a copy of its disks, and its VMs then wait for node confirm-off",
+                f"install dmidecode on {NAME}, and restart libvirtd and novacron-agent; or drain "
+                "the node before each reboot",
+            )
+
+
 def check_admissions(
     admissions: Iterable[Admission], nodes: Mapping[str, str], now: datetime
 ) -> Iterator[Issue]:

@@ -142,7 +142,8 @@ async def enrol(context: Context, enrolment: Enrolment) -> EnrolmentView:
 async def renew(context: Context, name: str, serial: str, renewal: Renewal) -> Issued:
     """Issue new certificates to a node that shows a valid one.
 
-    Raises Unauthenticated, ValidationFailed, Unavailable; Forbidden for an unknown node.
+    Raises Unauthenticated, ValidationFailed, Unavailable; Forbidden for an unknown node, Conflict
+    for a machine that is not the node's.
     """
     issuer = issuer_of(context)
     plan = issuer.plan(renewal)
@@ -155,6 +156,7 @@ async def renew(context: Context, name: str, serial: str, renewal: Renewal) -> I
             name=name,
             address=address,
             shown=serial,
+            boot_id=renewal.boot_id,
             serial=plan.serial_text,
             expires_at=plan.expires_at,
         )

@@ -180,6 +180,8 @@ def node_view(state: ClusterState, versioned: Versioned[Node]) -> NodeView:
         left_at=node.left_at,
         address=node.address,
         boot_id=node.boot_id,
+        machine=node.machine,
+        other_machine=node.other_machine,
         inventory=node.inventory,
         foreign_domains=strangers(state, node),
         must_tell=must_tell(state.cluster(), node),

@@ -39,6 +39,8 @@ class FindingCode(enum.StrEnum):
     ETCD_SHORT_OF_ROOM = "etcd_short_of_room"
     NODE_SILENT = "node_silent"
     NODE_OFF = "node_off"
+    NODE_DUPLICATE = "node_duplicate"
+    NODE_WITHOUT_IDENTITY = "node_without_identity"
     NODE_LIBVIRT_SILENT = "node_libvirt_silent"
     NODE_STARTS_NO_GUESTS = "node_starts_no_guests"
     HARDWARE_FAILING = "hardware_failing"

@@ -12,6 +12,7 @@ from shared.model import (
     NodeState,
 )
 from shared.parts.inventory import Inventory
+from shared.parts.machines import MachineIdentity, OtherMachine
 from shared.parts.node_faults import NodeFault
 from shared.parts.node_power import NodeOff, PowerFault
 from shared.parts.taints import Taint
@@ -99,6 +100,8 @@ class NodeView(Struct, frozen=True, kw_only=True):
     left_at: datetime | None
     address: str
     boot_id: str
+    machine: MachineIdentity | None = None
+    other_machine: OtherMachine | None = None
     inventory: Inventory | None
     foreign_domains: tuple[str, ...]
     must_tell: bool

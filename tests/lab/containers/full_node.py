@@ -25,6 +25,7 @@ from tests.lab.layout import (
     tunnel_address,
 )
 from tests.lab.link import SupervisorLink, wait_until
+from tests.lab.nodes import write_dmidecode
 from tests.lab.processes import ProcessKey, find_by_mount, kill_all
 from tests.lab.remote_shell import COMMAND_LIMIT_S, RemoteShell, ssh_options
 from tests.lab.state import anchor_program
@@ -103,6 +104,8 @@ class FullNode(Struct, frozen=True, kw_only=True):
         (upper / "etc" / "hostname").write_text(f"{self.name}\n")
         hosts = "".join(f"{node.address} {node.name}\n" for node in others)
         (upper / "etc" / "hosts").write_text(f"127.0.0.1 localhost\n{hosts}")
+        (upper / "usr" / "sbin").mkdir(parents=True)
+        write_dmidecode(upper / "usr" / "sbin" / "dmidecode")
         if self.has_tunnels:
             address = tunnel_address(self.address)
             unit = upper / TUNNEL_UNIT.relative_to("/")

@@ -10,7 +10,7 @@ from msgspec import Struct
 from shared.errors import FieldError
 from shared.messages.queries import FilesToDelete, RetainedFiles
 from shared.model import ApiKey, Problem
-from shared.parts import node_power, spec_parts
+from shared.parts import machines, node_power, spec_parts
 from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.attachments import PoolFile
 from shared.parts.cluster.balancer_status import BalancerStatus, RebalanceAdvice
@@ -507,7 +507,20 @@ NODE_POWER = node_power.NodePower(
     faults=(node_power.PowerFault(replica="r1", why="wrong password", since=AT),),
     answers=(node_power.DeviceAnswer(device="fence_ipmilan 10.0.9.11", is_on=True, since=AT),),
 )
+MACHINE = machines.MachineIdentity(
+    firmware_uuid="4c4c4544-0042-3510-8054-b4c04f564433", macs=("00:00:5e:00:53:01",)
+)
 NODE_FIELDS: dict[str, Any] = {
+    "machine": MACHINE,
+    "other_machine": machines.OtherMachine(
+        address="10.0.0.12",
+        boot_id="boot-2",
+        identity=MACHINE,
+        running_guests=2,
+        identical=True,
+        since=AT,
+        seen_at=AT,
+    ),
     "off": node_power.NodeOff(at=AT, by="user-1", proof=node_power.OffProof.PERSON),
     "power": NODE_POWER,
     "taints": (Taint(key="gpu", value="yes", effect=TaintEffect.AVOID),),

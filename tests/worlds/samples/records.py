@@ -34,6 +34,7 @@ from shared.parts import (
     restores,
     spec_parts,
 )
+from shared.parts.machines import MachineEvidence
 from shared.records import backups, coordination
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.node_hardware import PartKind
@@ -52,6 +53,7 @@ from tests.worlds.samples.library import (
     CLUSTER,
     FAULTS,
     LIBRARY,
+    MACHINE,
     NODE_FIELDS,
     PROBLEM,
     TRACE,
@@ -187,6 +189,7 @@ SAMPLES: tuple[Struct, ...] = (
         together=True,
         foreign_domains=("theirs",),
         faults=FAULTS,
+        machine=MachineEvidence(identity=MACHINE, earlier_boots=("boot-0",), last_session="boot-0"),
     ),
     protocol.TermAccepted(term=TERM),
     REPORT,
@@ -289,7 +292,9 @@ SAMPLES: tuple[Struct, ...] = (
         ),
         silence="none",
     ),
-    telemetry.TelemetryHello(node_name="kvm1", node_id="node-1", incarnation="abc"),
+    telemetry.TelemetryHello(
+        node_name="kvm1", node_id="node-1", incarnation="abc", boot_id="boot-1"
+    ),
     telemetry.Batch(number=4, samples=(SAMPLE,), dropped=2, spans=(SPAN,), spans_dropped=3),
     telemetry.BatchSeen(number=4, wants_spans=True),
     telemetry.TelemetryRefused(problem=PROBLEM),

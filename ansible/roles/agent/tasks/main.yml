@@ -20,6 +20,7 @@
       - ovmf
       - swtpm
       - swtpm-tools
+      - dmidecode
 
 - name: Set up storage
   ansible.builtin.import_tasks: storage.yml

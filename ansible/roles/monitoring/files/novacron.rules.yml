@@ -22,6 +22,8 @@ groups:
         expr: max by (phase) (last_over_time(novacron_stuck_vms[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:hardware_failing
         expr: max by (node, kind, part, counter, before) (last_over_time(novacron_hardware_failing[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:node_duplicate
+        expr: max by (node) (last_over_time(novacron_node_duplicate[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:node_cannot_run_guests
         expr: max by (node) (last_over_time(novacron_node_cannot_run_guests[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:overlay_changes_wait
@@ -144,6 +146,13 @@ groups:
           summary: "The {{ $labels.kind }} {{ $labels.part }} of {{ $labels.node }} is failing: {{ $labels.counter }} rose from {{ $labels.before }} to {{
             $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/hardware-failing.md
+      - alert: NovaCronNodeDuplicate
+        expr: novacron:node_duplicate > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "Another machine uses the certificate of node {{ $labels.node }}"
+          runbook_url: docs/runbooks/node-duplicate.md
       - alert: NovaCronNodeCannotRunGuests
         expr: novacron:node_cannot_run_guests > 0
         for: 1m

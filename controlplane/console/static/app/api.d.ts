@@ -3637,6 +3637,15 @@ export interface LossView {
   size_gib: number;
 }
 
+/**
+ * The UUID in a machine's firmware (SMBIOS), and the permanent MAC addresses of its NICs. Each
+ * is empty if the machine has none, only a placeholder, or if it could not be read.
+ */
+export interface MachineIdentity {
+  firmware_uuid: string;
+  macs: string[];
+}
+
 /** The CPUs and memory of a node before overcommit and reserve. */
 export interface MachineSize {
   cpus: number;
@@ -4921,6 +4930,8 @@ export interface NodeView {
   left_at: string | null;
   address: string;
   boot_id: string;
+  machine: MachineIdentity | null;
+  other_machine: OtherMachine | null;
   inventory: Inventory | null;
   foreign_domains: string[];
   must_tell: boolean;
@@ -5036,6 +5047,21 @@ export interface OrphanedFile {
   name: string;
   node: string;
   used_bytes: number;
+}
+
+/**
+ * A machine that uses a node's certificate, and is not the one that counts as the node.
+ * `running_guests` is the number of VMs that it runs. `identical`: it was up at the same time as
+ * the node's machine and has the same hardware identity, as a cloned virtual machine may.
+ */
+export interface OtherMachine {
+  address: string;
+  boot_id: string;
+  identity: MachineIdentity | null;
+  running_guests: number;
+  identical: boolean;
+  since: string;
+  seen_at: string;
 }
 
 /**

@@ -40,6 +40,7 @@ from shared.messages.protocol import (
 )
 from shared.messages.queries import Answer, Query, QueryKind
 from shared.model import NodeState, ObservedPower, Term
+from shared.parts.machines import MachineEvidence, MachineIdentity
 from shared.parts.restores import Restored
 from shared.records.cluster import Cluster
 from tests.sim.virtual_loop import run_virtual
@@ -317,6 +318,34 @@ async def test_a_second_machine_with_a_nodes_certificate_is_refused() -> None:
         assert rejected.problem.code == "conflict"
         assert it.state.nodes[it.node_id].record.boot_id == "boot-1"
         assert not first.peer.closed
+
+
+async def test_a_session_that_outlasts_another_boots_hello_proves_two_machines() -> None:
+    machine = MachineEvidence(identity=MachineIdentity(firmware_uuid="1"))
+    async with site() as it:
+        first = await it.joined(machine=machine)
+        for heartbeats in range(4):
+            assert it.state.nodes[it.node_id].record.other_machine is None
+            await first.send(Heartbeat(number=heartbeats))
+            twin = it.dial()
+            await twin.send(a_hello(boot_id="boot-2", machine=machine))
+            await twin.expect(Rejected)
+            await asyncio.sleep(AgentSessionSettings().silence_limit_s * 0.4)
+        other = it.state.nodes[it.node_id].record.other_machine
+        assert other is not None
+        assert (other.boot_id, other.identical) == ("boot-2", True)
+
+
+async def test_of_two_machines_that_greet_at_once_only_the_recorded_one_gets_a_session() -> None:
+    async with site() as it:
+        first = it.dial()
+        await first.send(a_hello())
+        welcome = await first.expect(Welcome)
+        second = await it.joined(boot_id="boot-2")
+        await second.expect(InSync)
+        await first.send(TermAccepted(term=welcome.term))
+        assert "at the same time" in (await first.expect(Rejected)).problem.detail
+        assert not second.peer.closed
 
 
 async def test_a_node_that_booted_anew_is_let_in_once_its_last_boot_is_not_heard() -> None:

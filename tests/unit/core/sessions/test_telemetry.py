@@ -54,6 +54,18 @@ async def test_a_node_speaks_for_itself_and_its_vms() -> None:
         await server
 
 
+@pytest.mark.parametrize(("boot_id", "is_taken"), [("boot-1", True), ("boot-0", False)])
+async def test_samples_of_a_replaced_machine_are_dropped(boot_id: str, is_taken: bool) -> None:
+    world, windows = CoreWorld(), Kept()
+    stream, _ = serving(world, windows)
+    await stream.send(
+        TelemetryHello(node_name="n1", node_id=world.node_id, incarnation="i", boot_id=boot_id)
+    )
+    await stream.send(Batch(number=1, samples=(Sample(object=world.node_id, at=1.0),)))
+    await stream.receive()
+    assert bool(windows.objects) is is_taken
+
+
 async def test_the_clocks_of_nodes_that_send_samples_are_known() -> None:
     world, windows = CoreWorld(), Kept()
     stream, server = serving(world, windows)

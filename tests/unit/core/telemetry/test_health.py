@@ -25,6 +25,7 @@ from controlplane.telemetry.windows import Windows
 from shared.messages.samples import Sample
 from shared.model import NodeState, ObservedPower
 from shared.parts.inventory import PoolFacts
+from shared.parts.machines import OTHER_MACHINE_REPORTED_FOR, OtherMachine
 from shared.parts.node_faults import NodeFault, NodeFaultKind
 from shared.parts.node_power import NodePower, PowerDevice, PowerFault, as_off
 from shared.parts.ovn import OvnFacts, OvnService, OvnState
@@ -134,6 +135,18 @@ async def test_a_node_that_is_off_is_missed_unless_it_is_to_be() -> None:
         world.change(world.node_id, **known)
         assert (await world.rows("node_off"))["n1", world.node_id] == 0, known
         world.change(world.node_id, hands_off=False, lost=False)
+
+
+async def test_a_node_is_duplicate_until_the_other_machine_has_been_gone_for_a_while() -> None:
+    world = Watched()
+    figure, key = "node_duplicate", ("n1", world.node_id)
+    assert (await world.rows(figure))[key] == 0
+    now = world.clock.now()
+    other = OtherMachine(address="192.0.2.9", boot_id="boot-9", since=now, seen_at=now)
+    world.change(world.node_id, other_machine=other)
+    assert (await world.rows(figure))[key] == 1
+    world.clock.at += OTHER_MACHINE_REPORTED_FOR
+    assert (await world.rows(figure))[key] == 0
 
 
 async def test_a_node_that_cannot_run_guests_is_told_while_in_service() -> None:

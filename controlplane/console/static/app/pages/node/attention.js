@@ -18,6 +18,7 @@ import { Button } from "../../parts/button.js";
 import { Icon } from "../../parts/icon.js";
 import { Ago, Band, Card } from "../../parts/page.js";
 import { FailingHardware } from "./hardware.js";
+import { OtherMachine } from "./other_machine.js";
 import { OverlayTrouble } from "./overlays.js";
 
 /** @import { Children } from "../../../vendor/ui.js" */
@@ -28,6 +29,11 @@ import { OverlayTrouble } from "./overlays.js";
  *   read
  */
 export function Attention({ row, node }) {
+  return [node && h(OtherMachine, { key: "other", row, node }), h(State, { key: "own", row, node })];
+}
+
+/** @param {{row: NodeRow, node: NodeView | undefined}} props */
+function State({ row, node }) {
   if (isOff(row)) return h(Off, { row, node });
   if (row.state !== "ready") return h(Silent, { row });
   const latest = latestDrain(row);

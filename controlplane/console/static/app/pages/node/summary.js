@@ -48,6 +48,8 @@ export function Summary({ row, node }) {
               `libvirt ${has.versions.libvirt} · QEMU ${has.versions.qemu} · Linux ${has.versions.kernel}`,
             ],
             ["Address", node.address],
+            ["Firmware UUID", node.machine?.firmware_uuid],
+            ["Permanent MACs", node.machine?.macs?.join(", ")],
             [
               "Taints",
               node.taints
