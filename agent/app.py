@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TYPE_CHECKING
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from agent.append_log import AppendLog
 from agent.backup.fetch import DiskFetches
@@ -68,6 +68,7 @@ from shared.messages.protocol import Desired, ImageProgress, MigrationProgress, 
 from shared.messages.queries import QueryKind
 from shared.messages.telemetry import TelemetryHello
 from shared.parts.tpm import FirmwareState
+from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.executor import Offload
 
 if TYPE_CHECKING:
@@ -114,6 +115,7 @@ class AgentPorts(Struct, frozen=True):
     standbys: StandbyDisks | None = None
     read_hardware: ReadHardware | None = None
     read_identity: ReadIdentity | None = None
+    clock: Clock = field(default_factory=SystemClock)
 
 
 class VmManagement(Struct, frozen=True):
@@ -224,11 +226,9 @@ class Agent:
         self._outgoing = ReportQueue()
         self._vms = build_vm_management(node, ports, self._report, self._outgoing.put_progress)
         self.fence, self.reconciler = self._vms.fence, self._vms.reconciler
+        reconciler, enqueue = self.reconciler, self._vms.queue.add
         self._uefi = UefiVariableWatcher(
-            ports.hypervisor,
-            self.reconciler.desired,
-            self.reconciler.is_paused,
-            self._vms.queue.add,
+            ports.hypervisor, reconciler.desired, reconciler.is_paused, enqueue
         )
         self._consoles: ConsoleStreams | None = None
         self._guest_monitor: GuestMonitor | None = None
@@ -238,9 +238,7 @@ class Agent:
         others[QueryKind.RELAY_PORT] = partial(answer_probe, ports.reach)
         if guests is not None:
             self._consoles = ConsoleStreams(guests.consoles, guests.dial)
-            self._guest_monitor = GuestMonitor(
-                guests.agents, self.reconciler.domain_of, self._vms.queue.add
-            )
+            self._guest_monitor = GuestMonitor(guests.agents, reconciler.domain_of, enqueue)
             others[QueryKind.CONSOLE_OPEN] = self._consoles.open
             others[QueryKind.GUEST] = self._guest_monitor.answer
         self._fetches = DiskFetches(
@@ -249,8 +247,8 @@ class Agent:
             ports.exports,
             self._vms.disks.changes.following,
             self._vms.markers,
-            self.reconciler.may_use,
-            self._vms.queue.add,
+            reconciler.may_use,
+            enqueue,
         )
         handlers: dict[type[BackupOrder], Handler] = {
             FetchDisks: self._fetches.fetch,
@@ -285,6 +283,7 @@ class Agent:
             ports.rng,
             self._note_joined,
             others,
+            ports.clock,
             ports.read_hardware,
             ports.read_identity,
         )

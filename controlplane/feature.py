@@ -24,7 +24,7 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.replica_ports import ReplicaPorts, ReplicaSettings
 from controlplane.sagas.context import Saga
 from controlplane.services.context import Context
-from controlplane.services.extensions import Checks, RepeatedResult, RowView, Upcoming
+from controlplane.services.extensions import Checks, Pending, RepeatedResult, RowView, Upcoming
 from controlplane.services.public_urls import public_url_or
 from controlplane.services.resources.named_resources import ResourceKind
 from controlplane.services.schemas.requests import ObjectKind
@@ -111,7 +111,8 @@ class Feature(Struct, frozen=True, kw_only=True):
     ``requires`` names the other features that it imports. Each of ``kinds`` gets routes to list,
     get, create and delete. ``defaults`` sets the ports that need no running replica, and stand-ins
     for its adapters; those of ``ReplicaPorts`` and then ``on_replica`` override them. Commands need
-    no entry: ``commands/forwardable.py`` finds them.
+    no entry: ``commands/forwardable.py`` finds them. A feature that stops or deletes by itself
+    lists that in ``pending``, for the review of a restore.
     """
 
     name: str
@@ -124,6 +125,7 @@ class Feature(Struct, frozen=True, kw_only=True):
     results: tuple[RepeatedResult, ...] = ()
     rows: Mapping[ObjectKind, RowView] = {}
     upcoming: Upcoming | None = None
+    pending: Pending | None = None
     defaults: Callable[[Ports], None] = lambda ports: None
     on_replica: Callable[[ReplicaSetup], None] = lambda setup: None
     on_term: Callable[[TermSetup], None] = lambda setup: None

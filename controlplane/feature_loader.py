@@ -185,3 +185,5 @@ def extend(extensions: Extensions, feature: Feature) -> None:
     extensions.rows.update(feature.rows)
     if feature.upcoming is not None:
         extensions.upcoming.append(feature.upcoming)
+    if feature.pending is not None:
+        extensions.pending.append(feature.pending)

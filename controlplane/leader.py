@@ -31,6 +31,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 
 from msgspec import Struct
 
@@ -48,6 +49,7 @@ from controlplane.ports.tracing import Tracing
 from controlplane.ports.vaults import VaultCalls, no_vaults
 from controlplane.power.port import NoPowerDevices, PowerSwitch
 from controlplane.reconcilers import loop
+from controlplane.reconcilers.cluster.clock_watch import ClockJudge, WatchClocks
 from controlplane.reconcilers.cluster.compaction import CompactStore
 from controlplane.reconcilers.cluster.deadlines import ExpireOperations
 from controlplane.reconcilers.cluster.history import TrimCopiedHistory
@@ -110,6 +112,9 @@ log = logging.getLogger(__name__)
 # Delay between the command to step down and the end of the term, so that its result, and those of
 # other commands at the same moment, are sent before peers see another leader.
 ANSWERS_FIRST_S = 0.1
+
+# True in the tasks of a term. A loop that calls a use case does not become a client by that.
+_IS_LOOP: ContextVar[bool] = ContextVar("is_loop", default=False)
 
 
 class LeaderDependencies(Struct, frozen=True):
@@ -175,7 +180,7 @@ class Leader:
         if self._applier is None:
             raise NoLeader("this replica is not the leader: try again in a few seconds")
         with span("commit", if_refused=False):
-            return await self._applier.submit(command, limit_s)
+            return await self._applier.submit(command, limit_s, requested=not _IS_LOOP.get())
 
     async def ask(self, node_id: str, query: Query) -> bytes:
         if self.agent_sessions is None:
@@ -192,8 +197,9 @@ class Leader:
         applier: Applier | None = None
         sessions: AgentSessions | None = None
         capacity: Capacity | None = None
+        was_loop = _IS_LOOP.set(True)
         try:
-            applier = await self._take_over(elected)
+            applier, clocks = await self._take_over(elected)
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(applier.run())
                 tasks.create_task(_until_given_up(applier))
@@ -234,11 +240,12 @@ class Leader:
                 tasks.create_task(RestartLostVms(term, capacity).run())
                 for reconciler in self._reconcilers(term, capacity, others):
                     tasks.create_task(loop.run(reconciler, parts.state.changes))
-                for reconciler in self._periodic_reconcilers(term, capacity):
+                for reconciler in self._periodic_reconcilers(term, capacity, clocks):
                     tasks.create_task(loop.run_periodically(reconciler))
         except BaseExceptionGroup as group:
             raise _single_error(group) from group
         finally:
+            _IS_LOOP.reset(was_loop)
             self._applier, self.agent_sessions = None, None
             parts.metrics.leading(False)
             self._tracing.end_term()
@@ -250,7 +257,7 @@ class Leader:
                 capacity.close()
             parts.informer.follow_again()
 
-    async def _take_over(self, elected: ElectedTerm) -> Applier:
+    async def _take_over(self, elected: ElectedTerm) -> tuple[Applier, ClockJudge]:
         parts = self._parts
         await parts.informer.load(elected.leader_revision)
         marker = await parts.store.get(keys.COMMIT_MARKER)
@@ -260,7 +267,8 @@ class Leader:
         epoch = (known or parts.bootstrap.cluster).epoch
         term = Term(epoch, elected.leader_revision)
         self._tracing.begin_term()
-        return Applier(
+        clocks = ClockJudge(parts.clock, None if known is None else known.clock_doubt)
+        applier = Applier(
             parts.store,
             parts.state,
             term,
@@ -269,7 +277,9 @@ class Leader:
             parts.clock,
             elected.until_writable,
             annotator=self._tracing.annotator,
+            clock_hold=clocks.hold,
         )
+        return applier, clocks
 
     async def _bootstrap(self, applier: Applier) -> Cluster:
         bootstrap = self._parts.bootstrap
@@ -349,10 +359,13 @@ class Leader:
             ReleaseImages(term, lambda: frozenset(informer.replicas)),
         ]
 
-    def _periodic_reconcilers(self, term: TermParts, capacity: Capacity) -> list[loop.Reconciler]:
+    def _periodic_reconcilers(
+        self, term: TermParts, capacity: Capacity, clocks: ClockJudge
+    ) -> list[loop.Reconciler]:
         """Return the loops that only run on a timer."""
         parts = self._parts
         return [
+            WatchClocks(term, clocks, parts.features.setup.peer_reads.latest, parts.boot_id),
             MarkUnreachableNodes(term, parts.session_settings),
             FinishLostDeletions(term),
             FenceUnreachableNodes(term),

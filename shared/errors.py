@@ -236,6 +236,10 @@ class StateConflict(Conflict):
     code = "state_conflict"
 
 
+class AutomationOnHold(StateConflict):
+    """A loop must not stop or delete anything now. No client's request gets this error."""
+
+
 class IllegalTransition(Conflict):
     code = "illegal_transition"
 

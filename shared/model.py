@@ -513,7 +513,8 @@ class Operation(Record, frozen=True, kw_only=True):
     one. ``notes`` are sentences for the user about work that was skipped on purpose.
     ``target_name`` is the target's name at the start; empty below schema level 4. ``trace`` is the
     trace id of the request that started it, which the log lines about it have. ``spans`` is
-    set while traces are exported, from schema level 6 on.
+    set while traces are exported, from schema level 6 on. ``automatic``: no client has requested
+    the saga, so holds on automation apply to its steps.
     """
 
     kind: str
@@ -536,6 +537,7 @@ class Operation(Record, frozen=True, kw_only=True):
     target_name: str = ""
     trace: str = ""
     spans: OperationSpans | None = None
+    automatic: bool = False
 
 
 class ApiKey(Record, frozen=True, kw_only=True):

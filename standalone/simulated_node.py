@@ -171,6 +171,7 @@ async def _run_agent(
         guests=GuestPorts(SimulatedConsoles(state), agents, dialler.console, agents.check_service),
         backups=driver.backups,
         standbys=driver.standbys,
+        clock=clock,
         read_hardware=None if read is None else lambda: inline(lambda: read(boot_id, clock.now())),
     )
 

@@ -69,6 +69,7 @@ from shared.messages.queries import (
     SourceCheck,
 )
 from shared.model import Term
+from shared.runtime.clock import Clock
 from shared.runtime.codec import pack, unpack
 from shared.runtime.retry import Backoff
 from shared.runtime.spans import below
@@ -171,6 +172,7 @@ class Session:
         rng: random.Random,
         joined: Callable[[Joined], None],
         others: Mapping[QueryKind, Answering],
+        clock: Clock,
         read_hardware: ReadHardware | None = None,
         read_identity: ReadIdentity | None = None,
     ) -> None:
@@ -178,6 +180,7 @@ class Session:
         delay other queries.
         """
         self._others = others
+        self._clock = clock
         self._read_hardware = read_hardware
         self.machine = MachineHistory(node.boot_id, fence, read_identity)
         self._replicas = replicas
@@ -377,7 +380,7 @@ class Session:
         number = 0
         while True:
             number += 1
-            await channel.send(Heartbeat(number=number))
+            await channel.send(Heartbeat(number=number, date_s=self._clock.now().timestamp()))
             await asyncio.sleep(period_s)
 
     async def _send_reports(self, channel: LeaderChannel) -> None:

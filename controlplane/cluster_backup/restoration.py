@@ -280,7 +280,8 @@ class _RestorationBuilder:
             epoch=self._epoch,
             # Not this release's level: some agents may not have been upgraded yet.
             schema_level=max(self._cluster.schema_level, RESTORED_LEVEL_MIN),
-            restored=Restored(backup_at=self._header.made_at, at=self._now),
+            restored=Restored(backup_at=self._header.made_at, at=self._now, awaits_review=True),
+            clock_doubt=None,
         )
         audit, *others = self._history(cluster)
         assert isinstance(audit, AuditRecord), "the restore itself comes first"

@@ -101,7 +101,7 @@ def with_changed_expiry(transaction: Transaction, vm: Vm, patch: ExpiryPatch) ->
     if (until := _date_of(patch, transaction.now)) is not None:
         # The node keeps reporting an expired job's power-off, which would end it again at once.
         once = expiry.once and expiry.expired_at is None
-        expiry = replace(expiry, until=until, expired_at=None, once=once)
+        expiry = replace(expiry, until=until, expired_at=None, once=once, was_running=False)
     return replace(vm, expiry=expiry)
 
 

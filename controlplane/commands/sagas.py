@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import end_operation
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from shared.derived.problems import problem
 from shared.derived.states import (
     OPERATION_ENDS,
@@ -231,6 +232,7 @@ def new_saga(
         parent=parent,
         notes=notes,
         trace=by.trace,
+        automatic=transaction.is_automatic and has_level(transaction, REVIEW_LEVEL),
     )
 
 
@@ -254,6 +256,7 @@ def _saga(transaction: Transaction, operation_id: str) -> Operation:
     operation = transaction.find(Operation, operation_id)
     if operation is None or operation.saga is None or operation.state in OPERATION_ENDS:
         raise StateConflict(f"{operation_id} has already finished")
+    transaction.continue_saga(operation)
     return operation
 
 

@@ -16,6 +16,9 @@ from shared.records.vm_schedules import VmSchedule
 # As in cron: a clock that goes back by more was wrong, and the times that it recorded are void.
 # Otherwise one jump into the future would disable schedules until that day.
 CLOCK_STEP_MAX = timedelta(hours=3)
+# What has happened earlier than its time by more than this is undone. Two leaders that the nodes'
+# clocks do not contradict differ by less.
+EARLY_MAX = timedelta(minutes=5)
 
 
 def last_power_request(vm: Vm, now: datetime) -> datetime:
@@ -30,7 +33,7 @@ def with_power_request(transaction: Transaction, vm: Vm) -> Vm:
     if not transaction.count(VmSchedule):
         return vm if vm.scheduled is None else replace(vm, scheduled=None)
     at = max(transaction.now, last_power_request(vm, transaction.now))
-    marks = replace(vm.scheduled or ScheduleMarks(), power_at=at, shut_down_in=0)
+    marks = replace(vm.scheduled or ScheduleMarks(), power_at=at, shut_down_in=0, started=False)
     return replace(vm, scheduled=marks)
 
 

@@ -86,6 +86,10 @@ class Transaction(RecordView):
         self._ids = ids
         self.now = now
         self.term = term
+        # The applier sets these for each command: no client has requested it, and the saga whose
+        # step it is.
+        self.is_automatic = False
+        self.saga: Operation | None = None
         # Those of admission rules, for the answer to a dry run.
         self.warnings: list[str] = []
         # Set by the applier while traces are exported: completes each operation that is written.
@@ -107,6 +111,21 @@ class Transaction(RecordView):
                 yield None if stored is None else stored.record, after
             elif earlier[key] is not after:
                 yield earlier[key], after
+
+    def operations_begun_since(self, savepoint: Savepoint) -> Iterator[Operation]:
+        """Yield the operations that began after a savepoint, also those that have ended."""
+        for before, after in self.changes_since(savepoint):
+            if before is None and isinstance(after, Operation):
+                yield after
+        for entry in self._history[savepoint.history_length :]:
+            if isinstance(entry, FinishedOperation):
+                key = Operation, entry.operation.id
+                if key not in savepoint.changes and self._state.get(*key) is None:
+                    yield entry.operation
+
+    def continue_saga(self, saga: Operation) -> None:
+        """Make the command a step of a saga, which acts for whoever has begun it."""
+        self.saga, self.is_automatic = saga, saga.automatic
 
     # Writes.
 

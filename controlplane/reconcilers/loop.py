@@ -10,7 +10,7 @@ import logging
 from typing import Protocol
 
 from controlplane.state import Changes
-from shared.errors import LeadershipLost, NovacronError, StateConflict
+from shared.errors import AutomationOnHold, LeadershipLost, NovacronError, StateConflict
 
 log = logging.getLogger(__name__)
 
@@ -51,6 +51,8 @@ async def _pass(reconciler: Reconciler) -> None:
         await reconciler.reconcile()
     except LeadershipLost:
         raise
+    except AutomationOnHold as held:
+        log.debug("%s: %s", reconciler.name, held)
     except StateConflict as moved_on:
         log.info("%s: %s", reconciler.name, moved_on)
     except NovacronError as error:

@@ -12,6 +12,7 @@ from controlplane.services.context import Context, Principal
 from controlplane.services.issue import Issue
 from controlplane.services.resources.named_resources import ResourceKind
 from controlplane.services.schemas.requests import ObjectKind
+from controlplane.services.schemas.restore_review import PendingAction
 from controlplane.services.schemas.upcoming import UpcomingAction
 from shared.model import Operation, Record, Vm
 
@@ -41,6 +42,8 @@ class RepeatedResult(Struct, frozen=True):
 RowView = Callable[[Context, Any], Struct]
 # Returns what a feature will do to a VM by itself.
 Upcoming = Callable[[Context, Vm], Iterable[UpcomingAction]]
+# Returns all that a feature will stop or delete by itself. The records may change between items.
+Pending = Callable[[Context, datetime], Iterable[PendingAction]]
 
 
 class Extensions(Struct, frozen=True, kw_only=True):
@@ -54,6 +57,7 @@ class Extensions(Struct, frozen=True, kw_only=True):
     results: list[RepeatedResult] = []
     rows: dict[ObjectKind, RowView] = {}
     upcoming: list[Upcoming] = []
+    pending: list[Pending] = []
     load_for_kind: Callable[[type[Record]], None] = lambda kind: None
 
     def add_kinds(self, kinds: Iterable[ResourceKind[Any, Any, Any]]) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager
 
@@ -162,6 +163,13 @@ class AgentSessions:
         if session is None or not session.greeted:
             return None
         return asyncio.get_running_loop().time() - session.last_message_s
+
+    def date_s(self, node_id: str) -> float | None:
+        """Return a connected node's present date, in seconds since 1970; None if it is unknown."""
+        session = self._sessions.get(node_id)
+        if session is None or session.date_offset_s is None:
+            return None
+        return session.date_offset_s + asyncio.get_running_loop().time()
 
     def agents(self) -> AgentList:
         """Return the versions of the connected agents."""
@@ -413,6 +421,8 @@ class AgentSessions:
             if isinstance(message, Heartbeat) and message.commit:
                 session.queue_report(message)
             elif isinstance(message, Heartbeat):
+                if message.date_s is not None and math.isfinite(message.date_s):
+                    session.date_offset_s = message.date_s - session.last_message_s
                 term = self._applier.term
                 await session.channel.send(HeartbeatSeen(term=term, number=message.number))
             elif isinstance(message, ReportsTogether):

@@ -51,6 +51,8 @@ class AgentSession:
         self.channel = channel
         self.last_message_s = now_s
         self.greeted = False
+        # The node's date minus the time on the loop's clock, at its last heartbeat.
+        self.date_offset_s: float | None = None
         self.sent: dict[str, Desired] = {}
         self.pools: list[Pool] | None = None
         self.dirty: dict[str, None] = {}

@@ -10,6 +10,9 @@ compares two keys:
 If etcd does not answer, the same group is sent again. The retry either commits the group, or finds
 the group's ID in the marker, which proves that an earlier attempt committed it.
 
+A command that no client has requested is *automatic*. During a hold, it is refused if it would stop
+or delete something (``commands/guard/``).
+
 Invariants: the in-memory state contains only committed changes. A caller gets its result or refusal
 only after the group is committed, since either may depend on earlier commands in the group. A group
 without writes is answered only while the lease is fresh; otherwise another replica might already
@@ -22,10 +25,13 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from datetime import datetime
 from typing import Any, TypeVar
 
 from msgspec import Struct
 
+from controlplane.commands.guard.exemptions import check_holds
+from controlplane.commands.guard.holds import Hold, restore_hold
 from controlplane.commands.transaction import Command, PreparedTransaction, Transaction
 from controlplane.ports.tracing import Annotate
 from controlplane.state import ClusterState
@@ -87,6 +93,7 @@ class _QueuedCommand(Struct, eq=False):
     result: asyncio.Future[Any]
     log_fields: Mapping[str, str]
     annotate: Annotate | None
+    is_automatic: bool
 
 
 class _Refused(Struct, frozen=True):
@@ -100,7 +107,8 @@ class Applier:
 
     ``until_writable`` is awaited before each commit, and blocks while the lease is stale.
     ``group_writes_max`` limits the writes in one transaction. ``annotator`` is called in the
-    context of each command's caller: see ``Transaction.annotate``.
+    context of each command's caller: see ``Transaction.annotate``. ``clock_hold`` returns the hold
+    on automation if a date cannot be trusted.
     """
 
     def __init__(
@@ -114,7 +122,9 @@ class Applier:
         until_writable: Callable[[], Awaitable[None]],
         group_writes_max: int = GROUP_WRITES_MAX,
         annotator: Callable[[], Annotate | None] = lambda: None,
+        clock_hold: Callable[[datetime], Hold | None] = lambda now: None,
     ) -> None:
+        self._clock_hold = clock_hold
         self._annotator = annotator
         self._store = store
         self._state = state
@@ -142,12 +152,23 @@ class Applier:
     def term(self) -> Term:
         return self._term
 
-    async def submit(self, command: Command[Result], limit_s: float | None = None) -> Result:
+    def holds(self, now: datetime) -> list[Hold]:
+        """Return the holds on automation, for a commit with the date ``now``."""
+        found = restore_hold(self._state.cluster()), self._clock_hold(now)
+        return [hold for hold in found if hold is not None]
+
+    def trusts_clock(self, now: datetime) -> bool:
+        """Return whether the date is credible, for loops that would start something by it."""
+        return self._clock_hold(now) is None
+
+    async def submit(
+        self, command: Command[Result], limit_s: float | None = None, *, requested: bool = False
+    ) -> Result:
         """Queue a command, and return its result once it is committed.
 
-        Raises the command's own error, Overloaded, LeadershipLost, StoreUnavailable (nothing was
-        written) or OutcomeUnknown (the change may have been written). Exceeding ``limit_s`` raises
-        one of the last two.
+        ``requested``: a client has asked for it. Raises the command's own error, AutomationOnHold,
+        Overloaded, LeadershipLost, StoreUnavailable (nothing was written) or OutcomeUnknown (the
+        change may have been written). Exceeding ``limit_s`` raises one of the last two.
         """
         if self._lost is not None:
             raise self._lost
@@ -156,7 +177,7 @@ class Applier:
                 f"{WAITING_COMMANDS_MAX} changes are already waiting for etcd: try again later"
             )
         result: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        waiting = _QueuedCommand(command, result, log_fields(), self._annotator())
+        waiting = _QueuedCommand(command, result, log_fields(), self._annotator(), not requested)
         self._waiting.append(waiting)
         self._wake.set()
         if limit_s is None:
@@ -201,14 +222,17 @@ class Applier:
     async def _commit_group(self) -> None:
         """Decide as many queued commands as fit into one transaction, and commit them."""
         transaction = Transaction(self._state, self._ids, self._clock.now(), self._term)
-        writes_max = self._group_writes_max
+        writes_max, holds = self._group_writes_max, self.holds(transaction.now)
         group: list[tuple[_QueuedCommand, Any]] = []
         while self._waiting and not (group and self._one_by_one):
             savepoint = transaction.savepoint()
             waiting = self._waiting[0]
             transaction.annotate = waiting.annotate
+            transaction.is_automatic, transaction.saga = waiting.is_automatic, None
             try:
                 decided = waiting.command.decide(transaction)
+                if holds and transaction.is_automatic:
+                    check_holds(holds, waiting.command, transaction, savepoint)
                 if transaction.size() > writes_max and not group:
                     raise ChangeTooLarge(
                         f"the change needs {transaction.size()} writes, but one transaction holds "

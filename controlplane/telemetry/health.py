@@ -123,6 +123,14 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         (),
         "Time of the last complete control plane backup; initially the cluster's creation time.",
     ),
+    "novacron_restore_awaits_review": (
+        (),
+        "1 from a restore of the control plane until a person confirms it.",
+    ),
+    "novacron_clock_in_doubt": (
+        (),
+        "1 while the nodes' clocks contradict the leader's, or its own has jumped.",
+    ),
     "novacron_vms_without_backup": (
         ("plan",),
         "VMs that have had no good backup for longer than their plan allows.",
@@ -348,6 +356,9 @@ class HealthFigures:
         if cluster is not None:
             waits = cluster.ovn is not None and cluster.ovn.state is not OvnState.SERVING
             yield "novacron_overlay_changes_wait", int(waits)
+            unreviewed = cluster.restored is not None and cluster.restored.awaits_review
+            yield "novacron_restore_awaits_review", int(unreviewed)
+            yield "novacron_clock_in_doubt", int(cluster.clock_doubt is not None)
         counts = self._sources.counts
         yield "novacron_foreign_writes_total", counts.foreign_writes
         self._answers.append((counts.store_answers, counts.slow_store_answers))

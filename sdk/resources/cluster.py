@@ -13,7 +13,7 @@ from msgspec import UNSET, UnsetType
 from .. import inputs
 from ..calls import Resource, WriteOptions
 from ..views.certificate import CertificateView
-from ..views.cluster import ClusterView, SettingsView
+from ..views.cluster import ClusterView, RestoreReview, SettingsView
 
 
 class ClusterResource(Resource):
@@ -90,6 +90,26 @@ class ClusterResource(Resource):
         ``GET /api/v1/cluster/backup``
         """
         return self._calls.download("/api/v1/cluster/backup", {}, "application/octet-stream")
+
+    def get_restore_review(self) -> RestoreReview:
+        """List what automation will stop or delete once the last restore is confirmed.
+
+        ``GET /api/v1/cluster/restore-review``
+        """
+        return self._calls.send("GET", "/api/v1/cluster/restore-review").decode(RestoreReview)
+
+    def confirm_restore(
+        self, *, epoch: int | UnsetType | None = UNSET, **options: Unpack[WriteOptions]
+    ) -> RestoreReview:
+        """Confirm the last restore: let automation stop and delete again.
+
+        ``epoch`` is that of the review; if given, no later restore is confirmed by mistake.
+
+        ``POST /api/v1/cluster/actions/confirm-restore``
+        """
+        return self._calls.send(
+            "POST", "/api/v1/cluster/actions/confirm-restore", None, {"epoch": epoch}, **options
+        ).decode(RestoreReview)
 
     def finalize_upgrade(self, **options: Unpack[WriteOptions]) -> ClusterView:
         """Finish an upgrade: enable this release's new features.

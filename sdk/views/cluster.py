@@ -55,6 +55,14 @@ class RestoreView(Struct, frozen=True):
     gone: tuple[str, ...] = ()
     unproven: int = 0
     unrecorded: int = 0
+    awaits_review: bool = False
+    expiring: tuple[str, ...] = ()
+
+
+class ClockDoubtView(Struct, frozen=True):
+    since: datetime | None = None
+    ahead_s: int = 0
+    detail: str = ""
 
 
 class OvnService(Struct, frozen=True):
@@ -86,6 +94,7 @@ class ClusterView(Struct, frozen=True):
     nodes: dict[str, Any] = {}
     vms: int = 0
     restore: RestoreView | None = None
+    clock_doubt: ClockDoubtView | None = None
     backed_up_at: datetime | None = None
     ovn: OvnService | None = None
     not_switched_off: tuple[HeldNode, ...] = ()
@@ -107,6 +116,32 @@ class FindingView(Struct, frozen=True):
 class FindingList(Struct, frozen=True):
     at: datetime | None = None
     items: tuple[FindingView, ...] = ()
+
+
+class PendingAction(Struct, frozen=True):
+    vm: str = ""
+    vm_name: str = ""
+    tenant: str = ""
+    action: str = ""
+    at: datetime | None = None
+    by: str = ""
+    remedy: str = ""
+
+
+class UnrecordedVm(Struct, frozen=True):
+    id: str = ""
+    node: str = ""
+
+
+class RestoreReview(Struct, frozen=True):
+    epoch: int = 0
+    backup_at: datetime | None = None
+    restored_at: datetime | None = None
+    recovering: bool = False
+    awaits_review: bool = False
+    actions: tuple[PendingAction, ...] = ()
+    actions_total: int = 0
+    unrecorded: tuple[UnrecordedVm, ...] = ()
 
 
 class CpuGroup(Struct, frozen=True):

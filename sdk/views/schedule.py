@@ -16,6 +16,7 @@ class ScheduleRun(Struct, frozen=True):
     skipped: tuple[str, ...] = ()
     waiting: dict[str, str] = {}
     swept: bool = False
+    undoes: bool = False
 
 
 class ScheduledTime(Struct, frozen=True):

@@ -64,7 +64,7 @@ CLUSTER_EVENTS = _kinds(
     "backup_target: adopted created deleted unusable usable",
     "cell: changed created deleted joined left",
     "cloud: changed created deleted",
-    "cluster: hub_joined hub_left",
+    "cluster: clock_doubted clock_trusted hub_joined hub_left restore_confirmed",
     """cluster:
         backed_up leader_stepped_down made ovn_changed rebalance_planned rebalance_requested
         rebalanced recovered restored settings_changed store_repaired upgrade_finalized""",
@@ -106,6 +106,7 @@ AUDIT_ACTIONS = _kinds(
     "backup_target: adopt create delete",
     "cell: change create delete",
     "cloud: change create delete",
+    "cluster: confirm_restore",
     "cluster: create_cell_token join_hub leave_hub set_cap",
     """cluster:
         backup change_settings finalize_upgrade rebalance repair_store restore selftest

@@ -277,10 +277,14 @@ class InventoryReport(Struct, frozen=True, kw_only=True, tag="inventory"):
 
 
 class Heartbeat(Struct, frozen=True, kw_only=True, tag="heartbeat"):
-    """``commit``: answer only after a commit to etcd; leaders of 0.6 answer at once."""
+    """``commit``: answer only after a commit to etcd; leaders of 0.6 answer at once.
+
+    ``date_s`` is the node's date in seconds since 1970; agents of 0.7 send none.
+    """
 
     number: int
     commit: bool = False
+    date_s: float | None = None
 
 
 class MigrationProgress(Struct, frozen=True, kw_only=True, tag="migration_progress"):

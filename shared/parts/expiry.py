@@ -21,7 +21,8 @@ class Expiry(Struct, frozen=True, kw_only=True, gc=False):
     """The VM is shut down at ``until``, and deleted once it has been stopped for ``keep_s``.
 
     ``once``: it is a job, which also expires when its guest powers itself off; that clears
-    ``until``. ``expired_at`` is when it has expired.
+    ``until``. ``expired_at`` is when it has expired, and ``was_running`` says that this shut
+    its guest down.
     """
 
     until: datetime | None = None
@@ -29,6 +30,7 @@ class Expiry(Struct, frozen=True, kw_only=True, gc=False):
     once: bool = False
     expired_at: datetime | None = None
     retention: Retention | None = None
+    was_running: bool = False
 
     def earliest_deletion(self, now: datetime) -> datetime | None:
         """Return when the VM is deleted if nothing delays that; None for a job without a date."""

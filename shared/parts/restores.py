@@ -1,4 +1,4 @@
-"""Records the recovery after a restore of etcd: the nodes that have not reported yet.
+"""Records what the leader does not know for certain: after a restore of etcd, or about its clock.
 
 ``shared/model.py`` puts these into the records; docs/decisions/0016-backup-and-restore.md has the
 reasons.
@@ -23,11 +23,35 @@ class Restored(Struct, frozen=True, kw_only=True, gc=False):
     """The last restore of etcd, and the time of its backup.
 
     ``recovering``: until every node has reported its domains, nothing is started, bound or moved.
+    ``awaits_review``: automation stops and deletes nothing until a person confirms. It is written
+    at every schema level, since release 0.7 behaves the same with and without it.
     """
 
     backup_at: datetime
     at: datetime
     recovering: bool = True
+    awaits_review: bool = False
+
+
+class ClockDoubt(Struct, frozen=True, kw_only=True, gc=False):
+    """The leader's clock is ``ahead_s`` ahead of the median of ``witnesses`` nodes' clocks.
+
+    Without a witness, it has jumped by that much. The value is negative for a clock that is behind.
+    """
+
+    since: datetime
+    ahead_s: int
+    witnesses: int = 0
+
+    @property
+    def detail(self) -> str:
+        span = f"{abs(self.ahead_s)} s"
+        if self.witnesses:
+            side = "ahead of" if self.ahead_s > 0 else "behind"
+            return f"the leader's clock is {span} {side} the nodes' clocks"
+        return (
+            f"the leader's clock has jumped {'forward' if self.ahead_s > 0 else 'back'} by {span}"
+        )
 
 
 class Unproven(Struct, frozen=True, kw_only=True, gc=False):

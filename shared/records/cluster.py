@@ -24,7 +24,7 @@ from shared.parts.cluster.settings import (
 from shared.parts.cpu_models import CpuSettings
 from shared.parts.node_power import NodeLossSettings
 from shared.parts.ovn import OvnService
-from shared.parts.restores import Restored
+from shared.parts.restores import ClockDoubt, Restored
 
 
 class Cluster(Record, frozen=True, kw_only=True):
@@ -39,6 +39,7 @@ class Cluster(Record, frozen=True, kw_only=True):
     schema_level: int = SCHEMA_LEVEL
     created_at: datetime
     restored: Restored | None = None
+    clock_doubt: ClockDoubt | None = None
     cpu: CpuSettings = CpuSettings()
     node_loss: NodeLossSettings = NodeLossSettings()
     scheduler: PlacementLimits = PlacementLimits()

@@ -24,7 +24,8 @@ class ScheduledAction(OpenEnum):
 class ScheduleRun(Struct, frozen=True, kw_only=True, gc=False):
     """The work for the scheduled time ``at``; it leaves out the VMs in ``skipped``.
 
-    ``waiting`` says by VM id why some must wait. ``swept``: all other VMs are done.
+    ``waiting`` says by VM id why some must wait. ``swept``: all other VMs are done. ``undoes``:
+    the clock was corrected at ``at``, and the run reverts the starts and shutdowns of later times.
     """
 
     action: ScheduledAction
@@ -32,6 +33,7 @@ class ScheduleRun(Struct, frozen=True, kw_only=True, gc=False):
     skipped: tuple[str, ...] = ()
     waiting: dict[str, str] = {}
     swept: bool = False
+    undoes: bool = False
 
     @property
     def is_open(self) -> bool:

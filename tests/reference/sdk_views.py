@@ -47,7 +47,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "plan": ("PlanView", "CloudPriceView"),
     "node": ("NodeView", "NodeRow", "AdmissionView", "JoinTokenView", "NewJoinTokenView"),
     "node_hardware": ("NodeHardwareView",),
-    "cluster": ("ClusterView", "FindingList", "SettingsView"),
+    "cluster": ("ClusterView", "FindingList", "RestoreReview", "SettingsView"),
     "certificate": ("CertificateView",),
     "capacity": ("CapacityView", "FitView", "SummaryView"),
     "forecast": ("ForecastsView",),

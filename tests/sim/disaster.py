@@ -12,7 +12,9 @@ from controlplane.cluster_backup.restoration import Restoration, make_restoratio
 from controlplane.cluster_backup.take import take
 from controlplane.ports.ledger import LedgerReader
 from controlplane.services.cluster.cluster import show_cluster
+from controlplane.services.cluster.restore_review import confirm_restore
 from controlplane.services.schemas.cluster_views import RestoreView
+from controlplane.services.schemas.restore_review import RestoreConfirmation
 from controlplane.services.vm.vms import delete_vm
 from controlplane.store.etcd_pool import EtcdStore
 from shared.records.ledger import seconds_of
@@ -105,6 +107,9 @@ class Disaster:
 
     def recovering(self) -> bool:
         return self.reports_recovery() is not False
+
+    async def confirm(self) -> None:
+        await confirm_restore(self._bench.cluster.context(), ADMIN, RestoreConfirmation())
 
     async def status(self) -> RestoreView:
         shown = await show_cluster(self._bench.cluster.context(), ADMIN)

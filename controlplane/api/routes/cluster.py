@@ -6,7 +6,15 @@ from controlplane.api.answer import BYTES, Response, json_answer
 from controlplane.api.rate_limits import RateClass
 from controlplane.api.route import Call, Route, get, patch, post
 from controlplane.services.checks import findings
-from controlplane.services.cluster import backups, cluster, scrape, settings, summary, usage
+from controlplane.services.cluster import (
+    backups,
+    cluster,
+    restore_review,
+    scrape,
+    settings,
+    summary,
+    usage,
+)
 from controlplane.services.schemas.requests import DryRunQuery
 from controlplane.telemetry.exposition import CONTENT_TYPE
 
@@ -59,6 +67,16 @@ ROUTES: tuple[Route, ...] = (
         backups.back_up,
         "Download a backup of the control plane (for novacron cluster restore)",
         text=BYTES,
+    ),
+    get(
+        "/cluster/restore-review",
+        restore_review.get_restore_review,
+        "List what automation will stop or delete once the last restore is confirmed",
+    ),
+    post(
+        "/cluster/actions/confirm-restore",
+        restore_review.confirm_restore,
+        "Confirm the last restore: let automation stop and delete again",
     ),
     post(
         "/cluster/actions/finalize-upgrade",

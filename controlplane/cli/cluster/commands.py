@@ -8,6 +8,7 @@ from controlplane.cli.cluster.backup import backup
 from controlplane.cli.cluster.certificate import certificate
 from controlplane.cli.cluster.rebalance import rebalance
 from controlplane.cli.cluster.restore import restore
+from controlplane.cli.cluster.restore_review import restore_review
 from controlplane.cli.cluster.selftest import selftest
 from controlplane.cli.cluster.settings import settings
 from controlplane.cli.core import output as out
@@ -130,6 +131,7 @@ cluster.add_command(backup)
 cluster.add_command(certificate)
 cluster.add_command(rebalance)
 cluster.add_command(restore)
+cluster.add_command(restore_review)
 cluster.add_command(selftest)
 cluster.add_command(settings)
 
@@ -177,6 +179,7 @@ def _status_fields(seen: ClusterView) -> list[tuple[str, str]]:
     reachable = sum(member.reachable for member in members)
     alarms = [f"{m.endpoint or m.id}: {alarm}" for m in seen.members for alarm in m.alarms]
     nodes = ", ".join(f"{count} {state}" for state, count in seen.nodes.items() if count)
+    doubt = seen.clock_doubt
     return [
         ("Cluster", seen.id),
         ("Name", seen.cell),
@@ -193,6 +196,7 @@ def _status_fields(seen: ClusterView) -> list[tuple[str, str]]:
         *_not_switched_off(seen),
         ("VMs", str(seen.vms)),
         *(() if seen.restore is None else _restore_fields(seen.restore)),
+        *([("Clock", f"{doubt.detail}: automation is on hold")] if doubt else []),
     ]
 
 
@@ -232,6 +236,10 @@ def _restore_fields(restore: RestoreView) -> list[tuple[str, str]]:
         fields.append(("Recovery", _recovery(restore)))
     elif restore.waits_for:
         fields.append(("Yet to report", ", ".join(restore.waits_for)))
+    if restore.awaits_review:
+        fields.append(("Automation", "on hold until reviewed: novacron cluster restore-review"))
+    if restore.expiring:
+        fields.append(("Expiry on hold", ", ".join(restore.expiring)))
     if restore.gone:
         fields.append(("Gone", ", ".join(restore.gone)))
     if restore.unproven:

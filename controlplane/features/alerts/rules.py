@@ -411,6 +411,22 @@ RULES: tuple[AlertRule, ...] = (
         summary="The control plane has not been backed up for two days",
     ),
     AlertRule(
+        name="restore_unreviewed",
+        figure="novacron_restore_awaits_review",
+        above=0,
+        for_s=0,
+        severity=Severity.WARNING,
+        summary="The control plane was restored, and automation is on hold until that is reviewed",
+    ),
+    AlertRule(
+        name="clock_in_doubt",
+        figure="novacron_clock_in_doubt",
+        above=0,
+        for_s=MINUTE_S,
+        severity=Severity.WARNING,
+        summary="The leader's clock may be wrong, so schedules, expiry and retention are on hold",
+    ),
+    AlertRule(
         name="vms_not_backed_up",
         figure="novacron_vms_without_backup",
         by=("plan",),

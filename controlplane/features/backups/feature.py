@@ -21,6 +21,7 @@ from controlplane.features.backups.sagas.verify import VERIFYING
 from controlplane.features.backups.services.backup_plans import BACKUP_PLANS
 from controlplane.features.backups.services.backup_summary import get_backup_summary
 from controlplane.features.backups.services.backup_targets import BACKUP_TARGETS
+from controlplane.features.backups.services.pending import pending_actions
 from controlplane.features.backups.services.vaults import VAULTS
 from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context, Principal
@@ -65,5 +66,6 @@ FEATURE = Feature(
     checks=Checks(
         cluster=lambda context, now: check_backups(context.state, now), tenant=_check_overdue
     ),
+    pending=pending_actions,
     on_term=_on_term,
 )

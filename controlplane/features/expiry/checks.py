@@ -7,10 +7,12 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from controlplane.commands.expiry import PRINCIPAL
+from controlplane.commands.guard.holds import restore_hold
 from controlplane.features.expiry.commands import deletion_obstacle
 from controlplane.services.context import Context, Principal
 from controlplane.services.issue import NAME, Issue, minute
 from controlplane.services.schemas.finding_views import FindingCode
+from controlplane.services.schemas.restore_review import PendingAction, pending
 from controlplane.services.schemas.upcoming import UpcomingAction
 from shared.derived.states import vm_phase
 from shared.model import Node, Vm, VmPhase
@@ -34,6 +36,18 @@ def upcoming_of(context: Context, vm: Vm) -> Iterator[UpcomingAction]:
         yield UpcomingAction(at=None, action="expire when the guest powers off", by=PRINCIPAL)
 
 
+def pending_actions(context: Context, now: datetime) -> Iterator[PendingAction]:
+    state = context.state
+    for vm in [state.vms[vm_id].record for vm_id in state.expiring_vm_ids()]:
+        remedy = _POSTPONE.replace(NAME, vm.name)
+        for due in upcoming_of(context, vm):
+            if due.at is not None:
+                yield pending(vm, due.action, due.by, remedy, due.at)
+            elif vm.expiry is not None and vm.expiry.until is None and not vm.protected:
+                end = now + timedelta(seconds=vm.expiry.keep_s)
+                yield pending(vm, "delete, if the job has finished", due.by, remedy, end)
+
+
 async def check_expiries(context: Context, principal: Principal, sees_nodes: bool) -> list[Issue]:
     state, now = context.state, context.clock.now()
     vms = (state.vms[vm_id].record for vm_id in state.expiring_vm_ids())
@@ -44,8 +58,24 @@ async def check_expiries(context: Context, principal: Principal, sees_nodes: boo
     ]
     if not shown:
         return []
+    if restore_hold(state.cluster()) is not None:
+        return [_on_hold(vm) for vm, _ in shown if not vm.deleting]
     return await context.offload(
         lambda: [issue for vm, node in shown for issue in _issues(vm, node, now)]
+    )
+
+
+def _on_hold(vm: Vm) -> Issue:
+    return Issue(
+        code=FindingCode.VM_EXPIRY_ON_HOLD,
+        kind="vm",
+        id=vm.id,
+        name=vm.name,
+        detail=(
+            "has an expiry that may be outdated, because the control plane was restored; it "
+            "applies once an administrator confirms the restore"
+        ),
+        remedy=f"to keep it: {_POSTPONE}",
     )
 
 

@@ -10,7 +10,9 @@ from msgspec.structs import replace
 from controlplane.commands.expiry import PRINCIPAL, is_retained, mark_expired
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERING, is_recovering
+from controlplane.commands.schedule_marks import EARLY_MAX
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import backup_tie, undeletable_data
@@ -29,6 +31,17 @@ def is_due(vm: Vm, now: datetime) -> bool:
     if expiry is None or expiry.expired_at is not None or vm.deleting or vm.adoption is not None:
         return False
     return expiry.until is not None and expiry.until <= now
+
+
+def has_expired_early(vm: Vm, now: datetime) -> bool:
+    """Return whether a VM was shut down before its date, by a clock that has been corrected.
+
+    A date before the VM's creation is no correction: a machine may boot with such a clock.
+    """
+    expiry = vm.expiry
+    if expiry is None or expiry.expired_at is None or expiry.until is None or vm.deleting:
+        return False
+    return vm.created_at <= now < expiry.until - EARLY_MAX
 
 
 def retention_runs(vm: Vm, now: datetime) -> bool:
@@ -77,12 +90,37 @@ class ExpireVm(Struct, frozen=True, kw_only=True):
         if not is_due(vm, transaction.now):
             raise StateConflict(f"{vm.name!r} does not expire now")
         by = Author(PRINCIPAL, cause=f"the VM's expiry date was {_minute(self.seen.until)}")
+        expiry = self.seen
         if vm.spec.power is not Power.STOPPED:
+            was_running = vm.spec.power is Power.RUNNING and has_level(transaction, REVIEW_LEVEL)
+            expiry = replace(expiry, was_running=was_running)
             # Only a running guest can follow its power button.
             action = VmAction.SHUTDOWN if vm_phase(vm) is VmPhase.RUNNING else VmAction.STOP
             end = ActOnVm(vm_id=vm.id, action=action, by=by, deadline_s=SHUTDOWN_DEADLINE_S)
             end.decide(transaction)
-        put_vm(transaction, mark_expired(transaction, transaction.vm(vm.id), self.seen, by))
+        put_vm(transaction, mark_expired(transaction, transaction.vm(vm.id), expiry, by))
+
+
+class UndoExpiry(Struct, frozen=True, kw_only=True):
+    """Lets a VM that has expired early wait for its date again, and starts it if it was running.
+
+    Raises NotFound, StateConflict.
+    """
+
+    vm_id: str
+    seen: Expiry
+
+    def decide(self, transaction: Transaction) -> None:
+        _recovered_cluster(transaction)
+        vm = _unchanged(transaction, self.vm_id, self.seen)
+        if not has_expired_early(vm, transaction.now):
+            raise StateConflict(f"{vm.name!r} has not expired early")
+        by = Author(PRINCIPAL, cause="the VM had expired by a wrong clock, which is corrected now")
+        waiting = replace(self.seen, expired_at=None, retention=None, was_running=False)
+        transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["expiry"])
+        put_vm(transaction, replace(vm, expiry=waiting))
+        if self.seen.was_running:
+            ActOnVm(vm_id=vm.id, action=VmAction.START, by=by).decide(transaction)
 
 
 class CountRetention(Struct, frozen=True, kw_only=True):

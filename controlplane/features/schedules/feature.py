@@ -6,6 +6,7 @@ from controlplane.feature import Feature
 from controlplane.features.schedules.checks import check_schedules
 from controlplane.features.schedules.reconcilers import RunSchedules
 from controlplane.features.schedules.routes import ROUTES
+from controlplane.features.schedules.services.pending import pending_actions
 from controlplane.features.schedules.services.schedules import SCHEDULE_KIND
 from controlplane.features.schedules.services.views import upcoming_of
 from controlplane.services.extensions import Checks
@@ -18,5 +19,6 @@ FEATURE = Feature(
     routes=ROUTES,
     checks=Checks(tenant=lambda context, principal, _: check_schedules(context, principal.scope)),
     upcoming=upcoming_of,
+    pending=pending_actions,
     on_term=lambda setup: setup.run_once_used((VmSchedule,), RunSchedules(setup.term)),
 )

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.restored import is_recovering
-from controlplane.commands.schedule_marks import CLOCK_STEP_MAX
+from controlplane.commands.schedule_marks import EARLY_MAX
 from controlplane.features.schedules.commands.schedules import (
     LISTED_VMS_MAX,
     BeginRun,
@@ -32,6 +32,8 @@ STEPS_PER_COMMIT = 10
 STEPS_PER_PASS = 200
 # After a step was refused.
 RETRY_S = 10.0
+# A clock that returns sooner from an earlier time was not corrected, and nothing is undone.
+CORRECTED_AFTER_S = 60.0
 
 # Counts the steps in progress, by their action and their schedule or node.
 Slots = Counter[tuple[Action, str]]
@@ -59,14 +61,19 @@ class RunSchedules:
         self._next: dict[str, tuple[VmSchedule, datetime | None]] = {}
         # By schedule id: the time of its open run, and the remaining VMs in their order.
         self._queues: dict[str, tuple[datetime, list[_Entry]]] = {}
+        # By schedule id: since when the clock has been before its last time, on the loop's clock.
+        self._early_since_s: dict[str, float] = {}
 
     async def reconcile(self) -> None:
         state = self._term.state
         if not (state.count(VmSchedule) or self._next) or is_recovering(state.cluster()):
             return
+        if not self._term.applier.trusts_clock(self._term.clock.now()):
+            return
         ids = sorted(stored.record.id for stored in state.all_of(VmSchedule))
         for gone in self._next.keys() - ids:
             del self._next[gone]
+            self._early_since_s.pop(gone, None)
             self._queues.pop(gone, None)
         # All runs begin first, since a later one overrides an earlier one of another schedule.
         for schedule_id in ids:
@@ -89,8 +96,16 @@ class RunSchedules:
             at = None if due is None else due.at
             self._next[schedule_id] = schedule, at
             await asyncio.sleep(0)
-        if (at is not None and at <= now) or schedule.after > now + CLOCK_STEP_MAX:
+        if (at is not None and at <= now) or self._was_early(schedule, now):
             await self._term.applier.submit(BeginRun(schedule_id=schedule_id))
+
+    def _was_early(self, schedule: VmSchedule, now: datetime) -> bool:
+        """Return whether the clock has stayed before the time of the schedule's last run."""
+        if schedule.after <= now + EARLY_MAX:
+            self._early_since_s.pop(schedule.id, None)
+            return False
+        now_s = asyncio.get_running_loop().time()
+        return now_s - self._early_since_s.setdefault(schedule.id, now_s) >= CORRECTED_AFTER_S
 
     async def _advance(self, schedule: VmSchedule, slots: Slots) -> None:
         run, state = schedule.run, self._term.state

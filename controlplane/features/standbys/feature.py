@@ -14,6 +14,7 @@ from controlplane.features.standbys.reconcilers.transfers import TransferCopies
 from controlplane.features.standbys.routes import ROUTES
 from controlplane.features.standbys.sagas.start import STARTING_FROM_STANDBY
 from controlplane.features.standbys.services.node_off import plan_vms_with_copies
+from controlplane.features.standbys.services.pending import pending_actions
 from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.node.lost_vms import StandbyStarts
@@ -60,5 +61,6 @@ FEATURE = Feature(
     sagas=(STARTING_FROM_STANDBY,),
     checks=Checks(cluster=lambda context, _: check_reserved_nodes(context.state), tenant=_check),
     defaults=_defaults,
+    pending=pending_actions,
     on_term=_on_term,
 )

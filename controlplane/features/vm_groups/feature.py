@@ -8,7 +8,7 @@ from controlplane.features.vm_groups.reconcilers.members import MaintainGroups
 from controlplane.features.vm_groups.reconcilers.scaling import AutoscaleGroups
 from controlplane.features.vm_groups.routes import ROUTES
 from controlplane.features.vm_groups.services.groups import VM_GROUP_KIND
-from controlplane.features.vm_groups.services.views import upcoming_of
+from controlplane.features.vm_groups.services.views import pending_actions, upcoming_of
 from controlplane.services.extensions import Checks
 from shared.records.vm_groups import VmGroup
 
@@ -28,6 +28,7 @@ FEATURE = Feature(
     routes=ROUTES,
     checks=Checks(caller=check_groups),
     upcoming=upcoming_of,
+    pending=pending_actions,
     on_replica=_on_replica,
     on_term=_on_term,
 )

@@ -39,6 +39,7 @@ def check_control_plane(cluster: ClusterView) -> Iterator[Issue]:
     yield _releases(cluster)
     yield from _etcd(cluster)
     yield from _restore(cluster)
+    yield from _holds(cluster)
 
 
 def _releases(cluster: ClusterView) -> Issue:
@@ -136,6 +137,24 @@ def _restore(cluster: ClusterView) -> Iterator[Issue]:
         verdict=FindingVerdict.FAILED,
         since=restore.at,
     )
+
+
+def _holds(cluster: ClusterView) -> Iterator[Issue]:
+    if cluster.restore is not None and cluster.restore.awaits_review:
+        yield Issue(
+            code=FindingCode.RESTORE_UNREVIEWED,
+            name="restore",
+            detail="expiry, schedules and retention stop and delete nothing until it is confirmed",
+            remedy="novacron cluster restore-review",
+            since=cluster.restore.at,
+        )
+    if cluster.clock_doubt is not None:
+        yield Issue(
+            code=FindingCode.CLOCK_IN_DOUBT,
+            name="leader",
+            detail=f"{cluster.clock_doubt.detail}, so schedules, expiry and retention are on hold",
+            remedy="check the clocks of the leader and the nodes (timedatectl)",
+        )
 
 
 def check_replica_certificates(replicas: Iterable[Replica], now: datetime) -> Iterator[Issue]:

@@ -15,6 +15,7 @@ from controlplane.services.context import Context, Leadership, Permission, Princ
 from controlplane.services.node.fencing import held_nodes
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.cluster_views import (
+    ClockDoubtView,
     ClusterView,
     LeaderView,
     MemberView,
@@ -130,6 +131,7 @@ async def show_cluster(context: Context, principal: Principal) -> ClusterView:
         problem = leadership.problem or "this replica has not read the cluster's record yet"
         raise Unavailable(problem)
     states = [stored.record.state for stored in state.nodes.values()]
+    doubt = cluster.clock_doubt
     return ClusterView(
         id=cluster.id,
         cell=cluster.cell,
@@ -146,7 +148,8 @@ async def show_cluster(context: Context, principal: Principal) -> ClusterView:
             ready=states.count(NodeState.READY), silent=states.count(NodeState.SILENT)
         ),
         vms=_vm_count(state, principal.scope),
-        restore=_restore(state, cluster),
+        restore=_restore(state, cluster, principal),
+        clock_doubt=view_from(ClockDoubtView, doubt, detail=doubt.detail) if doubt else None,
         backed_up_at=cluster.backed_up_at,
         ovn=cluster.ovn,
         not_switched_off=tuple(islice(held_nodes(state), NAMES_SHOWN_MAX)),
@@ -216,12 +219,14 @@ def _blockers(context: Context, cluster: Cluster) -> tuple[FieldError, ...]:
     return (*shown, FieldError("", "more", f"and {more} more"))
 
 
-def _restore(state: ClusterState, cluster: Cluster) -> RestoreView | None:
+def _restore(state: ClusterState, cluster: Cluster, principal: Principal) -> RestoreView | None:
     restored = cluster.restored
     if restored is None:
         return None
     nodes = [stored.record for stored in state.nodes.values()]
     untold = [node for node in nodes if must_tell(cluster, node) and not node.recovery.gone]
+    lists_vms = restored.awaits_review and Permission.VMS_READ in principal.permissions
+    expiring = (state.vms[vm_id].record.name for vm_id in state.expiring_vm_ids() if lists_vms)
     return RestoreView(
         backup_at=restored.backup_at,
         at=restored.at,
@@ -230,6 +235,8 @@ def _restore(state: ClusterState, cluster: Cluster) -> RestoreView | None:
         gone=tuple(sorted(node.name for node in nodes if node.recovery.gone))[:NAMES_SHOWN_MAX],
         unproven=len(state.unproven_vm_ids()),
         unrecorded=sum(len(node.recovery.unrecorded) for node in nodes),
+        awaits_review=restored.awaits_review,
+        expiring=tuple(sorted(expiring))[:NAMES_SHOWN_MAX],
     )
 
 

@@ -66,7 +66,8 @@ class RestoreView(Struct, frozen=True, kw_only=True):
     While ``recovering``, no VM is started, placed or migrated: ``waits_for`` names the nodes that
     must still report their VMs (at most 100), ``gone`` those that were declared gone. ``unproven``
     counts VMs that are not managed until their node is known; ``unrecorded`` counts VMs without a
-    record.
+    record. ``awaits_review``: automation stops and deletes nothing until a person confirms the
+    restore; ``expiring`` names the VMs whose expiry waits for that (at most 100).
     """
 
     backup_at: datetime
@@ -76,6 +77,19 @@ class RestoreView(Struct, frozen=True, kw_only=True):
     gone: tuple[str, ...]
     unproven: int
     unrecorded: int
+    awaits_review: bool
+    expiring: tuple[str, ...]
+
+
+class ClockDoubtView(Struct, frozen=True, kw_only=True):
+    """The leader doubts its clock, so automation stops and deletes nothing.
+
+    ``ahead_s`` is negative for a clock that is behind. ``since`` is by that clock.
+    """
+
+    since: datetime
+    ahead_s: int
+    detail: str
 
 
 class HeldNode(Struct, frozen=True, kw_only=True):
@@ -111,6 +125,7 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     nodes: NodeCounts
     vms: int
     restore: RestoreView | None
+    clock_doubt: ClockDoubtView | None
     backed_up_at: datetime | None
     ovn: OvnService | None
     not_switched_off: tuple[HeldNode, ...]

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import expect
 
+from shared.parts.expiry import Expiry
+from shared.parts.restores import Restored
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 
@@ -18,6 +21,24 @@ def test_a_setting_is_changed_and_restored(cell: ServedWorld, open_page: Open) -
         form.get_by_label("Value").fill(typed)
         form.get_by_role("button", name="Save").click()
         expect(row.get_by_role("cell").nth(1)).to_have_text(shown)
+
+
+def test_restore_is_reviewed_and_confirmed(cell, open_page):
+    state, now = cell.world.state, cell.world.clock.now()
+    vm = next(stored.record for stored in state.vms.values() if stored.record.status.attempt)
+    restored = Restored(backup_at=now, at=now, recovering=False, awaits_review=True)
+    for record in (
+        replace(state.cluster(), restored=restored),
+        replace(vm, expiry=Expiry(until=now)),
+    ):
+        cell.call(state.put, record, state.revision)
+    page = open_page(cell, "/cluster")
+    page.get_by_role("link", name="Review the restore").click()
+    expect(page.get_by_role("row").filter(has_text=vm.name).first).to_contain_text("At once")
+    page.get_by_role("button", name="Confirm restore").click()
+    page.get_by_role("dialog").get_by_role("button", name="Confirm").click()
+    expect(page.get_by_text("The restore is confirmed")).to_be_visible()
+    assert not state.cluster().restored.awaits_review
 
 
 def test_a_join_token_comes_with_its_command(cell: ServedWorld, open_page: Open) -> None:

@@ -232,6 +232,7 @@ class SimNode:
                 check_service=SimulatedGuestAgents(self.state).check_service,
             ),
             reach=self._reach,
+            clock=cluster.clock_of(self.name),
             backups=(
                 ProcessBackups(LibvirtdCalls(process, self.libvirtd))
                 if cluster.settings.backups

@@ -129,7 +129,7 @@ def test_neither_an_outage_nor_a_jump_of_all_clocks_shortens_the_retention() -> 
 
 
 @pytest.mark.long
-def test_a_vm_that_wrong_clocks_shut_down_is_kept_until_its_true_date() -> None:
+def test_a_vm_that_wrong_clocks_shut_down_runs_again_until_its_true_date() -> None:
     async def story(bench: Story) -> None:
         await bench.running(for_s=DAY_S)
         bench.cluster.skip(2 * DAY_S)
@@ -137,9 +137,10 @@ def test_a_vm_that_wrong_clocks_shut_down_is_kept_until_its_true_date() -> None:
         await asyncio.sleep(SOON_S)
         bench.cluster.right_clocks()
         await bench.stays()
+        assert vm_phase(bench.vm()) is VmPhase.RUNNING
         bench.cluster.skip(DAY_S)
         await bench.stays(KEEP_S - 1)
-        await bench.is_deleted(SOON_S)
+        await bench.is_deleted(2 * SOON_S)
 
     play(story)
 
@@ -165,6 +166,7 @@ def test_the_retention_starts_over_after_a_restore_of_the_control_plane() -> Non
         await bench.stays(KEEP_S - 10)
         await disaster.strike(await disaster.back_up())
         await disaster.until_recovered()
+        await disaster.confirm()
         await bench.stays(KEEP_S - 1)
         await bench.is_deleted(SOON_S)
 

@@ -4,7 +4,6 @@ import asyncio
 import contextlib
 import random
 from collections import Counter
-from datetime import timedelta
 from unittest.mock import patch
 
 import pytest
@@ -12,59 +11,16 @@ import pytest
 from controlplane.commands.vm import vms as vm_commands
 from controlplane.features.schedules.commands import steps
 from controlplane.features.schedules.schemas import NewSchedule
-from controlplane.features.schedules.services.schedules import create_schedule
 from controlplane.services.history.operations import list_operations
-from controlplane.services.schemas.requests import NewSnapshot, NewVm, OperationQuery
+from controlplane.services.schemas.requests import NewSnapshot, OperationQuery
 from controlplane.services.vm.disks import take_snapshot
-from controlplane.services.vm.vms import act_on_vm, create_vm
+from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
-from shared.model import BootSpec, DiskSpec, Power, VmSpec
-from tests.sim.bench import ADMIN, run
+from shared.model import DiskSpec, Power
+from tests.sim.bench import run
 from tests.sim.disaster import Disaster
-
-DEV = {"env": "dev"}
-OFFICE = NewSchedule(name="office", labels=DEV, start="07:00", shutdown="19:00")
-BOOT = BootSpec(kernel="tiny-kernel")
-
-
-async def call(bench, use_case, *arguments):
-    return await use_case(bench.cluster.context(), ADMIN, *arguments)
-
-
-async def start(bench, schedule, *names, **spec):
-    """Start a cluster with VMs and their schedule; it is just after midnight."""
-    await bench.cluster.start()
-    await bench.cluster.until_ready()
-    for name in names:
-        new = NewVm(name=name, labels=DEV, spec=VmSpec(vcpus=1, memory_mib=256, boot=BOOT, **spec))
-        await bench.ended(await call(bench, create_vm, new))
-    await call(bench, create_schedule, schedule)
-
-
-def jump(bench, hour):
-    """Put all clocks forward to the next such hour."""
-    now = bench.cluster.clock.now()
-    then = now.replace(hour=hour, minute=0, second=0, microsecond=0)
-    bench.cluster.skip(((then - now) % timedelta(days=1)).total_seconds())
-
-
-async def change_leader(bench, off_s=0.0):
-    """Kill the leader; the clock of the next one is off by ``off_s``."""
-    (replica,) = bench.cluster.replicas.values()
-    replica.crash()
-    bench.cluster.skip(off_s)
-    replica.start()
-    await asyncio.wait_for(bench.cluster.until_ready(), 60)
-
-
-def vm(bench, name):
-    return next(found for found in bench.judge.replay.vms.values() if found.name == name)
-
-
-def running(bench):
-    ids = {vm_id for node in bench.cluster.nodes.values() for vm_id in node.found().running}
-    return {found.name for found in bench.judge.replay.vms.values() if found.id in ids}
+from tests.worlds.sim.schedules import DEV, OFFICE, call, change_leader, jump, running, start, vm
 
 
 def node_of(bench, name):
@@ -218,7 +174,7 @@ def test_request_that_a_dead_agent_missed_is_not_delivered_the_next_day():
         node = node_of(bench, "web")
         node.crash_agent()
         jump(bench, 19)
-        await bench.until(lambda: vm(bench, "web").request is not None, 3)
+        await bench.until(lambda: vm(bench, "web").request is not None, 6)
         jump(bench, 10)
         await asyncio.sleep(30)
         node.start_agent()

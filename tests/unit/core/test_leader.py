@@ -10,12 +10,23 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import SCHEMA_LEVEL_MIN
+from controlplane.commands.vm.vms import DeleteVm
+from controlplane.reconcilers.placement.cooldowns import EndCooldowns
 from controlplane.store import keys
-from shared.errors import LeadershipLost, NoLeader, NovacronError, ReleaseTooNew, ReleaseTooOld
+from shared.errors import (
+    AutomationOnHold,
+    LeadershipLost,
+    NoLeader,
+    NovacronError,
+    ReleaseTooNew,
+    ReleaseTooOld,
+)
 from shared.messages.queries import Query, QueryKind
 from shared.model import SCHEMA_LEVEL
+from shared.parts.restores import Restored
 from shared.records.cluster import Cluster
 from tests.worlds.core.leader import FOUNDING, LIMIT_S, replica
+from tests.worlds.core.world import BORN, USER
 
 pytestmark = pytest.mark.virtual_clock
 
@@ -125,3 +136,25 @@ async def test_numbers_of_history_go_on_over_terms() -> None:
             await asyncio.gather(leading, return_exceptions=True)
             await it.world.store.resign(term.revision)
         assert sorted(it.state.history) == list(range(1, it.state.last_seq + 1))
+
+
+async def test_loop_that_calls_a_use_case_is_on_hold_unlike_a_client(monkeypatch):
+    async with replica() as it:
+        refusals = []
+
+        async def delete_by_loop(loop):
+            for vm_id in list(it.state.vms):
+                with pytest.raises(AutomationOnHold):
+                    await it.leader.apply(DeleteVm(vm_id=vm_id, by=USER), LIMIT_S)
+                refusals.append(vm_id)
+
+        monkeypatch.setattr(EndCooldowns, "reconcile", delete_by_loop)
+        leading = await it.win()
+        restored = Restored(backup_at=BORN, at=BORN, recovering=False, awaits_review=True)
+        cluster = replace(FOUNDING.cluster, restored=restored)
+        await it.leader.apply(PutCluster(cluster=cluster), LIMIT_S)
+        await it.create("web-1")
+        await asyncio.sleep(2 * EndCooldowns.period_s)
+        await it.leader.apply(DeleteVm(vm_id=refusals[0], by=USER), LIMIT_S)
+        assert it.names() == set()
+        leading.cancel()

@@ -65,6 +65,7 @@ OPERATION = model.Operation(
     notes=("volume 'vm-1-root.qcow2' in pool 'default' stays: domain 'other' has it",),
     target_name="web-1",
     trace=TRACE,
+    automatic=True,
     spans=OperationSpans(
         parent="b7ad6b7169203331",
         request=RequestOrigin(

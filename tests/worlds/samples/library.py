@@ -36,7 +36,7 @@ from shared.parts.ovn import OutsideNetwork, OvnNetwork, OvnService, OvnState
 from shared.parts.placement_policies import PlacementPolicy, SpareNodes
 from shared.parts.pools import CephSource, PoolLimits
 from shared.parts.quota_limits import Quota
-from shared.parts.restores import Restored
+from shared.parts.restores import ClockDoubt, Restored
 from shared.parts.schedules import Weekday
 from shared.parts.spec_parts import IoLimits
 from shared.parts.taints import Taint, TaintEffect
@@ -545,7 +545,8 @@ CLUSTER = Cluster(
     epoch=2,
     schema_level=1,
     created_at=AT,
-    restored=Restored(backup_at=AT, at=AT, recovering=False),
+    restored=Restored(backup_at=AT, at=AT, recovering=False, awaits_review=True),
+    clock_doubt=ClockDoubt(since=AT, ahead_s=-300, witnesses=3),
     cpu=CpuSettings(model="x86-64-v3"),
     event_rules=EventRuleSettings(cordoned_max=2),
     image_catalog=CatalogSettings(

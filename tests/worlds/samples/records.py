@@ -218,7 +218,7 @@ SAMPLES: tuple[Struct, ...] = (
             ),
         ),
     ),
-    protocol.Heartbeat(number=9, commit=True),
+    protocol.Heartbeat(number=9, commit=True, date_s=1767323045.5),
     queries.Answer(query_id="query-1", data=b"boot", problem=PROBLEM),
     protocol.Welcome(
         term=TERM,

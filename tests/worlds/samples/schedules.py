@@ -9,7 +9,7 @@ from shared.parts.schedules import Weekday
 from shared.records.vm_schedules import ScheduledAction, ScheduleRun, VmSchedule
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
-MARKS = ScheduleMarks(power_at=AT, shut_down_in=2, snapshots={"schedule-1": AT})
+MARKS = ScheduleMarks(power_at=AT, shut_down_in=2, snapshots={"schedule-1": AT}, started=True)
 VM_SCHEDULE = VmSchedule(
     id="schedule-1",
     name="office",
@@ -37,5 +37,6 @@ VM_SCHEDULE = VmSchedule(
         skipped=("vm-2",),
         waiting={"vm-3": "its node is unreachable"},
         swept=True,
+        undoes=True,
     ),
 )

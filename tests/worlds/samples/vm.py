@@ -134,6 +134,7 @@ VM = model.Vm(
         once=True,
         expired_at=AT,
         retention=Retention(kept_s=60, at=AT, epoch=2),
+        was_running=True,
     ),
     member=MEMBERSHIP,
     cloud=INSTANCE,

@@ -58,6 +58,10 @@ groups:
         expr: max by (owner, key, key_id) (last_over_time(novacron_api_key_ending[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:backup_timestamp_seconds
         expr: max(last_over_time(novacron_backup_timestamp_seconds[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:restore_awaits_review
+        expr: max(last_over_time(novacron_restore_awaits_review[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:clock_in_doubt
+        expr: max(last_over_time(novacron_clock_in_doubt[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_without_backup
         expr: max by (plan) (last_over_time(novacron_vms_without_backup[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_with_overdue_standby
@@ -317,6 +321,21 @@ groups:
         annotations:
           summary: "The control plane has not been backed up for two days"
           runbook_url: docs/runbooks/backup-overdue.md
+      - alert: NovaCronRestoreUnreviewed
+        expr: novacron:restore_awaits_review > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The control plane was restored, and automation is on hold until that is reviewed"
+          runbook_url: docs/runbooks/restore-unreviewed.md
+      - alert: NovaCronClockInDoubt
+        expr: novacron:clock_in_doubt > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The leader's clock may be wrong, so schedules, expiry and retention are on hold"
+          runbook_url: docs/runbooks/clock-in-doubt.md
       - alert: NovaCronVmsNotBackedUp
         expr: novacron:vms_without_backup > 0
         for: 5m

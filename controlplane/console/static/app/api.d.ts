@@ -136,6 +136,8 @@ export interface Answers {
   "GET /cluster": ClusterView;
   "GET /cluster/settings": SettingsView;
   "PATCH /cluster/settings": SettingsView;
+  "GET /cluster/restore-review": RestoreReview;
+  "POST /cluster/actions/confirm-restore": RestoreReview;
   "POST /cluster/actions/finalize-upgrade": ClusterView;
   "POST /cluster/actions/step-down": ClusterView;
   "POST /cluster/actions/repair-store": ClusterView;
@@ -419,6 +421,7 @@ export interface Bodies {
   "POST /pools": NewPoolInput;
   "PATCH /pools/{}": PoolPatchInput;
   "PATCH /cluster/settings": SettingsPatchInput;
+  "POST /cluster/actions/confirm-restore": RestoreConfirmationInput;
   "POST /capacity/fit": FitOrderInput;
   "POST /join-tokens": NewJoinTokenInput;
   "POST /admissions/{}/actions/revoke": RevokeOrderInput;
@@ -1420,6 +1423,16 @@ export interface ChoicesInput {
 }
 
 /**
+ * The leader doubts its clock, so automation stops and deletes nothing. `ahead_s` is negative
+ * for a clock that is behind. `since` is by that clock.
+ */
+export interface ClockDoubtView {
+  since: string;
+  ahead_s: number;
+  detail: string;
+}
+
+/**
  * `original` is the VM that is cloned, and `snapshot` the one of its snapshots that the clone is
  * created from; empty for its current disks. The target of the operation is the clone. `node` is
  * the clone's, `source` the original's. `power_on`: the clone starts when its disks are
@@ -1633,6 +1646,7 @@ export interface ClusterView {
   nodes: NodeCounts;
   vms: number;
   restore: RestoreView | null;
+  clock_doubt: ClockDoubtView | null;
   backed_up_at: string | null;
   ovn: OvnService | null;
   not_switched_off: HeldNode[];
@@ -5128,6 +5142,21 @@ export interface PeakView {
 }
 
 /**
+ * Something that automation stops or deletes unless it is on hold. `action` is in words. `at` is
+ * null if it is due already. `by` is its author, as operations name it. `remedy` says how to
+ * prevent it. The VM may have been deleted, and have left backups.
+ */
+export interface PendingAction {
+  vm: string;
+  vm_name: string;
+  tenant: string;
+  action: string;
+  at: string | null;
+  by: string;
+  remedy: string;
+}
+
+/**
  * `target` stores the copies, and its vault connects to `url`. It can be omitted if there is
  * only one target.
  */
@@ -5925,6 +5954,11 @@ export interface RestartView {
   gains: string;
 }
 
+/** `epoch` is that of the review; if given, no later restore is confirmed by mistake. */
+export interface RestoreConfirmationInput {
+  epoch?: number | null;
+}
+
 export type RestoreIntoInput = "new-vm" | "same-vm" | "volume";
 
 /**
@@ -5981,10 +6015,29 @@ export interface RestoreOrderInput {
 }
 
 /**
+ * The last restore, which began `epoch`, and what its confirmation will allow. `actions` are
+ * sorted by tenant and VM. If there are too many, `actions_total` is larger, and the list has
+ * the earliest. `recovering`: some nodes have not reported, so the lists are incomplete, and the
+ * restore cannot be confirmed yet.
+ */
+export interface RestoreReview {
+  epoch: number;
+  backup_at: string;
+  restored_at: string;
+  recovering: boolean;
+  awaits_review: boolean;
+  actions: PendingAction[];
+  actions_total: number;
+  unrecorded: UnrecordedVm[];
+}
+
+/**
  * The last restore from a backup, and the state of the recovery after it. While `recovering`, no
  * VM is started, placed or migrated: `waits_for` names the nodes that must still report their
  * VMs (at most 100), `gone` those that were declared gone. `unproven` counts VMs that are not
- * managed until their node is known; `unrecorded` counts VMs without a record.
+ * managed until their node is known; `unrecorded` counts VMs without a record. `awaits_review`:
+ * automation stops and deletes nothing until a person confirms the restore; `expiring` names the
+ * VMs whose expiry waits for that (at most 100).
  */
 export interface RestoreView {
   backup_at: string;
@@ -5994,6 +6047,8 @@ export interface RestoreView {
   gone: string[];
   unproven: number;
   unrecorded: number;
+  awaits_review: boolean;
+  expiring: string[];
 }
 
 /** A disk to create from a backup: `disk` is its name there, `file` the new volume's. */
@@ -6222,7 +6277,8 @@ export interface SchedulePlan {
 
 /**
  * The work for the scheduled time `at`; it leaves out the VMs in `skipped`. `waiting` says by VM
- * id why some must wait. `swept`: all other VMs are done.
+ * id why some must wait. `swept`: all other VMs are done. `undoes`: the clock was corrected at
+ * `at`, and the run reverts the starts and shutdowns of later times.
  */
 export interface ScheduleRun {
   action: ScheduledAction;
@@ -6230,6 +6286,7 @@ export interface ScheduleRun {
   skipped: string[];
   waiting: Record<string, string>;
   swept: boolean;
+  undoes: boolean;
 }
 
 /**
@@ -7132,6 +7189,12 @@ export interface TrustView {
 export interface Unanswered {
   node: string;
   since: string;
+}
+
+/** A VM that has a domain on a node, and no record. */
+export interface UnrecordedVm {
+  id: string;
+  node: string;
 }
 
 /**

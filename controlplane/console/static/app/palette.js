@@ -115,6 +115,7 @@ const TABS = [
   ["/cluster?tab=joining", "Node enrolment", "cluster:read", "join tokens,approve,add node"],
   ["/cluster?tab=settings", "Settings", "cluster:read", "configuration,options,cpu model,evc,tls"],
   ["/cluster?tab=upkeep", "Backup and upgrade", "cluster:read", "updates"],
+  ["/cluster?tab=restore", "Restore review", "cluster:read", "confirm restore,on hold"],
   ["/cluster?tab=selftest", "Self-test", "cluster:read", "selftest,check hardware"],
   ["/costs", "Report", "costs:read"],
   ["/costs?tab=prices", "Price lists", "costs:read", "prices"],

@@ -49,7 +49,8 @@ class DeleteSurplusBackups:
                 continue
             if series.target in away:
                 continue
-            if gone := surplus(series, plans):
+            due = surplus(series, plans)
+            if gone := self._unless_held(series, due):
                 if (series.vm, series.target) in self._busy():
                     continue  # The vault is about to write there, or to read one of them.
                 try:
@@ -59,10 +60,18 @@ class DeleteSurplusBackups:
                     away.add(series.target)
                     continue
             latest = self._term.state.get(BackupSeries, series.id)
-            if latest is not None:
+            if latest is not None and gone == due:
                 self._checked[series.id] = (latest.revision, now + RECHECK_AFTER)
             if position % SERIES_AT_ONCE == 0:
                 await asyncio.sleep(0)
+
+    def _unless_held(self, series: BackupSeries, due: tuple[str, ...]) -> tuple[str, ...]:
+        """Return the backups that no hold protects. The applier would refuse too late: a backup
+        leaves the index only after the vault has deleted it.
+        """
+        holds = self._term.applier.holds(self._term.clock.now()) if due else ()
+        held = {b.id for b in series.backups for hold in holds if not hold.may_prune(b)}
+        return tuple(backup for backup in due if backup not in held)
 
     def _busy(self) -> set[tuple[str, str]]:
         """Return the VMs and targets between which an operation is in progress."""

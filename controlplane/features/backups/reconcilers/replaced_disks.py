@@ -8,7 +8,7 @@ from datetime import datetime, timedelta
 from controlplane.commands.transaction import Author
 from controlplane.features.backups.commands.restore_over import ForgetReplacedDisks
 from controlplane.reconcilers.term_parts import TermParts
-from shared.errors import NovacronError, StateConflict
+from shared.errors import AutomationOnHold, NovacronError, StateConflict
 from shared.model import AttemptState, ObservedPower, Vm
 
 log = logging.getLogger("controlplane.reconcilers.backup.replaced_disks")
@@ -35,6 +35,8 @@ class ForgetReplaced:
         for command in due:
             try:
                 await self._term.applier.submit(command)
+            except AutomationOnHold:
+                continue
             except StateConflict as conflict:
                 log.info(
                     "%s: deletion of its replaced disks is postponed: %s", command.vm_id, conflict

@@ -10,9 +10,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.restored import RECOVERING, is_recovering
-from controlplane.commands.schedule_marks import CLOCK_STEP_MAX
+from controlplane.commands.schedule_marks import EARLY_MAX
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.features.schedules.commands.times import last_time
 from controlplane.features.vm_groups.commands.groups import (
     SetPeak,
@@ -118,7 +118,8 @@ class DeleteSchedule(Struct, frozen=True, kw_only=True, tag="delete_schedule"):
 class BeginRun(Struct, frozen=True, kw_only=True):
     """Begins the run for the latest time that has come, unless it has had one.
 
-    That ends the previous run. Raises NotFound, StateConflict.
+    That ends the previous run. After a correction of the clock, it begins the run that undoes what
+    was done too early. Raises NotFound, StateConflict.
     """
 
     schedule_id: str
@@ -127,8 +128,10 @@ class BeginRun(Struct, frozen=True, kw_only=True):
         if is_recovering(transaction.cluster()):
             raise StateConflict(RECOVERING)
         schedule, now = transaction.resource(VmSchedule, self.schedule_id), transaction.now
-        if schedule.after > now + CLOCK_STEP_MAX:
+        if schedule.after > now + EARLY_MAX:
             schedule = _from_now(replace(schedule, after=now, run=None), now)
+            if schedule.is_for_power and has_level(transaction, REVIEW_LEVEL):
+                schedule = replace(schedule, run=_undoing_run(schedule, now))
         elif (due := last_time(schedule, now)) is not None and due.at > schedule.after:
             is_peak = schedule.vm_group is not None
             run = ScheduleRun(action=due.action, at=due.at, skipped=schedule.skips, swept=is_peak)
@@ -149,6 +152,12 @@ class NoteProgress(Struct, frozen=True, kw_only=True):
         schedule = transaction.find(VmSchedule, self.schedule_id)
         if schedule is not None and schedule.run is not None and schedule.run.at == self.run.at:
             transaction.put(replace(schedule, run=self.run))
+
+
+def _undoing_run(schedule: VmSchedule, now: datetime) -> ScheduleRun:
+    """Return the run after a correction of the clock; its action is the one that is in force."""
+    due = last_time(schedule, now) if schedule.start else None
+    return ScheduleRun(action=due.action if due else ScheduledAction.START, at=now, undoes=True)
 
 
 def _from_now(schedule: VmSchedule, now: datetime) -> VmSchedule:

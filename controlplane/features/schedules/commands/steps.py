@@ -8,11 +8,17 @@ from datetime import datetime, timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.guard.holds import restore_hold
 from controlplane.commands.operations import SOFT_SHUTDOWN, open_operation, put_vm
 from controlplane.commands.restored import is_recovering
-from controlplane.commands.schedule_marks import has_shutdown_mark, last_power_request
+from controlplane.commands.schedule_marks import (
+    EARLY_MAX,
+    has_shutdown_mark,
+    last_power_request,
+)
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.snapshots import DeleteSnapshot, TakeSnapshot
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
+from controlplane.commands.vm.snapshots import SNAPSHOTS_MAX, DeleteSnapshot, TakeSnapshot
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.state import ClusterState
 from shared.derived.states import VmAction, check_action, vm_phase
@@ -93,6 +99,8 @@ class Planner:
             return None
         if self._run.action is ScheduledAction.SNAPSHOT:
             step = self._snapshot_step(vm)
+        elif self._run.undoes:
+            step = self._undo_step(vm)
         elif (requested := last_power_request(vm, self._now)) >= self._run.at:
             is_starting = vm_phase(vm) in (VmPhase.PENDING, VmPhase.STARTING)
             holds = self._run.action is ScheduledAction.START and self._is_recent(requested)
@@ -107,6 +115,15 @@ class Planner:
         if node is not None and node.unreachable_since is not None:
             return Step(step.action, obstacle="its node is unreachable")
         return step
+
+    def _undo_step(self, vm: Vm) -> Step | None:
+        """Revert a VM's last power request, if a schedule made it at a time that is yet to come."""
+        marks, at = vm.scheduled or ScheduleMarks(), self._run.at
+        if marks.power_at is None or marks.power_at <= at + EARLY_MAX or at < vm.created_at:
+            return None
+        if marks.started and self._run.action is ScheduledAction.SHUTDOWN:
+            return self._shutdown_step(vm)
+        return self._start_step(vm)
 
     def _shutdown_step(self, vm: Vm) -> Step | None:
         if vm.spec.power is not Power.RUNNING:
@@ -132,8 +149,8 @@ class Planner:
             is_deletion = len(before.snapshots) > len(vm.disks.snapshots)
             action = Action.DELETE_SNAPSHOT if is_deletion else Action.TAKE_SNAPSHOT
             return Step(action, in_progress=True)
-        if len(own) > (schedule.keep or 0):
-            return Step(Action.DELETE_SNAPSHOT, own[0].id)
+        if surplus := self._surplus(vm, own):
+            return Step(Action.DELETE_SNAPSHOT, surplus[0].id)
         if is_taken:
             merges = unmerged > 0 and vm.status.fault is None and self._is_recent(vm.updated_at)
             return Step(Action.DELETE_SNAPSHOT, in_progress=True) if merges else None
@@ -143,6 +160,15 @@ class Planner:
             why = "files of deleted snapshots are not being merged: stop the VM once to merge them"
             return Step(Action.TAKE_SNAPSHOT, obstacle=why)
         return Step(Action.TAKE_SNAPSHOT)
+
+    def _surplus(self, vm: Vm, own: list[VmSnapshot]) -> list[VmSnapshot]:
+        """Return the snapshots to delete. After a restore, newer ones rotate beside the others."""
+        keep = self._schedule.keep or 0
+        if (hold := restore_hold(self._records.cluster())) is not None:
+            own = [snapshot for snapshot in own if hold.may_prune(snapshot)]
+            free = SNAPSHOTS_MAX - (len(vm.disks.snapshots) - len(own))
+            keep = max(1, min(keep, free - 1))
+        return own[: max(0, len(own) - keep)]
 
     def _is_recent(self, at: datetime) -> bool:
         return abs(self._now - at) < SLOT_HOLD
@@ -190,6 +216,8 @@ class TakeStep(Struct, frozen=True, kw_only=True):
             return
         local = run.at.astimezone(known_zone(schedule.timezone) or run.at.tzinfo)
         by = author_of(schedule, f"{run.action.value} at {local:%H:%M} {schedule.timezone}")
+        if run.undoes:
+            by = author_of(schedule, "undoes what a wrong clock had caused")
         marks = vm.scheduled or ScheduleMarks()
         if action is Action.DELETE_SNAPSHOT:
             by = author_of(schedule, f"keeps {schedule.keep} snapshots")
@@ -198,12 +226,12 @@ class TakeStep(Struct, frozen=True, kw_only=True):
             )
         elif action is Action.TAKE_SNAPSHOT:
             _take_snapshot(transaction, schedule, run, vm, by)
-        elif _is_overridden(transaction, run, vm):
+        elif not run.undoes and _is_overridden(transaction, run, vm):
             put_vm(transaction, replace(vm, scheduled=replace(marks, power_at=run.at)))
         elif action is Action.SHUT_DOWN:
             _shut_down(transaction, vm, run.at, by)
         elif action is Action.START:
-            ActOnVm(vm_id=vm.id, action=VmAction.START, by=by).decide(transaction)
+            _start(transaction, run, vm, by)
         else:
             unmarked = replace(marks, power_at=run.at, shut_down_in=0)
             put_vm(transaction, replace(vm, scheduled=unmarked))
@@ -225,6 +253,16 @@ def _is_overridden(transaction: Transaction, run: ScheduleRun, vm: Vm) -> bool:
     )
 
 
+def _start(transaction: Transaction, run: ScheduleRun, vm: Vm, by: Author) -> None:
+    ActOnVm(vm_id=vm.id, action=VmAction.START, by=by).decide(transaction)
+    vm = transaction.vm(vm.id)
+    if vm.scheduled is not None and has_level(transaction, REVIEW_LEVEL):
+        # The time of an undone shutdown is yet to come, and has to act again.
+        at = transaction.now if run.undoes else vm.scheduled.power_at
+        marks = replace(vm.scheduled, power_at=at, started=True)
+        put_vm(transaction, replace(vm, scheduled=marks))
+
+
 def _shut_down(transaction: Transaction, vm: Vm, at: datetime, by: Author) -> None:
     """Ask a guest to power off. The desired power follows only if it does, so nothing forces it."""
     check_action(VmAction.SHUTDOWN, vm)
@@ -239,7 +277,9 @@ def _shut_down(transaction: Transaction, vm: Vm, at: datetime, by: Author) -> No
     open_operation(transaction, SOFT_SHUTDOWN, vm, by, number)
     transaction.audit(SOFT_SHUTDOWN, vm.id, by, vm.tenant)
     transaction.event("vm.shutdown_requested", vm.id, by, tenant=vm.tenant)
-    marks = replace(vm.scheduled or ScheduleMarks(), power_at=at, shut_down_in=cluster.epoch)
+    marks = replace(
+        vm.scheduled or ScheduleMarks(), power_at=at, shut_down_in=cluster.epoch, started=False
+    )
     put_vm(transaction, replace(vm, request=request, request_number=number, scheduled=marks))
 
 

@@ -5,6 +5,7 @@ It only writes records; ``transfers.py`` has the nodes follow them.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 from collections import defaultdict, deque
 from datetime import datetime, timedelta
@@ -39,7 +40,7 @@ from shared.derived.standby_rules import (
     why_without_copies,
 )
 from shared.derived.vm_properties import disks_change, is_being_released
-from shared.errors import Conflict, NotFound
+from shared.errors import AutomationOnHold, Conflict, NotFound
 from shared.journals.migration import DrainJournal
 from shared.model import AttemptState, Node, Vm
 from shared.records.standbys import Standby, StandbySeries
@@ -116,7 +117,8 @@ class PlaceStandbys:
             is_changing = vm is not None and (disks_change(vm) or is_being_released(vm))
             if live and not is_changing and (node is None or node.unreachable_since is None):
                 seen = tuple(standbys.get(live[0].tenant, ()))
-                await submit(RetireSeries(vm_id=vm_id, seen=seen))
+                with contextlib.suppress(AutomationOnHold):
+                    await submit(RetireSeries(vm_id=vm_id, seen=seen))
         elif not node.is_off and vm.status.migration is None:
             await self._follow(standby, vm, node, present_series(series))
         if vm is not None and node is not None:

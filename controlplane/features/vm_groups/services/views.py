@@ -11,6 +11,7 @@ from controlplane.features.vm_groups.schemas import GroupMemberView, VersionView
 from controlplane.services.context import Context
 from controlplane.services.revisions import epoch_of
 from controlplane.services.schemas.record_views import view_from
+from controlplane.services.schemas.restore_review import PendingAction, pending
 from controlplane.services.schemas.upcoming import UpcomingAction
 from controlplane.state import ClusterState
 from shared.derived.members import serving_address
@@ -65,15 +66,36 @@ def upcoming_of(context: Context, vm: Vm) -> Iterator[UpcomingAction]:
             yield UpcomingAction(at=at, action=action, by=author_for(group).principal)
 
 
+def pending_actions(context: Context, now: datetime) -> Iterator[PendingAction]:
+    """Yield the members that groups from before a restore delete, once they are confirmed too."""
+    state = context.state
+    for group in [stored.record for stored in state.all_of(VmGroup)]:
+        if group.epoch == epoch_of(state):
+            continue
+        members, planner = plan_by_records(state, group, now)
+        actions = {member.vm.id: "delete as a surplus" for member in planner.surplus()}
+        actions |= _removals(group, members, planner)
+        verb = f"rm {group.name}" if group.deleting else f"set {group.name} --confirm"
+        for vm in (member.vm for member in members if not member.kept):
+            if vm.id in actions and not group.keeps_vms:
+                action = f"{actions[vm.id]}, but only after novacron vm-group {verb}"
+                remedy = f"change the group, or novacron vm protect {vm.name}"
+                yield pending(vm, action, author_for(group).principal, remedy)
+
+
 def _replaced_at(group: VmGroup, member: Membership) -> datetime:
     return member.since + timedelta(seconds=group.times.replace_after_s)
 
 
 def _upcoming(group: VmGroup, members: list[Member], planner: Planner) -> dict[str, str]:
     """Return what a group will do with each member, by VM id, in words."""
+    first = planner.removed_next()
+    actions = {} if first is None else {first.vm.id: "first to be deleted in a scale-in"}
+    return actions | _removals(group, members, planner)
+
+
+def _removals(group: VmGroup, members: list[Member], planner: Planner) -> dict[str, str]:
     actions = {}
-    if (surplus := planner.removed_next()) is not None:
-        actions[surplus.vm.id] = "first to be deleted in a scale-in"
     for member in planner.outdated:
         when = "if the update continues" if planner.stuck else "by the update"
         actions[member.vm.id] = f"replaced {when}"

@@ -17,6 +17,7 @@ from controlplane.registry import ROUTES
 from controlplane.services.schemas.requests import NoBody, NoQuery
 from shared.model import Vm
 from shared.parts.attachments import DiskState, VmSnapshot
+from shared.parts.restores import Restored
 from shared.records.backups import BackupSeries, BackupTarget
 from shared.runtime.codec import to_json
 from tests.sign_on.own_provider import COMPANY
@@ -216,6 +217,8 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             **add_rules(world),
         }
         await client.post("/api/v1/clouds/amazon/actions/adopt", json={"instance": f"i-{1:017}"})
+        restored = Restored(backup_at=BORN, at=BORN, recovering=False, awaits_review=True)
+        world.state.put(replace(world.state.cluster(), restored=restored), world.state.revision)
         for route in ROUTES:
             if route.method != "GET" or route.view is None or FEDERATED.search(route.path):
                 continue

@@ -12,10 +12,12 @@ from typing import Any, TypeVar, cast
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.guard.holds import Hold, HoldCause
 from controlplane.commands.transaction import Command
 from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
 from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
 from controlplane.features.backups.reconcilers.vaults import FAILED_POLLS_MAX, WatchVaults
+from controlplane.features.backups.services.pending import pending_actions
 from shared.derived.backup_coverage import is_overdue
 from shared.journals.backups import BackupJournal, VerifyJournal
 from shared.model import Operation
@@ -40,7 +42,8 @@ class PlanWorld(BackupWorld):
         super().__init__()
         # A backup's id says when it was asked for.
         self.ids = IdSource(CELL, self.loop_clock, random.Random(2))
-        applier = cast(Any, SimpleNamespace(submit=self._applied))
+        self.holds = []
+        applier = cast(Any, SimpleNamespace(submit=self._applied, holds=lambda now: self.holds))
         parts = term_parts(
             applier=applier,
             state=self.state,
@@ -157,6 +160,25 @@ async def test_surplus_backups_go_once_their_vault_lets_them() -> None:
     await later(7 * 3600, world.surplus.reconcile())
     assert [each.id for each in world.series().backups] == backups[2:]
     assert list(world.vault.archives[TARGET, world.db]) == backups[2:]
+
+
+async def test_vault_deletes_no_backup_from_before_a_hold_until_that_ends():
+    world = PlanWorld(keep=Keep(last=1, daily=0, weekly=0, monthly=0))
+    world.vault.min_age_days = 0
+    await asyncio.sleep(60)
+    for _ in range(3):
+        await later(86400, world.back_up_all())
+    old, first_new, newest = world.series().backups
+    world.holds = [Hold(HoldCause.RESTORE, first_new.at)]
+    await world.surplus.reconcile()
+    assert list(world.vault.archives[TARGET, world.db]) == [old.id, newest.id]
+    (action,) = pending_actions(SimpleNamespace(state=world.state), newest.at)
+    assert (action.vm, action.by) == (world.db, "backup plan nightly")
+    assert action.action.startswith("delete 1 backup in ")
+
+    world.holds = []
+    await world.surplus.reconcile()
+    assert list(world.vault.archives[TARGET, world.db]) == [newest.id]
 
 
 async def test_the_newest_backup_is_checked_as_often_as_the_plan_says() -> None:

@@ -12,7 +12,7 @@ from controlplane.commands.operations import CREATE_DEADLINE, ExpireOperation
 from controlplane.commands.transaction import Author
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.commands.vm.reports import ObserveVm
-from controlplane.features.expiry.commands import CountRetention, ExpireVm
+from controlplane.features.expiry.commands import CountRetention, ExpireVm, UndoExpiry
 from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim
 from shared.messages.protocol import VmReport
@@ -235,3 +235,26 @@ async def test_only_a_job_waits_for_capacity_beyond_a_day(cell: Expiring, once: 
     cell.apply(ExpireOperation(operation_id=operation.record.id, by=LEADER))
     assert (cell.record.spec.power is Power.RUNNING) is once
     assert (operation.record.id in cell.state.operations) is once
+
+
+@pytest.mark.parametrize(
+    ("was_running", "back_min", "power"),
+    [(True, 6, Power.RUNNING), (False, 6, Power.STOPPED), (True, 4, None), (True, 61, None)],
+)
+async def test_early_expiry_is_undone_unless_the_clock_is_before_the_vm(
+    cell, was_running, back_min, power
+):
+    await cell.running(for_s=3600)
+    if not was_running:
+        cell.report_off()
+    cell.clock.at += timedelta(hours=1)
+    cell.apply(ExpireVm(vm_id=cell.id, seen=cell.expiry))
+    cell.report_off()
+    cell.clock.at -= timedelta(minutes=back_min)
+    undo, until = UndoExpiry(vm_id=cell.id, seen=cell.expiry), cell.expiry.until
+    if power is None:
+        with pytest.raises(StateConflict, match="has not expired early"):
+            cell.apply(undo)
+    else:
+        cell.apply(undo)
+        assert (cell.record.spec.power, cell.expiry) == (power, Expiry(until=until))

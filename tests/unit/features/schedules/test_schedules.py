@@ -11,6 +11,7 @@ from controlplane.commands.node.nodes import SetNodeState
 from controlplane.commands.vm.attempts import PermitStart
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.features.schedules import reconcilers
 from controlplane.features.schedules.reconcilers import RunSchedules
 from controlplane.features.vm_groups.commands.groups import CreateVmGroup
 from controlplane.features.vm_groups.peaks import Peak
@@ -45,8 +46,8 @@ class Office(Person):
         super().__init__(api, cell, home)
         self.world = world = api.world
         self.environ["NOVACRON_TOKEN"] = world.token
-        self.node = world.join("n1")
-        applier = SimpleNamespace(submit=world.submit)
+        self.node, self.is_trusted = world.join("n1"), True
+        applier = SimpleNamespace(submit=world.submit, trusts_clock=lambda now: self.is_trusted)
         self.loop = RunSchedules(term_parts(applier=applier, state=world.state, clock=world.clock))
 
     def add(self, name, env="dev", **spec):
@@ -257,15 +258,62 @@ def test_run_waits_for_an_unreachable_node_but_takes_in_no_other_vm(office):
     assert "schedule_delayed" not in office.findings()
 
 
-def test_clock_that_goes_back_repeats_nothing_and_one_far_ahead_blocks_nothing(office):
+def test_clock_that_goes_back_briefly_repeats_nothing(office):
     office.does(OFFICE)
     assert office.at("19:00") == ["shutdown web"]
     office.report("web")
     assert office.at("18:00") == office.at("19:00") == []
-    assert office.at("19:00", 28) == ["shutdown web"]
-    office.power_off("web")
-    assert office.at("20:00") == []
-    assert office.at("07:00", 2) == ["start web"]
+
+
+def test_clock_in_doubt_begins_no_run(office):
+    office.does(OFFICE)
+    office.is_trusted = False
+    assert office.at("19:00") == []
+    office.is_trusted = True
+    assert office.at("13:00") == []
+    assert office.at("19:00") == ["shutdown web"]
+
+
+@pytest.mark.parametrize(
+    ("early", "corrected", "undone"),
+    [
+        ("19:00", "13:00", ["start web"]),
+        ("19:00", "18:54", ["start web"]),
+        ("19:00", "18:56", []),
+        ("07:00", "02:00", ["shutdown web"]),
+    ],
+)
+def test_corrected_clock_undoes_what_came_too_early(office, monkeypatch, early, corrected, undone):
+    monkeypatch.setattr(reconcilers, "CORRECTED_AFTER_S", 0)
+    office.does(OFFICE)
+    office.add("manual")
+    office.at("19:00")
+    office.power_off("web", "manual")
+    office.at("07:00", 2)
+    for name in ("web", "manual"):
+        office.boot(name)
+    if early == "19:00":
+        office.at("19:00", 2)
+        office.power_off("web", "manual")
+    office.does(f"vm {'stop' if early == '19:00' else 'reset'} manual --no-wait")
+    assert office.at(corrected, 2) == undone
+
+
+def test_review_lists_the_next_shutdown_and_the_confirmation_ends_it(office):
+    assert "never restored" in office.fails(3, "cluster restore-review")
+    office.does(OFFICE)
+    now, cluster = office.world.clock.at, office.world.state.cluster()
+    restored = Restored(backup_at=now, at=now, recovering=False, awaits_review=True)
+    office.put(replace(cluster, epoch=2, restored=restored))
+    (row,) = (
+        line for line in office.does("cluster restore-review").splitlines() if " web " in line
+    )
+    assert "shut down" in row
+    assert "schedule office" in row
+    assert "on hold until reviewed" in office.does("cluster status")
+    assert "is confirmed" in office.does("cluster restore-review --confirm")
+    assert json.loads(office.does("cluster restore-review -o json"))["actions"] == []
+    assert "on hold" not in office.does("cluster status")
 
 
 def test_restored_cluster_waits_and_trusts_no_earlier_mark_or_time(office):

@@ -5,6 +5,7 @@ import { place } from "../core/router.js";
 import { PageHead, Tabs } from "../parts/page.js";
 import { ControlPlane } from "./cluster/control_plane.js";
 import { Joining } from "./cluster/joining.js";
+import { RestoreReview } from "./cluster/restore_review.js";
 import { Selftest } from "./cluster/selftest.js";
 import { Settings } from "./cluster/settings.js";
 import { Maintenance } from "./cluster/upkeep.js";
@@ -23,6 +24,12 @@ const TABS = [
     label: "Backup and upgrade",
     draw: Maintenance,
     command: "novacron cluster backup",
+  },
+  {
+    id: "restore",
+    label: "Restore review",
+    draw: RestoreReview,
+    command: "novacron cluster restore-review",
   },
   { id: "selftest", label: "Self-test", draw: Selftest, command: "novacron cluster selftest" },
 ];

@@ -36,6 +36,12 @@ export function ControlPlane() {
   return [
     h(ProblemBand, { key: "problem", problem }),
     h(RestoreBand, { key: "restore", restore: cluster.restore }),
+    cluster.clock_doubt &&
+      h(
+        Band,
+        { key: "clock", look: "warn" },
+        `Schedules, expiry and retention are on hold: ${cluster.clock_doubt.detail}.`,
+      ),
     !leader &&
       h(
         Band,
@@ -140,6 +146,13 @@ export function ControlPlane() {
 
 /** @param {{restore: RestoreView | null}} props */
 function RestoreBand({ restore }) {
+  if (restore?.awaits_review && !restore.recovering)
+    return h(
+      Band,
+      { look: "warn" },
+      "The cluster was restored from a backup, so automation stops and deletes nothing. ",
+      h("a", { href: "/cluster?tab=restore" }, "Review the restore"),
+    );
   if (!restore?.recovering) return null;
   return h(
     Band,

@@ -29,7 +29,10 @@ import { OverlayTrouble } from "./overlays.js";
  *   read
  */
 export function Attention({ row, node }) {
-  return [node && h(OtherMachine, { key: "other", row, node }), h(State, { key: "own", row, node })];
+  return [
+    node && h(OtherMachine, { key: "other", row, node }),
+    h(State, { key: "own", row, node }),
+  ];
 }
 
 /** @param {{row: NodeRow, node: NodeView | undefined}} props */

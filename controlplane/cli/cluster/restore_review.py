@@ -1,0 +1,75 @@
+"""Implements `novacron cluster restore-review`."""
+
+from __future__ import annotations
+
+import click
+
+from controlplane.cli.core import output as out
+from controlplane.cli.core.client import BASE
+from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.output import Format, Output, Table
+from sdk.views.cluster import RestoreReview
+
+
+@click.command("restore-review")
+@click.option("--confirm", is_flag=True, help="Let automation stop and delete again.")
+@output_option
+@pass_invocation
+def restore_review(invocation: Invocation, confirm: bool, form: str | None) -> None:
+    """Review what automation would stop or delete after a restore.
+
+    A restored control plane lacks the decisions that were made after its backup, such as a
+    cancelled expiry. So expiry, schedules and retention stop and delete nothing until you have
+    repeated these decisions, and confirm.
+    """
+    output = invocation.output(form)
+    answer = invocation.client.get(f"{BASE}/cluster/restore-review")
+    review = answer.decode(RestoreReview)
+    if confirm:
+        body = {"epoch": review.epoch}
+        answer = invocation.client.post(f"{BASE}/cluster/actions/confirm-restore", body)
+    if output.form is Format.JSON:
+        output.json(answer.body)
+    elif output.form is Format.NAME:
+        output.names(list(dict.fromkeys(action.vm_name for action in review.actions)))
+    else:
+        _print_review(output, review, is_confirmed=confirm)
+
+
+def _print_review(output: Output, review: RestoreReview, *, is_confirmed: bool) -> None:
+    output.description(
+        [("Restored", out.stamp(review.restored_at)), ("Backup from", out.stamp(review.backup_at))]
+    )
+    if review.awaits_review:
+        _print_actions(output, review)
+    if review.unrecorded:
+        output.line("\nThe nodes have VMs that the records lack:")
+        rows = tuple((vm.id, vm.node) for vm in review.unrecorded)
+        output.table(Table(("VM", "NODE"), rows))
+    if is_confirmed or not review.awaits_review:
+        output.line("\nThe restore is confirmed: automation runs as usual.")
+    elif review.recovering:
+        output.line("\nThis is incomplete until all nodes have reported: novacron cluster status")
+    else:
+        output.line("\nRepeat the changes since the backup, then add --confirm.")
+
+
+def _print_actions(output: Output, review: RestoreReview) -> None:
+    if not review.actions:
+        output.line("\nNothing is due to be stopped or deleted after the confirmation.")
+        return
+    output.line("\nAfter the confirmation:")
+    rows = tuple(
+        (
+            action.tenant or out.NOTHING,
+            action.vm_name,
+            "at once" if action.at is None else out.stamp(action.at),
+            action.action,
+            action.by,
+            action.remedy or out.NOTHING,
+        )
+        for action in review.actions
+    )
+    output.table(Table(("TENANT", "VM", "WHEN", "ACTION", "BY", "TO PREVENT IT"), rows))
+    if later := review.actions_total - len(review.actions):
+        output.line(f"and {later} later actions")

@@ -1,0 +1,163 @@
+"""Lists what automation may still do during a hold, and refuses every other effect."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from msgspec import Struct
+
+from controlplane.commands.cluster.recovery import SettleVm
+from controlplane.commands.forwardable import feature_of
+from controlplane.commands.guard.effects import Effect, EffectKind, effects_since
+from controlplane.commands.guard.holds import Hold, HoldCause
+from controlplane.commands.node.fencing import FENCE
+from controlplane.commands.node.lost_nodes import ClearLostNode
+from controlplane.commands.preconditions import Conditional
+from controlplane.commands.transaction import Command, Savepoint, Transaction
+from controlplane.commands.vm.reports import ObserveVm, ObserveVms
+from shared.errors import AutomationOnHold
+from shared.journals.standby_starts import StandbyJournal
+from shared.model import Node, Vm
+from shared.parts.attachments import VmSnapshot
+from shared.records.backups import Backup, BackupSeries, BackupTarget
+from shared.records.standbys import Standby, StandbySeries
+from shared.records.vm_groups import VmGroup
+from shared.runtime.codec import pack
+
+
+class Case(Struct, frozen=True):
+    """One effect of a command, whose changes the transaction already has."""
+
+    effect: Effect
+    hold: Hold
+    command: Command[Any]
+    transaction: Transaction
+    savepoint: Savepoint
+
+    @property
+    def kind(self) -> EffectKind:
+        return self.effect.kind
+
+
+class Exemption(Struct, frozen=True):
+    applies: Callable[[Case], bool]
+    reason: str
+
+
+def _is_fencing(case: Case) -> bool:
+    begun = case.transaction.operations_begun_since(case.savepoint)
+    return case.kind is EffectKind.POWER_OFF_NODE and all(op.kind == FENCE for op in begun)
+
+
+def _ends_duplicate(case: Case) -> bool:
+    return case.kind is EffectKind.REMOVE_DOMAIN
+
+
+def _starts_from_copy(case: Case) -> bool:
+    saga = case.transaction.saga
+    if saga is None or not isinstance(saga.saga, StandbyJournal):
+        return False
+    return case.kind not in (EffectKind.DELETE_VM, EffectKind.DELETE_BACKUP)
+
+
+def _follows_report(case: Case) -> bool:
+    return isinstance(case.command, ObserveVms | ObserveVm | SettleVm)
+
+
+def _is_temporary(case: Case) -> bool:
+    record, part, saga = case.effect.record, case.effect.part, case.transaction.saga
+    if isinstance(part, VmSnapshot) and part.temporary:
+        return True
+    is_new = isinstance(record, Vm) and saga is not None and record.created_at >= saga.created_at
+    return is_new and record.id.encode() in pack(saga)
+
+
+def _rotates_copies(case: Case) -> bool:
+    lost = case.effect.record
+    if not isinstance(lost, StandbySeries):
+        return False
+    for before, after in case.transaction.changes_since(case.savepoint):
+        if isinstance(after, StandbySeries) and after.vm == lost.vm and after.copies:
+            known = before.copies if isinstance(before, StandbySeries) else ()
+            if all(copy.id != after.copies[-1].id for copy in known):
+                return True
+    return False
+
+
+def _prunes_new(case: Case) -> bool:
+    part = case.effect.part
+    return isinstance(part, Backup | VmSnapshot) and case.hold.may_prune(part)
+
+
+def _completes_request(case: Case) -> bool:
+    record, find = case.effect.record, case.transaction.find
+    if isinstance(record, BackupSeries):
+        return find(BackupTarget, record.target) is None
+    if isinstance(record, StandbySeries) and not (
+        find(Standby, record.standby) and find(Node, record.node)
+    ):
+        return True
+    return isinstance(case.command, ClearLostNode)
+
+
+def _is_confirmed_group(case: Case) -> bool:
+    vm, cluster = case.effect.record, case.transaction.cluster()
+    if case.hold.cause is not HoldCause.RESTORE or feature_of(case.command) != "vm_groups":
+        return False
+    if isinstance(vm, StandbySeries):
+        return True  # The copies of a member go with it.
+    member = vm.member if isinstance(vm, Vm) else None
+    group = None if member is None else case.transaction.find(VmGroup, member.group)
+    return group is not None and cluster is not None and group.epoch == cluster.epoch
+
+
+def _begins_run(case: Case) -> bool:
+    return case.kind is EffectKind.BEGIN_RUN and case.hold.cause is HoldCause.RESTORE
+
+
+EXEMPTIONS = (
+    Exemption(_is_fencing, "Fencing acts on what it sees now, and HA restarts depend on it."),
+    Exemption(
+        _ends_duplicate,
+        "A VM that has moved or restarted elsewhere must not run twice, so its old domain goes.",
+    ),
+    Exemption(_starts_from_copy, "An HA restart from a standby copy retains the old disks."),
+    Exemption(_follows_report, "A node's report records what has already happened there."),
+    Exemption(
+        _is_temporary,
+        "A clone's snapshot, and a VM that the operation itself has created, hold nobody's data.",
+    ),
+    Exemption(
+        _rotates_copies, "Old standby copies would fill a pool once a newer one is recorded."
+    ),
+    Exemption(
+        _prunes_new,
+        "Backups, scheduled snapshots and replaced disks from after the hold began would fill "
+        "pools and targets, and the records know every decision about them.",
+    ),
+    Exemption(
+        _completes_request,
+        "A person has removed the node, standby or backup target, and a loop only cleans up.",
+    ),
+    Exemption(
+        _is_confirmed_group,
+        "A person has created or confirmed the VM group since the restore.",
+    ),
+    Exemption(_begins_run, "Schedules still start VMs and take snapshots; each step is checked."),
+)
+
+
+def check_holds(
+    holds: Sequence[Hold], command: Command[Any], transaction: Transaction, savepoint: Savepoint
+) -> None:
+    """Raise AutomationOnHold unless each effect of a decided command is exempt from each hold."""
+    if isinstance(command, Conditional):
+        command = command.command
+    for effect in effects_since(transaction, savepoint):
+        for hold in holds:
+            case = Case(effect, hold, command, transaction, savepoint)
+            if not any(exemption.applies(case) for exemption in EXEMPTIONS):
+                raise AutomationOnHold(
+                    f"automation must not {effect.kind.value} {hold.cause.value}"
+                )

@@ -1,0 +1,64 @@
+"""Defines the view of what automation will do once a restore is confirmed."""
+
+from __future__ import annotations
+
+from datetime import datetime
+
+from msgspec import Struct
+
+from shared.model import Vm
+
+
+class PendingAction(Struct, frozen=True, kw_only=True):
+    """Something that automation stops or deletes unless it is on hold.
+
+    ``action`` is in words. ``at`` is null if it is due already. ``by`` is its author, as operations
+    name it. ``remedy`` says how to prevent it. The VM may have been deleted, and have left backups.
+    """
+
+    vm: str
+    vm_name: str
+    tenant: str
+    action: str
+    at: datetime | None = None
+    by: str
+    remedy: str = ""
+
+
+def pending(
+    vm: Vm, action: str, by: str, remedy: str = "", at: datetime | None = None
+) -> PendingAction:
+    return PendingAction(
+        vm=vm.id, vm_name=vm.name, tenant=vm.tenant, action=action, at=at, by=by, remedy=remedy
+    )
+
+
+class UnrecordedVm(Struct, frozen=True, kw_only=True):
+    """A VM that has a domain on a node, and no record."""
+
+    id: str
+    node: str
+
+
+class RestoreReview(Struct, frozen=True, kw_only=True):
+    """The last restore, which began ``epoch``, and what its confirmation will allow.
+
+    ``actions`` are sorted by tenant and VM. If there are too many, ``actions_total`` is larger, and
+    the list has the earliest. ``recovering``: some nodes have not reported, so the lists are
+    incomplete, and the restore cannot be confirmed yet.
+    """
+
+    epoch: int
+    backup_at: datetime
+    restored_at: datetime
+    recovering: bool
+    awaits_review: bool
+    actions: tuple[PendingAction, ...]
+    actions_total: int
+    unrecorded: tuple[UnrecordedVm, ...]
+
+
+class RestoreConfirmation(Struct, frozen=True, kw_only=True):
+    """``epoch`` is that of the review; if given, no later restore is confirmed by mistake."""
+
+    epoch: int | None = None
