@@ -30,6 +30,7 @@ from agent.guest.service_checks import check_service
 from agent.hardware.reader import read_hardware
 from agent.inventory import NodeFacts
 from agent.kvm.state import store_and_reprobe
+from agent.record_copies import CopyFiles
 from agent.relay.files import BOOT_ID_FILE
 from agent.relay.node import NodeRelays, relay_settings
 from agent.relay.reach import reach
@@ -161,6 +162,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
         reach=reach,
         backups=hypervisor.backups,
         standbys=hypervisor.standbys,
+        record_copies=CopyFiles(config.state_dir / "records"),
         read_hardware=lambda: sampling(lambda: read_hardware(Path("/"), node.boot_id, clock.now())),
         read_identity=hypervisor.identity,
     )

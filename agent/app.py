@@ -39,6 +39,7 @@ from agent.migration.migrations import Migrations
 from agent.node_health import NodeHealth
 from agent.pools.markers import PoolMarkers
 from agent.pools.queries import PoolListings, answer_pool_query
+from agent.record_copies import CopyStore, NodeCopies
 from agent.relay.port import Relays, VaultExports
 from agent.relay.reach import Reach, answer_probe, cannot_reach
 from agent.session.machine import ReadIdentity
@@ -97,6 +98,7 @@ class AgentPorts(Struct, frozen=True):
     Without ``guests`` the agent manages VMs, but offers no consoles and no data of guests; without
     ``backups`` it refuses backups, and without ``standbys`` standbys. Without ``read_hardware`` it
     reports no hardware health, and without ``read_identity`` no hardware identity.
+    Without ``record_copies`` it stores no copies of records.
     """
 
     hypervisor: Hypervisor
@@ -116,6 +118,7 @@ class AgentPorts(Struct, frozen=True):
     read_hardware: ReadHardware | None = None
     read_identity: ReadIdentity | None = None
     clock: Clock = field(default_factory=SystemClock)
+    record_copies: CopyStore | None = None
 
 
 class VmManagement(Struct, frozen=True):
@@ -235,7 +238,6 @@ class Agent:
         self._guests = guests = ports.guests
         self._probes: ReadinessProbes | None = None
         others: dict[QueryKind, Answering] = {}
-        others[QueryKind.RELAY_PORT] = partial(answer_probe, ports.reach)
         if guests is not None:
             self._consoles = ConsoleStreams(guests.consoles, guests.dial)
             self._guest_monitor = GuestMonitor(guests.agents, reconciler.domain_of, enqueue)
@@ -286,6 +288,7 @@ class Agent:
             ports.clock,
             ports.read_hardware,
             ports.read_identity,
+            self._copies,
         )
 
     async def _read_firmware(self, ports: AgentPorts, vm_id: str) -> FirmwareState | None:
@@ -295,12 +298,17 @@ class Agent:
     def _build_storage_jobs(
         self, node: NodeFacts, ports: AgentPorts, others: dict[QueryKind, Answering]
     ) -> None:
-        """Build the parts that list pools, and copy files; add their answers."""
+        """Build the parts that list pools, copy files and store records; add their answers."""
         self._offers, self._files = self._vms.offers, self._vms.file_orders
+        store = ports.record_copies
+        self._copies = None if store is None else NodeCopies(store, ports.offload)
+        if self._copies is not None:
+            others[QueryKind.RECORD_COPY] = self._copies.answer
         pools, listings = ports.hypervisor.pools, PoolListings(ports.disks)
         others[QueryKind.POOL] = partial(answer_pool_query, pools, self._vms.markers, listings)
         others[QueryKind.DISK_MOVE] = self._vms.disks.moves.answer
         others[QueryKind.FILES] = self._files.answer
+        others[QueryKind.RELAY_PORT] = partial(answer_probe, ports.reach)
         self._standbys = build_standbys(node, ports, self._vms, self._offers)
         if self._standbys is not None:
             others[QueryKind.STANDBY] = self._standbys.answer
@@ -342,6 +350,8 @@ class Agent:
                     tasks.create_task(self._guest_monitor.run())
                 if self._sendings is not None:
                     tasks.create_task(self._once_accepted(self._sendings.run))
+                if self._copies is not None:
+                    tasks.create_task(self._copies.run())
         finally:
             self._vms.migrations.close()
             if self._probes is not None:

@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from controlplane.tokens import random_bytes
 from shared.errors import RecordUnreadable, Unavailable
 from shared.parts.tpm import EncryptedFirmware, EncryptedTpm, FirmwareState, tpm_digest
+from shared.records.cloud_init import SealedSeed, owner_of
 from shared.records.pools import Pool
 from shared.text.text_files import read_text
 
@@ -87,6 +88,14 @@ def encrypt_firmware(encryptor: Encryptor | None, firmware: FirmwareState) -> En
 def decrypt_firmware(encryptor: Encryptor | None, firmware: EncryptedFirmware) -> FirmwareState:
     tpm = b"" if firmware.tpm is None else decrypt_tpm(encryptor, firmware.tpm)
     return FirmwareState(tpm=tpm, uefi_variables=firmware.uefi_variables)
+
+
+def reencrypt_seed(encryptor: Encryptor, seed: SealedSeed, tenant: str = "") -> SealedSeed:
+    """Return a seed under the current key; with ``tenant``, as that tenant's."""
+    text = encryptor.decrypt(Ciphertext(seed.key_id, seed.sealed), owner_of(seed.id, seed.tenant))
+    tenant = tenant or seed.tenant
+    encrypted = encryptor.encrypt(text, owner_of(seed.id, tenant))
+    return replace(seed, tenant=tenant, key_id=encrypted.key_id, sealed=encrypted.data)
 
 
 def with_pool_key(encryptor: Encryptor | None, pool: Pool, key: str) -> Pool:

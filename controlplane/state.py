@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from controlplane.record_history import RecordHistory
 from controlplane.record_kinds import IDENTITY, LISTED, NAMED, OTHERS, RESOURCES
+from controlplane.unrecorded_index import UnrecordedIndex
 from controlplane.vm_index import VmFilter, VmIndex, discard_member
 from shared.derived.quotas import (
     COUNTED,
@@ -153,6 +154,7 @@ class ClusterState:
         # The VMs of each tenant, in the order in which they came, so that sorting them is quick.
         self._vms_of: dict[str, dict[str, None]] = {}
         self._vm_index = VmIndex()
+        self.unrecorded = UnrecordedIndex()
         self._ovn_networks: set[str] = set()
         self._outside_networks: dict[str, Network] = {}
         self._unready_images: set[str] = set()
@@ -476,6 +478,8 @@ class ClusterState:
         if kind is Vm:
             self._note_owner(before, after)
             self._note_size(before, after)
+        elif isinstance(node := after or before, Node):
+            self.unrecorded.note(node.id, node if after else None)
         for observer in self._observers:
             observer(before, after)
 

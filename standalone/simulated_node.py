@@ -16,6 +16,7 @@ from agent.agent_metrics import AgentMetrics
 from agent.app import Agent, AgentPorts, GuestPorts
 from agent.append_log import MemoryLog
 from agent.inventory import NodeFacts
+from agent.record_copies import MemoryCopies
 from agent.session.grpc import Dialler
 from agent.simulated.consoles import SimulatedConsoles
 from agent.simulated.driver import SimulatedDriver, simulated_facts
@@ -98,6 +99,7 @@ class _Disk(Struct, frozen=True):
 
     log: MemoryLog
     downloads: MemoryDownloadStates
+    record_copies: MemoryCopies
 
 
 async def run_node(
@@ -129,7 +131,7 @@ async def run_node(
     # The node's name is also its address in the simulated network.
     state, disk = (
         SimulatedNodeState(facts, fabric, name),
-        _Disk(MemoryLog(), MemoryDownloadStates()),
+        _Disk(MemoryLog(), MemoryDownloadStates(), MemoryCopies()),
     )
     chassis = ovn.add_node(name, tunnels, state.ovn_taps)
     for boot in itertools.count(1):
@@ -172,6 +174,7 @@ async def _run_agent(
         backups=driver.backups,
         standbys=driver.standbys,
         clock=clock,
+        record_copies=disk.record_copies,
         read_hardware=None if read is None else lambda: inline(lambda: read(boot_id, clock.now())),
     )
 

@@ -128,7 +128,14 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/record_history.py": (),
     "controlplane/record_kinds.py": ("shared",),
     "controlplane/vm_index.py": ("shared",),
+    "controlplane/unrecorded_index.py": ("shared",),
+    "controlplane/record_copies.py": (
+        "controlplane.commands.cluster.record_copy",
+        "controlplane.encryption",
+        "shared",
+    ),
     "controlplane/state.py": (
+        "controlplane.unrecorded_index",
         "controlplane.vm_index",
         "controlplane.record_history",
         "controlplane.record_kinds",
@@ -151,6 +158,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # Pure: whether a VM waits for room, and whether a rebalancing's window is open.
         "controlplane.scheduler.reserved_capacity",
         "controlplane.state",
+        "controlplane.unrecorded_index",
         "shared",
     ),
     "controlplane/store": (
@@ -167,8 +175,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # The moves of a rebalancing end with it.
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
-        # The disks of a guest that runs from its backup go on following.
-        "controlplane.commands.vm.lazy_disks",
+        # A VM from a backup is converted like one from a node's record copy.
+        "controlplane.commands.cluster.restored_vm",
         "controlplane.store.history",
         "controlplane.store.keys",
         "controlplane.store.port",
@@ -190,6 +198,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.pki",
         # The port: a VM's seed is opened for the node that is about to run it.
         "controlplane.encryption",
+        "controlplane.record_copies",
         "controlplane.state",
         "controlplane.store.applier",
         # What peers ask each other for, besides changes.
@@ -228,6 +237,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.scheduler",
         # The port: what a new VM is told is sealed before it is handed on.
         "controlplane.encryption",
+        "controlplane.record_copies",
         "controlplane.seeds",
         # Which devices there are, and their passwords; services switch nothing.
         "controlplane.power.agents",
@@ -353,6 +363,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.sagas",
         "controlplane.scheduler",
         "controlplane.encryption",
+        "controlplane.record_copies",
         "controlplane.services",
         "controlplane.sessions.agent_sessions",
         "controlplane.state",

@@ -23,6 +23,7 @@ from agent.hypervisor.port import Caution, Hypervisor
 from agent.inventory import NodeFacts, inventory_of
 from agent.node_health import POLL_PERIOD_S, NodeHealth
 from agent.pools.markers import PoolMarkers
+from agent.record_copies import NodeCopies
 from agent.session.machine import MachineHistory, ReadIdentity
 from agent.vm.reconciler import VmReconciler
 from shared.derived.problems import problem_of
@@ -68,6 +69,7 @@ from shared.messages.queries import (
     RetainedFiles,
     SourceCheck,
 )
+from shared.messages.record_copies import RecordCopies
 from shared.model import Term
 from shared.runtime.clock import Clock
 from shared.runtime.codec import pack, unpack
@@ -175,12 +177,14 @@ class Session:
         clock: Clock,
         read_hardware: ReadHardware | None = None,
         read_identity: ReadIdentity | None = None,
+        copies: NodeCopies | None = None,
     ) -> None:
         """``others`` answer queries of their kinds, with limits of their own: a slow guest must not
         delay other queries.
         """
         self._others = others
         self._clock = clock
+        self._copies = copies
         self._read_hardware = read_hardware
         self.machine = MachineHistory(node.boot_id, fence, read_identity)
         self._replicas = replicas
@@ -282,6 +286,7 @@ class Session:
                 together=True,
                 faults=report.faults,
                 machine=machine,
+                record_copies=dict(self._copies.stamps) if self._copies else None,
             )
         )
         answer = await channel.receive()
@@ -350,6 +355,9 @@ class Session:
                         self._reconciler.take(desired)
                 elif isinstance(message, DesiredPools):
                     await self._take_pools(message)
+                elif isinstance(message, RecordCopies) and self._copies is not None:
+                    self._fence.check_term(message.term)
+                    self._copies.take(message.copies)
                 elif isinstance(message, InSync):
                     await self._reconciler.drop_all_but(message.vm_ids)
                     self._markers.due.set()  # a disk of these VMs may earn a pool its marker
@@ -491,7 +499,8 @@ class Session:
             self._health.changed.set()  # so that the leader records what the user sees
             return pack(await self._read_hardware())
         if query.kind is QueryKind.SURVEY:
-            return pack(await self._reconciler.report_domains())
+            survey = await self._reconciler.report_domains()
+            return pack(replace(survey, record_copies=self._copies.stamps if self._copies else {}))
         raise Disconnected(f"this agent does not support the query {query.kind.value!r}")
 
     async def _check_source(self, query: Query) -> SourceCheck:

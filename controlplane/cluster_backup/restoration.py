@@ -17,29 +17,19 @@ from msgspec.structs import replace
 
 from controlplane.cluster_backup.format import Header
 from controlplane.commands.audit_chain import AUDIT_LEVEL, end_at, first_after_restore
+from controlplane.commands.cluster.restored_vm import restored_vm
 from controlplane.commands.rebalance_journal import all_closed
 from controlplane.commands.sagas import is_past_return
-from controlplane.commands.vm.lazy_disks import with_own_files
 from controlplane.store import keys
 from controlplane.store.port import Put
 from shared.derived.problems import problem
 from shared.derived.states import OPERATION_TRANSITIONS, OperationEvent, advance
-from shared.derived.vm_properties import (
-    ON_ITS_NODE,
-    is_watched,
-    may_have_run,
-    nodes_of,
-    reverts_disks,
-    stopped_move_of,
-    switches_pool,
-)
 from shared.errors import RecordUnreadable
 from shared.journals.backups import RestoreJournal
-from shared.journals.imports import Hold
 from shared.journals.rebalancing import REBALANCE
 from shared.model import Node, NodeState, Operation, Problem, Record, Vm
 from shared.parts.node_power import ended_boot
-from shared.parts.restores import ENTRIES_PER_S, NUMBERS_PER_S, NodeRecovery, Restored, Unproven
+from shared.parts.restores import ENTRIES_PER_S, NUMBERS_PER_S, NodeRecovery, Restored
 from shared.records.admission import Admission, JoinToken
 from shared.records.backups import BackupSeries
 from shared.records.clouds import Cloud
@@ -138,7 +128,9 @@ class _RestorationBuilder:
             self._cluster = record
         elif isinstance(record, Vm):
             self._vms += 1
-            self._puts.append(Put(key, pack(self._vm(record))))
+            # etcd's keys of operations come before those of VMs.
+            vm = restored_vm(record, self._floor, self._now, self._following)
+            self._puts.append(Put(key, pack(vm)))
         elif isinstance(record, Volume):
             change = max(record.change, self._floor)
             self._puts.append(Put(key, pack(replace(record, change=change))))
@@ -179,65 +171,6 @@ class _RestorationBuilder:
             self._puts.append(Put(key, pack(replace(operation, saga=journal))))
         else:
             self._ended.append(self._operation(operation))
-
-    def _vm(self, vm: Vm) -> Vm:
-        """Keep a VM's desired state and its nodes; hold back all other activity.
-
-        Migrations and cleanups must first wait for the nodes' reports. A VM that is being deleted
-        keeps its pending cleanups.
-        """
-        if vm.cloud is not None:
-            # It may have been created, or released, since: so it is searched, and not deleted.
-            launch = vm.cloud.launch and replace(vm.cloud.launch, attempts=self._floor)
-            return replace(vm, deleting=False, cloud=replace(vm.cloud, launch=launch))
-        status, claim = vm.status, None if stopped_move_of(vm) else vm.status.backup
-        # etcd's keys of operations come before those of VMs.
-        follows = claim is not None and claim.operation in self._following
-        if follows and vm.disks.lazy and vm.disks_before is None:
-            # Its disks may have begun to follow since the backup: then they have these files.
-            vm = with_own_files(vm)
-        # Files created since the backup also have numbers.
-        disks = replace(vm.disks, change=max(vm.disks.change, self._floor))
-        if not switches_pool(vm):
-            disks = replace(disks, move=None)  # its operation ends, and its node deletes the copies
-        before = vm.disks_before
-        if before is not None and reverts_disks(vm):
-            before = replace(before, state=disks)
-        if vm.adoption is not None and vm.adoption.created:
-            # Its node tells whether it was released: it may also have refused that.
-            vm = replace(vm, adoption=None)
-        if vm.old_self is not None and vm.old_self.hold is not Hold.BACK:
-            # Its old guest may have been started again since, or have been stopped.
-            vm = replace(vm, old_self=replace(vm.old_self, hold=Hold.RESTORED))
-        return replace(
-            vm,
-            updated_at=self._now,
-            disks=disks,
-            disks_before=before,
-            request=None,
-            request_number=max(vm.request_number, self._floor),
-            status=replace(
-                status,
-                generation=max(status.generation, self._floor),
-                answered_request=max(status.answered_request, self._floor),
-                observed_revision=0,
-                crashes=0,
-                not_before=None,
-                fault=None,
-                migration=None,
-                # The disks of a new VM that was being restored are not whole: it must not start.
-                backup=claim if claim and (follows or not may_have_run(vm)) else None,
-                leftovers=status.leftovers if vm.deleting else (),
-                has_run=may_have_run(vm),
-                rests_on="",
-                # The nodes' reports locate a VM that another tool had migrated, like any other.
-                conditions=tuple(
-                    condition for condition in status.conditions if condition.type != ON_ITS_NODE
-                ),
-                # A domain that is only watched is never started, so its location needs no proof.
-                unproven=None if is_watched(vm) else Unproven(nodes=nodes_of(vm)),
-            ),
-        )
 
     def _node(self, node: Node) -> Node:
         """Keep a node's settings but clear its off state: it may have booted since the backup."""

@@ -74,6 +74,7 @@ DISK_CHANGES = (
 DELETE = f"vm.{VmAction.DELETE}"
 ADOPT, MANAGE, RELEASE = "vm.adopt", "vm.manage", "vm.release"
 MERGE = "vm.merge"
+RECOVER = "vm.recover"
 SOFT_SHUTDOWN = "vm.soft_shutdown"
 # These succeed when the VM's record is deleted.
 _LAST = frozenset({DELETE, RELEASE})
@@ -191,6 +192,7 @@ GOALS: dict[str, tuple[Goal, ...]] = {
     ADOPT: (Goal("mark", _is_managed),),
     MANAGE: (Goal("mark", _is_managed),),
     RELEASE: (Goal("release", lambda vm, operation: False),),
+    RECOVER: (Goal("place", _is_placed),),
 }
 # The desired power that each operation works for; if it changes, a later request has replaced it.
 WANTED: dict[str, Power] = {

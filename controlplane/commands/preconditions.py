@@ -106,7 +106,8 @@ class Conditional(Struct, Generic[Result], frozen=True, kw_only=True):
         savepoint = transaction.savepoint()
         result = self.command.decide(transaction)
         check_admission(transaction, self.command, savepoint)
-        check_quotas(transaction, savepoint)
+        if not getattr(self.command, "is_exempt_from_quotas", False):
+            check_quotas(transaction, savepoint)
         transaction.describe_changes(savepoint)
         return result
 

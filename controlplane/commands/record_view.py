@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from controlplane.record_kinds import RESOURCES
 from controlplane.state import ClusterState, name_of
+from controlplane.unrecorded_index import UnrecordedIndex
 from shared.derived.quotas import COUNTED, Amounts, added, growth
 from shared.derived.vm_properties import (
     group_names,
@@ -79,6 +80,11 @@ class RecordView:
 
     def cluster(self) -> Cluster | None:
         return next(self._changed(Cluster), None) or self._state.cluster()
+
+    @property
+    def unrecorded(self) -> UnrecordedIndex:
+        """The VMs without a record, as they were before this transaction."""
+        return self._state.unrecorded
 
     def tenant_of_cell(self) -> str:
         """Return the tenant that history entries record for cluster-scoped objects."""

@@ -54,6 +54,11 @@ async def dry_run(context: Context, command: Command[Result]) -> Result:
     return await execute(command)
 
 
+def scratch_transaction(context: Context) -> Transaction:
+    """Return a transaction over this replica's records that is never committed."""
+    return Transaction(context.state, _NoIds(), context.clock.now())
+
+
 async def check_level(context: Context, command: Command[Any]) -> None:
     """Raise UpgradeUnfinished, UpgradeBlocked for a command that waits for the end of an upgrade.
 

@@ -26,6 +26,7 @@ from controlplane.encryption import Encryptor
 from controlplane.sessions.desired_sender import DesiredSender
 from controlplane.sessions.hello import checked_hello, reject
 from controlplane.sessions.peer_messages import AgentList
+from controlplane.sessions.record_copies import mark_outdated_copies
 from controlplane.sessions.report_writer import ReportWriter
 from controlplane.sessions.revocation import check_admitted
 from controlplane.sessions.session import AgentChannel, AgentSession
@@ -63,7 +64,7 @@ from shared.records.images import Image
 from shared.records.network.security_groups import SecurityGroup
 from shared.records.pools import Pool
 from shared.records.standbys import StandbySeries
-from shared.records.tpm import TpmState
+from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.volumes import Volume
 from shared.runtime.ids import IdSource
 from shared.runtime.tasks import until_one_ends
@@ -482,15 +483,27 @@ class AgentSessions:
                 session.displaced.set()
         if isinstance(after, TpmState) and (vm := self._state.find(Vm, after.id)) is not None:
             self.mark(vm)
+        if isinstance(before, Node) and isinstance(after, Node):
+            self._mark_after_report(before, after)
         for record in (before, after):
             if isinstance(record, Vm):
                 self.mark(record)
-            elif isinstance(record, StandbySeries) and (vm := self._state.find(Vm, record.vm)):
+            elif isinstance(record, StandbySeries | SavedFirmware | Volume) and (
+                vm := self._state.find(Vm, record.vm or "")
+            ):
                 self.mark(vm)
         if isinstance(group := after or before, SecurityGroup):
             for vm_id in self._state.vm_ids_in_group(group.tenant, group.name):
                 if filtered_nics(member := self._state.vms[vm_id].record):
                     self.mark(member)
+
+    def _mark_after_report(self, before: Node, after: Node) -> None:
+        """Update a node's record copies once it has reported its VMs after a restore."""
+        session = self._sessions.get(after.id)
+        if session is not None and before.recovery != after.recovery:
+            mark_outdated_copies(self._state, session)
+            for vm_id in self._state.vm_ids_on(after.id):
+                session.mark(vm_id)
 
     def mark(self, vm: Vm) -> None:
         """Mark a VM as changed for each node that it concerns."""

@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -17,6 +17,7 @@ from controlplane.sessions.firewalls import with_firewalls
 from controlplane.sessions.image_orders import image_orders
 from controlplane.sessions.migration_secrets import with_secrets
 from controlplane.sessions.pools import PoolAssignments
+from controlplane.sessions.record_copies import due_copies, mark_outdated_copies
 from controlplane.sessions.session import AgentSession
 from controlplane.sessions.tpm import with_tpm
 from controlplane.state import ClusterState
@@ -32,6 +33,7 @@ from shared.messages.protocol import (
     Intent,
     MigrationReport,
 )
+from shared.messages.record_copies import RecordCopies
 from shared.model import Vm
 from shared.records.images import Image
 
@@ -70,6 +72,7 @@ class DesiredSender:
             await self._wait_for_turn(len(batch))
             await self._send(session, batch)
         await session.channel.send(InSync(term=self._applier.term, vm_ids=vm_ids))
+        mark_outdated_copies(self._state, session)
         while True:
             await session.wake.wait()
             session.wake.clear()
@@ -100,10 +103,14 @@ class DesiredSender:
         if self._waiting:
             asyncio.get_running_loop().call_soon(self._admit)
 
-    async def _send(self, session: AgentSession, vm_ids: Iterable[str]) -> None:
+    async def _send(self, session: AgentSession, vm_ids: Sequence[str]) -> None:
         due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)
+        copies = tuple(due_copies(self._state, self._encryptor, session, vm_ids))
         # From the same records as the VMs, so that no VM arrives before its pool.
         await self._send_pools(session)
+        # First, so that a node has a VM's copy before it starts the guest.
+        for sealed in split_by_size(copies):
+            await session.channel.send(RecordCopies(term=self._applier.term, copies=sealed))
         for part in split_by_size(due):
             await session.channel.send(part[0] if len(part) == 1 else DesiredTogether(desired=part))
 

@@ -54,6 +54,8 @@ class AgentSession:
         # The node's date minus the time on the loop's clock, at its last heartbeat.
         self.date_offset_s: float | None = None
         self.sent: dict[str, Desired] = {}
+        # The stamps of the node's record copies by VM id; None if its agent stores none.
+        self.copies = hello.record_copies
         self.pools: list[Pool] | None = None
         self.dirty: dict[str, None] = {}
         self.wake = asyncio.Event()

@@ -14,6 +14,7 @@ from .. import inputs
 from ..calls import Resource, WriteOptions
 from ..views.certificate import CertificateView
 from ..views.cluster import ClusterView, RestoreReview, SettingsView
+from ..views.vm_recovery import RecoveryView
 
 
 class ClusterResource(Resource):
@@ -128,6 +129,30 @@ class ClusterResource(Resource):
         return self._calls.send(
             "POST", "/api/v1/cluster/actions/finalize-upgrade", {"dry_run": True}, {}
         ).decode(ClusterView)
+
+    def recover_vms(
+        self, *, vms: Sequence[str] | UnsetType = UNSET, **options: Unpack[WriteOptions]
+    ) -> RecoveryView:
+        """Recover the VMs that are newer than the restored backup, from their nodes.
+
+        ``vms`` are names or ids of VMs without a record; by default all of them.
+
+        ``POST /api/v1/cluster/actions/recover-vms``
+        """
+        return self._calls.send(
+            "POST", "/api/v1/cluster/actions/recover-vms", None, {"vms": vms}, **options
+        ).decode(RecoveryView)
+
+    def plan_recover_vms(self, *, vms: Sequence[str] | UnsetType = UNSET) -> RecoveryView:
+        """Return what ``recover_vms`` would do, and change nothing.
+
+        ``vms`` are names or ids of VMs without a record; by default all of them.
+
+        ``POST /api/v1/cluster/actions/recover-vms``
+        """
+        return self._calls.send(
+            "POST", "/api/v1/cluster/actions/recover-vms", {"dry_run": True}, {"vms": vms}
+        ).decode(RecoveryView)
 
     def step_down(self, **options: Unpack[WriteOptions]) -> ClusterView:
         """Make the leader step down for another replica.

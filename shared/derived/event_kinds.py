@@ -50,6 +50,7 @@ TENANT_EVENTS = _kinds(
         stop_requested stopped tpm_rejected tpm_reset unproven""",
     "vm: expired expiry_cancelled gone not_ready ready removal_cancelled removal_started",
     "vm: image_changed rule_warned",
+    "vm: recovered",
     "vm_group: changed created degraded delete_requested deleted recovered rule_warned scaled",
     "volume: created deleted files_kept released restore_requested restored salvaged",
     "webhook: created deleted replayed secret_rotated tested",
@@ -146,7 +147,7 @@ AUDIT_ACTIONS = _kinds(
         add_login begin_second_factor change create delete end_second_factor grant_role
         lock_second_factor log_out_at_provider lose_groups revoke_role set_password""",
     "vault: create delete join",
-    "vm: expire remove_tpm reset_tpm",
+    "vm: expire recover remove_tpm reset_tpm",
     """vm:
         add_nic adopt apply_recommendation attach_volume backup change clone
         console_screenshot console_serial console_vnc create delete delete_snapshot

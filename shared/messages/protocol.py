@@ -15,6 +15,7 @@ from shared.journals.migration import EndState, MigrationFigures, MigrationStage
 from shared.messages.hardware import HardwareReport
 from shared.messages.pools import DesiredPools
 from shared.messages.queries import Answer, Query
+from shared.messages.record_copies import RecordCopies
 from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.parts.attachments import DiskOrigin, DiskState, PoolFile, Port
 from shared.parts.containers import ProgramStatus
@@ -239,6 +240,7 @@ class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
 
     ``together``: it accepts ``DesiredTogether``. All agents do; a leader of 0.3 needs the field.
     ``faults`` are as in ``InventoryReport``. ``machine`` is None from agents of 0.7.
+    So is ``record_copies``, which has the stamps of the node's copies by VM id.
     """
 
     protocol: int = PROTOCOL_LEVEL
@@ -255,6 +257,7 @@ class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
     together: bool = False
     faults: tuple[ReportedFault, ...] = ()
     machine: MachineEvidence | None = None
+    record_copies: dict[str, bytes] | None = None
 
 
 class TermAccepted(Struct, frozen=True, kw_only=True, tag="term_accepted"):
@@ -467,4 +470,5 @@ LeaderMessage = (
     | Query
     | HeartbeatSeen
     | DesiredPools
+    | RecordCopies
 )

@@ -28,6 +28,7 @@ class QueryKind(OpenEnum):
     DISK_MOVE = "disk_move"  # a question of ``shared/messages/disk_move_queries.py``; the same
     POOL = "pool"  # a query of ``shared/messages/pools.py``; from schema level 6 on
     HARDWARE = "hardware"  # answered with a ``HardwareReport``; agents of 0.6 do not know it
+    RECORD_COPY = "record_copy"  # answered with a ``SealedCopy`` that the survey lists
     UNKNOWN = "unknown"
 
 
@@ -103,12 +104,14 @@ class Survey(Struct, frozen=True, kw_only=True):
     """A domain report: all managed domains of a node, without running work of earlier epochs.
 
     ``others`` are those that NovaCron has not made, or has released; agents of 0.4 do not tell.
+    ``record_copies`` is as in ``Hello``.
     """
 
     boot_id: str
     epoch: int
     domains: tuple[Sighting, ...]
     others: tuple[OtherDomain, ...] = ()
+    record_copies: dict[str, bytes] = {}
 
 
 class FilesToDelete(Struct, frozen=True, kw_only=True):

@@ -10,6 +10,8 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from shared.parts.attachments import Port
+
 # A restored history goes on above its epoch times this. An epoch is the time of its restore in
 # seconds, and no second has so many entries: 28,000 puts were measured.
 ENTRIES_PER_S = 100_000
@@ -65,13 +67,33 @@ class Unproven(Struct, frozen=True, kw_only=True, gc=False):
     why: str = ""
 
 
+class UnrecordedVm(Struct, frozen=True, kw_only=True, gc=False):
+    """A VM that a node has and the records lack, with what no other VM may be given.
+
+    ``has_copy``: the node has a readable copy of its record. ``security_groups`` match the
+    ``ports``. ``volumes`` are ids, and ``group_name`` is that of its VM group.
+    """
+
+    id: str
+    name: str = ""
+    tenant_name: str = ""
+    is_running: bool = False
+    has_copy: bool = False
+    ports: tuple[Port, ...] = ()
+    security_groups: tuple[tuple[str, ...], ...] = ()
+    volumes: tuple[str, ...] = ()
+    group_name: str = ""
+
+
 class NodeRecovery(Struct, frozen=True, kw_only=True, gc=False):
     """``told``: the last epoch in which the node has reported all its domains.
 
     ``gone``: an operator has stated in this epoch that nothing runs there. ``unrecorded`` are the
-    ids of VMs that have a domain there but no record: they were made after the backup.
+    ids of VMs that have a domain or a record copy there but no record: they were made after the
+    backup. ``vms`` describes them, from schema level 7 on.
     """
 
     told: int = 0
     gone: bool = False
     unrecorded: tuple[str, ...] = ()
+    vms: tuple[UnrecordedVm, ...] = ()

@@ -17,6 +17,7 @@ from pathlib import Path
 from agent.app import Agent, AgentPorts, GuestPorts
 from agent.append_log import FileLog
 from agent.inventory import NodeFacts
+from agent.record_copies import CopyFiles
 from agent.session.grpc import Dialler
 from agent.simulated.consoles import SimulatedConsoles
 from agent.simulated.driver import SimulatedDriver, simulated_facts
@@ -130,6 +131,7 @@ async def simulated_agent(
             disks=driver.disks,
             restores=driver.restores,
             standbys=driver.standbys,
+            record_copies=CopyFiles(state_dir / "records"),
             exports=SimulatedExports(node.fabric, node.address),
             dial=dialler.session,
             rng=rng,

@@ -16,6 +16,7 @@ from controlplane.services.cluster import (
     usage,
 )
 from controlplane.services.schemas.requests import DryRunQuery
+from controlplane.services.vm import vm_recovery
 from controlplane.telemetry.exposition import CONTENT_TYPE
 
 
@@ -83,6 +84,12 @@ ROUTES: tuple[Route, ...] = (
         cluster.finalize_upgrade,
         "Finish an upgrade: enable this release's new features",
         query=DryRunQuery,
+    ),
+    post(
+        "/cluster/actions/recover-vms",
+        vm_recovery.recover_vms,
+        "Recover the VMs that are newer than the restored backup, from their nodes",
+        plan=vm_recovery.plan_recovery,
     ),
     post(
         "/cluster/actions/step-down",

@@ -78,7 +78,10 @@ def adopt(
     output = invocation.output(form)
 
     def done(domain: str, operation: OperationView) -> None:
-        vm = invocation.client.get_as(VmView, path_of("vms", operation.target)).name
+        if operation.kind == "vm.recover":  # in its own tenant
+            vm = operation.target_name
+        else:
+            vm = invocation.client.get_as(VmView, path_of("vms", operation.target)).name
         what = "managed" if manage else f"only watched (to manage it: novacron vm manage {vm})"
         output.line(vm if output.form is Format.NAME else f"{domain} is now VM {vm}, {what}")
 

@@ -16,7 +16,7 @@ from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED, is_recovering, must_tell
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, has_level
 from controlplane.commands.vm.found_disks import follow_guest
 from controlplane.commands.vm.locate_vm import (
     Located,
@@ -42,7 +42,7 @@ from shared.model import (
     Vm,
     VmStatus,
 )
-from shared.parts.restores import NodeRecovery, Unproven
+from shared.parts.restores import NodeRecovery, Unproven, UnrecordedVm
 
 # An event names at most this many of a node's VMs without a record; the node's record has all.
 UNRECORDED_NAMED_MAX = 20
@@ -285,13 +285,15 @@ class RecordNodeReport(Struct, frozen=True, kw_only=True):
     """Records that a node has reported all its domains, and which of them have no record."""
 
     node_id: str
-    unrecorded: tuple[str, ...]
+    unrecorded: tuple[UnrecordedVm, ...]
     by: Author
 
     def decide(self, transaction: Transaction) -> None:
         cluster, node = transaction.cluster(), transaction.node(self.node_id)
         assert cluster is not None, "a node belongs to a cluster"
-        new = [vm_id for vm_id in self.unrecorded if vm_id not in node.recovery.unrecorded]
+        # Some may have been recovered since the node answered.
+        vms = tuple(vm for vm in self.unrecorded if transaction.find(Vm, vm.id) is None)
+        new = [vm.id for vm in vms if vm.id not in node.recovery.unrecorded]
         if new:
             transaction.event(
                 "node.unrecorded_vms",
@@ -301,7 +303,11 @@ class RecordNodeReport(Struct, frozen=True, kw_only=True):
                 vms=new[:UNRECORDED_NAMED_MAX],
                 count=len(new),
             )
-        recovery = NodeRecovery(told=cluster.epoch, unrecorded=self.unrecorded)
+        recovery = NodeRecovery(
+            told=cluster.epoch,
+            unrecorded=tuple(vm.id for vm in vms),
+            vms=vms if has_level(transaction, REVIEW_LEVEL) else (),
+        )
         if recovery != node.recovery:
             transaction.put(replace(node, recovery=recovery, updated_at=transaction.now))
 

@@ -37,7 +37,6 @@ from shared.parts.inventory import Inventory
 from shared.parts.machines import MachineEvidence, OtherMachine
 from shared.parts.node_faults import NodeFault, ReportedFault
 from shared.parts.node_power import PowerTestJournal, ended_boot
-from shared.parts.restores import NodeRecovery
 from shared.records.admission import Admission
 from shared.records.standbys import StandbySeries
 
@@ -108,7 +107,7 @@ class JoinNode(Struct, frozen=True, kw_only=True):
             joined = replace(joined, cordoned=True, cordon_reason=WAS_NOT_OFF, hands_off=True)
         if node.recovery.gone:
             # It is back, and its domains may be news, even if it has reported since the restore.
-            joined = replace(joined, recovery=NodeRecovery(unrecorded=node.recovery.unrecorded))
+            joined = replace(joined, recovery=replace(node.recovery, told=0, gone=False))
             transaction.event("node.came_back", node.id, self.by, name=self.name)
         if known is None:
             transaction.event("node.joined", node.id, self.by, name=self.name)

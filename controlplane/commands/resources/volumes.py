@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.operations import put_vm
+from controlplane.commands.reservations import check_volume_unreserved
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
@@ -89,6 +90,7 @@ class DeleteVolume(Struct, frozen=True, kw_only=True, tag="delete_volume"):
                 f"volume {volume.name!r} is protected from deletion: unprotect it first (novacron "
                 f"volume unprotect {volume.name})"
             )
+        check_volume_unreserved(transaction, volume.id, volume.name)
         transaction.audit("volume.delete", volume.id, self.by, volume.tenant)
         if volume.files:
             transaction.put(replace(volume, deleting=True, updated_at=transaction.now))

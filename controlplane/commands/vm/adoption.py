@@ -22,6 +22,7 @@ from controlplane.commands.operations import (
     put_vm,
     record_done,
 )
+from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.commands.vm.releases import released
@@ -74,6 +75,13 @@ class AdoptDomain(Struct, frozen=True, kw_only=True, tag="adopt_domain"):
         node, domain = transaction.node(self.node_id), self.domain
         if domain.refused or domain.spec is None:
             raise StateConflict(f"domain {domain.name!r} cannot be adopted: {domain.refused}")
+        has_copy = any(vm.id == domain.vm_id and vm.has_copy for vm in node.recovery.vms)
+        if domain.vm_id and (has_copy or must_tell(transaction.cluster(), node)):
+            # An adoption would lose what the copy of its record has.
+            raise StateConflict(
+                f"the VMs of {node.name!r} are still being checked after the cluster restore: try "
+                "again in a moment"
+            )
         known = transaction.vm_by_domain(domain.uuid)
         if known is not None and not _has_left(known):
             where = transaction.node(known.status.node or "").name

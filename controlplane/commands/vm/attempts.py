@@ -20,6 +20,7 @@ from controlplane.commands.operations import (
     put_vm,
     waits_for_people,
 )
+from controlplane.commands.reservations import check_start_unreserved
 from controlplane.commands.restored import RECOVERED, check_recovered
 from controlplane.commands.stop_proof import starts_alone
 from controlplane.commands.tpm_reports import with_tpm_used
@@ -115,6 +116,7 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         if why := import_hold(vm):
             raise StateConflict(f"{vm.name!r} must not start: {why}")
         check_recovered(transaction, vm)
+        check_start_unreserved(transaction, vm)
         node = transaction.node(vm.status.node)
         vm = sized_for_start(transaction, vm, self.check, self.by)
         vm = with_next_image(transaction, vm, self.by)

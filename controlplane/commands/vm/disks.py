@@ -23,6 +23,7 @@ from controlplane.commands.operations import (
     put_vm,
     record_done,
 )
+from controlplane.commands.reservations import check_volume_unreserved
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.tpm import replace_firmware, undo_replacement
 from controlplane.commands.transaction import Author, Transaction
@@ -115,6 +116,7 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
                 f"volume {volume.name!r} is already attached to {holder}: detach it first "
                 f"(novacron volume detach {volume.name})"
             )
+        check_volume_unreserved(transaction, volume.id, volume.name)
         if any(disk.name == self.disk for disk in vm.spec.disks):
             raise NameTaken(f"{vm.name!r} already has a disk {self.disk!r}")
         if len(vm.spec.disks) >= DISKS_MAX:

@@ -7,7 +7,7 @@ decided, since addresses may be taken meanwhile.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 from typing import Protocol
 
 from msgspec import Struct
@@ -15,6 +15,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import group_faults
 from controlplane.commands.network.routing import is_in_range
+from controlplane.commands.reservations import UNRECORDED_VM, Reservations, is_reserved
+from controlplane.commands.restored import is_recovering
 from controlplane.commands.shared_objects import Records, usable
 from shared.errors import FieldError
 from shared.model import DiskSpec, NicSpec, Vm, VmSpec
@@ -35,7 +37,7 @@ ADDRESSES_MAX = 65536
 _MAC_TRIES = 8
 
 
-class Library(Records, Protocol):
+class Library(Reservations, Protocol):
     """Source of records and of what VMs hold: the current state, or a transaction over it."""
 
     def vm_id_by_mac(self, mac: str) -> str | None: ...
@@ -133,6 +135,8 @@ def port_of(
                 f"{holder_name(library, tenant, holder)} already has {mac}",
             )
         )
+    elif nic.mac is not None and library.unrecorded and library.unrecorded.with_mac(mac):
+        faults.append(FieldError(f"{pointer}/mac", "duplicate", f"is used by {UNRECORDED_VM}"))
     if network is None:
         if nic.address is not None:
             message = (
@@ -248,6 +252,13 @@ def _address(
 ) -> str | None:
     """Return the requested address, or the lowest free one, with its prefix length."""
     assert network.subnet is not None, "only a network with a subnet gives addresses out"
+    if is_recovering(library.cluster()):
+        message = (
+            "no address can be assigned until all nodes have reported their VMs after the cluster "
+            "restore: try again later"
+        )
+        faults.append(FieldError(pointer, "no_address", message))
+        return None
     subnet = ipaddress.ip_network(network.subnet)
     if nic.address is not None:
         fault = _why_not(library, tenant, network, nic.address, in_use)
@@ -255,13 +266,24 @@ def _address(
             faults.append(FieldError(f"{pointer}/address", *fault))
             return None
         return f"{ipaddress.ip_address(nic.address)}/{subnet.prefixlen}"
-    for candidate in given_out(network):
-        mine = candidate in network.kept or (network.key, candidate) in in_use
-        is_free = not mine and library.vm_id_by_address(network.key, candidate) is None
-        if is_free and not _is_for_routers(library, network, candidate):
-            return f"{candidate}/{subnet.prefixlen}"
+    if (address := free_address(library, network, in_use)) is not None:
+        return address
     message = f"network {network.name!r} has no free address between {network.first} and "
     faults.append(FieldError(pointer, "no_address", f"{message}{network.last}"))
+    return None
+
+
+def free_address(
+    library: Library, network: Network, in_use: Container[tuple[str, str]] = ()
+) -> str | None:
+    """Return the lowest free address of a network with a subnet, with its prefix length."""
+    for candidate in given_out(network):
+        mine = candidate in network.kept or (network.key, candidate) in in_use
+        if mine or library.vm_id_by_address(network.key, candidate) is not None:
+            continue
+        is_held = _is_for_routers(library, network, candidate)
+        if not is_held and not is_reserved(library, network, candidate):
+            return f"{candidate}/{ipaddress.ip_network(network.subnet or '').prefixlen}"
     return None
 
 
@@ -289,6 +311,8 @@ def _why_not(
     holder = library.vm_id_by_address(network.key, str(address))
     if holder is not None:
         return "duplicate", f"{holder_name(library, tenant, holder)} already has it"
+    if is_reserved(library, network, str(address)):
+        return "duplicate", f"is used by {UNRECORDED_VM}"
     if (network.key, str(address)) in in_use:
         return "duplicate", "another NIC of this VM already has it"
     return None

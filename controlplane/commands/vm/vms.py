@@ -26,6 +26,7 @@ from controlplane.commands.operations import (
     record_done,
     vm_gone_from_node,
 )
+from controlplane.commands.reservations import check_start_unreserved
 from controlplane.commands.schedule_marks import is_off_by_schedule, with_power_request
 from controlplane.commands.standby_series import delete_standby_of, retire
 from controlplane.commands.transaction import Author, Transaction
@@ -190,6 +191,7 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
         request = self._request(vm)
         status = vm.status
         if self.action is VmAction.START:
+            check_start_unreserved(transaction, vm)
             # A VM that is not restarted by itself tries another node at its user's third start.
             failed = () if vm.spec.ha.restart else status.failed_on
             status = replace(status, crashes=0, not_before=None, fault=None, failed_on=failed)

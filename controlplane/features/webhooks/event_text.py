@@ -46,6 +46,7 @@ _PHRASES = {
     "vm.displaced": "was migrated by another tool",
     "vm.tpm_rejected": "had its TPM state replaced, because swtpm rejected it",
     "vm.tpm_reset": "had its TPM reset",
+    "vm.recovered": "was recovered from its node after the cluster restore",
     "vm.located": "is on a known node again",
     "vm.unproven": "is on hold after the cluster restore",
     "vm.not_found": "was not found after the restore",

@@ -17,6 +17,7 @@ from controlplane.commands.cluster.recovery import EndRecovery, RecordNodeReport
 from controlplane.commands.restored import is_recovering, must_tell
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.locate_vm import ReleasedDomain, ReportedDomain
+from controlplane.reconcilers.cluster.unrecorded_vms import UnrecordedVms
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import is_displaced
@@ -60,6 +61,7 @@ class Recover:
         # all.
         self._quiet: set[str] = set()
         self._surveys: dict[str, Survey] = {}
+        self._unrecorded = UnrecordedVms(term)
         self._last_logged: dict[str, str] = {}
 
     async def reconcile(self) -> None:
@@ -94,7 +96,7 @@ class Recover:
         reported = {node_id: self._surveys[node_id] for node_id in awaited}
         try:
             await self._settle(self._term.state.unproven_vm_ids(), reported)
-            await self._record_node_reports(reported)
+            await self._record_node_reports(cluster, reported)
             await self._term.applier.submit(EndRecovery(by=self._by))
         except StateConflict:
             self._surveys.clear()  # a node has rebooted, or joined, since it was asked
@@ -141,7 +143,7 @@ class Recover:
             return
         self._seldom_s = now_s + SELDOM_S
         if not unreported and not held:
-            await self._record_node_reports(await self._ask(cluster, beside))
+            await self._record_node_reports(cluster, await self._ask(cluster, beside))
             return
         before = await self._ask(cluster, self._term.sessions.connected())
         moving = {vm_id for domain_report in before.values() for vm_id in _leaving(domain_report)}
@@ -157,7 +159,7 @@ class Recover:
         others |= _released(self._term.state, late).keys()
         await self._settle(sorted(others - set(held)), late)
         await self._record_node_reports(
-            {**{each: surveys[each] for each in beside if each in surveys}, **late}
+            cluster, {**{each: surveys[each] for each in beside if each in surveys}, **late}
         )
 
     async def _settle(self, vm_ids: list[str], surveys: Surveys) -> None:
@@ -196,14 +198,14 @@ class Recover:
             for vm_id in chunk:
                 self._warn(vm_id)
 
-    async def _record_node_reports(self, surveys: Surveys) -> None:
+    async def _record_node_reports(self, cluster: Cluster, surveys: Surveys) -> None:
         for node_id, domain_report in surveys.items():
-            unknown = {
-                domain.vm_id for domain in domain_report.domains
-            } - self._term.state.vms.keys()
-            report = RecordNodeReport(
-                node_id=node_id, unrecorded=tuple(sorted(unknown)), by=self._by
-            )
+            try:
+                vms = await self._unrecorded.describe(cluster, node_id, domain_report)
+            except NovacronError as error:
+                self._log_once(node_id, f"{self._name(node_id)} does not report its VMs: {error}")
+                continue
+            report = RecordNodeReport(node_id=node_id, unrecorded=vms, by=self._by)
             await self._term.applier.submit(report)
 
     async def _ask(self, cluster: Cluster, node_ids: Iterable[str]) -> dict[str, Survey]:

@@ -18,6 +18,7 @@ from controlplane.encryption import (
     encrypt_firmware,
     encrypt_tpm,
     pool_key,
+    reencrypt_seed,
     with_pool_key,
 )
 from controlplane.power.passwords import password_of, with_password
@@ -27,7 +28,7 @@ from controlplane.services.identity.signing import owner_of_signing_key
 from controlplane.state import ClusterState
 from shared.errors import NovacronError
 from shared.model import Node, Record
-from shared.records.cloud_init import SealedSeed, owner_of
+from shared.records.cloud_init import SealedSeed
 from shared.records.identity import SigningKey, User
 from shared.records.pools import Pool
 from shared.records.tpm import SavedFirmware, TpmState, TpmVersion
@@ -80,14 +81,6 @@ def _under_older_keys(
         for stored in state.all_of(secrets.kind):
             if any(each != key_id for each in secrets.keys(stored.record)):
                 yield secrets, stored.record
-
-
-def _reencrypt_seed(encryptor: Encryptor, seed: SealedSeed) -> SealedSeed:
-    owner = owner_of(seed.id, seed.tenant)
-    encrypted = encryptor.encrypt(
-        encryptor.decrypt(Ciphertext(seed.key_id, seed.sealed), owner), owner
-    )
-    return replace(seed, key_id=encrypted.key_id, sealed=encrypted.data)
 
 
 def _keys_of_node(node: Node) -> list[str]:
@@ -153,7 +146,7 @@ CORE_SECRETS = (
     Secrets(Pool, lambda pool: (pool.key_id,) if pool.secret else (), _reencrypt_pool),
     Secrets(TpmState, _keys_of_tpm, _reencrypt_tpm),
     Secrets(SavedFirmware, _keys_of_firmware, _reencrypt_firmware),
-    Secrets(SealedSeed, lambda seed: (seed.key_id,), _reencrypt_seed),
+    Secrets(SealedSeed, lambda seed: (seed.key_id,), reencrypt_seed),
     Secrets(Node, _keys_of_node, _reencrypt_node),
     Secrets(SigningKey, lambda key: (key.key_id,), _reencrypt_signing_key),
     Secrets(User, lambda user: () if user.totp is None else (user.totp.key_id,), _reencrypt_user),

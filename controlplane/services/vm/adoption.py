@@ -19,9 +19,10 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import AdoptOrder
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_any_vm, find_node, find_vm, needs, shown
+from controlplane.services.vm.vm_recovery import OrderCollector, unrecorded_vms
 from shared.derived.adoption_ties import data_ties
 from shared.derived.standby_rules import usable_copies
-from shared.errors import NotFound
+from shared.errors import NotFound, StateConflict
 from shared.messages.foreign_domains import ForeignDomain, ForeignDomains
 from shared.messages.queries import Query, QueryKind
 from shared.model import ObservedPower, Vm, VmSpec
@@ -90,7 +91,7 @@ def _no_backup(domain: ForeignDomain) -> tuple[str, ...]:
 async def adopt_domain(
     context: Context, principal: Principal, reference: str, order: AdoptOrder
 ) -> OperationView:
-    """Start adopting a node's domain as a VM.
+    """Start adopting a node's domain as a VM; one with a record copy is recovered instead.
 
     Raises Forbidden, NotFound, StateConflict, NodeUnreachable, and what committing raises.
     """
@@ -100,6 +101,17 @@ async def adopt_domain(
     domain = next((each for each in found if order.domain in (each.name, each.uuid)), None)
     if domain is None:
         raise NotFound(f"{node.name} has no domain {shown(order.domain)} that can be adopted")
+    own = (vm for vm in unrecorded_vms(context.state) if vm.id == domain.vm_id and vm.has_copy)
+    if (vm := next(own, None)) is not None:
+        if not order.manage:
+            raise StateConflict(
+                f"domain {domain.name!r} is VM {vm.name!r}, which is newer than the restored "
+                "backup: recover it (novacron cluster restore-review --recover)"
+            )
+        # It may be another tenant's.
+        authorize(principal, Permission.CLUSTER_WRITE)
+        collector = OrderCollector(context, principal)
+        return await start_operation(context, await collector.order_for(vm))
     command = AdoptDomain(
         node_id=node.id,
         tenant=principal.scope.tenant,

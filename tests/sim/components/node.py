@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from agent.app import Agent, AgentPorts, GuestPorts
 from agent.append_log import MemoryLog
 from agent.inventory import NodeFacts
+from agent.record_copies import MemoryCopies
 from agent.relay.reach import REACH_LIMIT_S
 from agent.session.session import LeaderChannel
 from agent.simulated.consoles import SimulatedConsoles
@@ -76,6 +77,7 @@ class SimNode:
             self.ovn.install()
         self.log = MemoryLog()
         self.notes = MemoryDownloadStates()
+        self.record_copies = MemoryCopies()
         self.slow_log_s: tuple[float, float] | None = None
         self.process: Process | None = None
         self.agent: Agent | None = None
@@ -233,6 +235,7 @@ class SimNode:
             ),
             reach=self._reach,
             clock=cluster.clock_of(self.name),
+            record_copies=self.record_copies,
             backups=(
                 ProcessBackups(LibvirtdCalls(process, self.libvirtd))
                 if cluster.settings.backups

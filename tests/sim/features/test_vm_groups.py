@@ -22,6 +22,7 @@ from controlplane.features.vm_groups.services.groups import (
 )
 from controlplane.services.identity.tenants import TenantPatch, change_tenant
 from controlplane.services.resources.named_resources import delete_item
+from controlplane.services.vm.vm_recovery import RecoveryOrder, plan_recovery, recover_vms
 from controlplane.services.vm.vms import act_on_vm, change_vm, delete_vm
 from shared.derived.states import VmAction
 from shared.errors import NovacronError
@@ -29,7 +30,7 @@ from shared.model import Power
 from shared.parts.quota_limits import Quota
 from tests.sim.bench import ADMIN
 from tests.sim.disaster import Disaster
-from tests.sim.group_bench import GroupBench, run
+from tests.sim.group_bench import GroupBench, run, serves
 from tests.sim.invariants import Violation
 from tests.sim.observers.events import DeleteAsked
 from tests.sim.virtual_loop import true_time_s
@@ -336,3 +337,31 @@ def test_planted_bug_of_a_member_added_again_after_a_leader_change_is_found() ->
 
     with pytest.raises(Violation, match="is added again"):
         run(story)
+
+
+def test_restored_group_waits_for_its_newer_members_and_takes_them_back() -> None:
+    async def story(bench: GroupBench) -> None:
+        await bench.begin_ready(count=2)
+        disaster = Disaster(bench)
+        backup = await disaster.back_up()
+        await bench.change(template="two")
+        await bench.until_updated()
+        members = {vm.id: (vm.name, vm.ports) for vm in bench.members()}
+        await asyncio.sleep(5)
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        await asyncio.sleep(200)
+
+        assert bench.names() == ["web-1", "web-2"]
+        assert "lacks the members web-2, web-3" in bench.group.status.problem
+        planned = await plan_recovery(bench.cluster.context(), ADMIN, RecoveryOrder())
+        assert all("lacks its version" in " ".join(item.notes) for item in planned.items)
+        await bench.change(template="two")
+        await recover_vms(bench.cluster.context(), ADMIN, RecoveryOrder())
+        await bench.change(confirm=True)
+        await asyncio.sleep(200)
+
+        assert {vm.id: (vm.name, vm.ports) for vm in bench.members() if serves(vm)} == members
+        assert not bench.group.status.problem
+
+    run(story)

@@ -15,8 +15,13 @@ REFUSED_AFTER_S = LIMIT_S / min(RATES)
 
 
 def quota_is_kept(before: Replay, event: SimEvent) -> Iterator[str]:
-    """I10: No tenant comes to use more than its quota; one that has more already gets no more."""
+    """I10: No tenant comes to use more than its quota; one that has more already gets no more.
+
+    A VM that is recovered after a restore has used its resources all along.
+    """
     if not isinstance(event, Committed) or not before.teams.tenants:
+        return
+    if any(getattr(entry, "action", "") == "vm.recover" for entry in event.history):
         return
     changed = {record_id: record for _, record_id, record in event.records}
     for tenant, change in before.teams.changes(event.records).items():

@@ -11,10 +11,11 @@ import pytest
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import fields
 
+from controlplane.commands.cluster import record_copy
 from controlplane.record_kinds import OTHERS, RESOURCES
 from controlplane.sessions import peer_messages
 from shared import model
-from shared.messages import consoles, protocol, queries, telemetry
+from shared.messages import consoles, protocol, queries, record_copies, telemetry
 from shared.parts import guests
 from shared.records import (
     cluster,
@@ -43,7 +44,7 @@ INSIDE_OTHERS = frozenset(
     | {"MigrationReport", "AgentList", "Sighting", "DisksBefore", "ForeignLoad"}
     | {"Blueprint", "Choices"}
     | {"OtherDomain", "StandbyCopy", "StandbyDisk"}
-    | {"ImageOrder", "Seed"}
+    | {"ImageOrder", "Seed", "SealedCopy"}
     | {"GuestFacts", "GuestInterface", "GuestFilesystem"}
     | {"Totp", "Account", "ConsolePass"}
     | {"ProviderLogin", "SignedOn", "Trust", "Directory", "GroupRole", "Person"}
@@ -56,7 +57,7 @@ MODULES = (
     history_entries,
     *(model, cluster, idempotency, coordination, guests),
     *(protocol, queries, telemetry, consoles, peer_messages),
-    *(ledger, ledger_head, recommendations),
+    *(ledger, ledger_head, recommendations, record_copies, record_copy),
     *{sys.modules[kind.__module__] for kind in RESOURCES},
 )
 KINDS = {type(sample).__name__: type(sample) for sample in SAMPLES}

@@ -364,6 +364,7 @@ RULES: dict[str, Needs] = {
     "POST /cluster/actions/finalize-upgrade": RULE_CELL,
     "POST /cluster/actions/confirm-restore": RULE_CELL,
     "POST /cluster/actions/step-down": RULE_CELL,
+    "POST /cluster/actions/recover-vms": RULE_CELL,
     "POST /cluster/actions/repair-store": RULE_CELL,
     "GET /shares/{kind}/{name}": SEE_CELL,
     "PUT /shares/{kind}/{name}": RULE_CELL,

@@ -59,7 +59,7 @@ from tests.worlds.samples.library import (
     TRACE,
 )
 from tests.worlds.samples.policies import POLICIES
-from tests.worlds.samples.restores import SURVEY
+from tests.worlds.samples.restores import RECORD_COPIES, SURVEY, UNRECORDED
 from tests.worlds.samples.spec import SPEC
 from tests.worlds.samples.vm import DESIRED, DISKS, REPORT, TERM, VM
 
@@ -149,7 +149,7 @@ SAMPLES: tuple[Struct, ...] = (
         boot_id="boot-1",
         inventory=INVENTORY,
         foreign_domains=("theirs",),
-        recovery=restores.NodeRecovery(told=2, gone=True, unrecorded=("vm-1",)),
+        recovery=restores.NodeRecovery(told=2, gone=True, unrecorded=("vm-1",), vms=(UNRECORDED,)),
         lost=True,
         hands_off=True,
         left_at=AT,
@@ -190,7 +190,9 @@ SAMPLES: tuple[Struct, ...] = (
         foreign_domains=("theirs",),
         faults=FAULTS,
         machine=MachineEvidence(identity=MACHINE, earlier_boots=("boot-0",), last_session="boot-0"),
+        record_copies={"vm-1": b"stamp"},
     ),
+    *RECORD_COPIES,
     protocol.TermAccepted(term=TERM),
     REPORT,
     protocol.ReportsTogether(reports=(REPORT,)),

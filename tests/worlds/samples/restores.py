@@ -2,10 +2,22 @@
 
 from __future__ import annotations
 
+from controlplane.commands.cluster.record_copy import RecordCopy
 from shared import model
 from shared.journals import migration
 from shared.messages import queries
+from shared.messages.record_copies import RecordCopies, SealedCopy
+from shared.parts.restores import UnrecordedVm
+from shared.records.cloud_init import SealedSeed
+from shared.records.images import Image
+from shared.records.tpm import SavedFirmware, TpmState
+from shared.records.volumes import Volume
 from tests.worlds.samples.history import VM_ID
+from tests.worlds.samples.images import IMAGES
+from tests.worlds.samples.library import LIBRARY
+from tests.worlds.samples.tpm import TPM_RECORDS
+from tests.worlds.samples.vm import PORT, TERM, VM
+from tests.worlds.samples.vm_groups import VM_GROUP
 
 SURVEY = queries.Survey(
     boot_id="boot-1",
@@ -23,4 +35,34 @@ SURVEY = queries.Survey(
         ),
     ),
     others=(queries.OtherDomain(uuid="uuid-1", power=model.ObservedPower.RUNNING),),
+    record_copies={VM_ID: b"stamp"},
+)
+UNRECORDED = UnrecordedVm(
+    id="vm-1",
+    name="web-3",
+    tenant_name="acme",
+    is_running=True,
+    has_copy=True,
+    ports=(PORT,),
+    security_groups=(("web",),),
+    volumes=("volume-1",),
+    group_name="web",
+)
+_RECORDS = {type(record): record for record in (*IMAGES, *LIBRARY, *TPM_RECORDS)}
+RECORD_COPIES = (
+    RecordCopies(
+        term=TERM, copies=(SealedCopy(vm_id=VM_ID, stamp=b"stamp", key_id="key-1", data=b"sealed"),)
+    ),
+    RecordCopy(
+        vm=VM,
+        node="kvm1",
+        tenant="acme",
+        volumes=(_RECORDS[Volume],),
+        seeds=(_RECORDS[SealedSeed],),
+        tpm=_RECORDS[TpmState],
+        firmware=(_RECORDS[SavedFirmware],),
+        images=(_RECORDS[Image],),
+        version=VM_GROUP.current,
+        as_of=(2, 918842),
+    ),
 )

@@ -139,6 +139,7 @@ export interface Answers {
   "GET /cluster/restore-review": RestoreReview;
   "POST /cluster/actions/confirm-restore": RestoreReview;
   "POST /cluster/actions/finalize-upgrade": ClusterView;
+  "POST /cluster/actions/recover-vms": RecoveryView;
   "POST /cluster/actions/step-down": ClusterView;
   "POST /cluster/actions/repair-store": ClusterView;
   "GET /capacity": CapacityView;
@@ -422,6 +423,7 @@ export interface Bodies {
   "PATCH /pools/{}": PoolPatchInput;
   "PATCH /cluster/settings": SettingsPatchInput;
   "POST /cluster/actions/confirm-restore": RestoreConfirmationInput;
+  "POST /cluster/actions/recover-vms": RecoveryOrderInput;
   "POST /capacity/fit": FitOrderInput;
   "POST /join-tokens": NewJoinTokenInput;
   "POST /admissions/{}/actions/revoke": RevokeOrderInput;
@@ -5914,6 +5916,17 @@ export interface RecoveryCodes {
   recovery_codes: string[];
 }
 
+/** `vms` are names or ids of VMs without a record; by default all of them. */
+export interface RecoveryOrderInput {
+  vms?: string[];
+}
+
+/** `remaining` are the ids of the VMs for which the request had no time: send another. */
+export interface RecoveryView {
+  items: VmRecoveryView[];
+  remaining: string[];
+}
+
 export interface RefreshTokenInput {
   refresh_token: string;
 }
@@ -7594,6 +7607,21 @@ export type VmPhase = "Crashed" | "Deleting" | "Gone" | "Paused" | "Pending" | "
 
 /** The phase shown to users; it is derived from the record. */
 export type VmPhaseInput = "Crashed" | "Deleting" | "Gone" | "Paused" | "Pending" | "Running" | "Starting" | "Stopped" | "Stopping" | "Unknown";
+
+/**
+ * The result for one VM: it is `recovered` unless there are `obstacles`. `name` and `phase` are
+ * those that it then has. `notes` say where it is not as it was.
+ */
+export interface VmRecoveryView {
+  id: string;
+  name: string;
+  tenant_name: string;
+  nodes: string[];
+  recovered: boolean;
+  phase: VmPhase;
+  obstacles: string[];
+  notes: string[];
+}
 
 /**
  * A VM summary. `power` is the desired state, `disk_gib` the size of all its disks. `waits` is

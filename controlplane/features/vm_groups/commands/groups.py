@@ -14,6 +14,7 @@ from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.features.vm_groups.commands.plan import author_for
+from controlplane.features.vm_groups.commands.states import unrecorded_members
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.parts.membership import Membership, ReadyCheck
@@ -43,7 +44,10 @@ class CreateVmGroup(Struct, frozen=True, kw_only=True, tag="create_vm_group"):
         _check_images(transaction, self.group)
         if self.seed is not None:
             transaction.put(self.seed)
-        group_id = make_named(transaction, _confirmed(transaction, self.group), self.by)
+        # One that is created again after a restore waits for its members, like a restored one.
+        waits = unrecorded_members(transaction, self.group)
+        group = self.group if waits else _confirmed(transaction, self.group)
+        group_id = make_named(transaction, group, self.by)
         admit_member(transaction, transaction.resource(VmGroup, group_id), self.by)
         return group_id
 

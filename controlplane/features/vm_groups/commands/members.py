@@ -19,7 +19,7 @@ from controlplane.features.vm_groups.commands.plan import (
     author_for,
     recent_replacements,
 )
-from controlplane.features.vm_groups.commands.states import classify
+from controlplane.features.vm_groups.commands.states import classify, unrecorded_members
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
 from shared.model import Vm, VmSpec
@@ -47,7 +47,8 @@ class TakeStep(Struct, frozen=True, kw_only=True):
         if is_recovering(transaction.cluster()):
             raise StateConflict(RECOVERING)
         members = classify(transaction, transaction.members_of(group.id), self.around.ages)
-        if not any(map(self.step.is_like, Planner(group, members, self.around).steps())):
+        planner = Planner(group, members, self.around, unrecorded_members(transaction, group))
+        if not any(map(self.step.is_like, planner.steps())):
             raise StateConflict(f"VM group {group.name!r} has changed")
         by = author_for(group, self.step.cause)
         if self.step.vm_id:

@@ -20,6 +20,7 @@ from shared.derived.states import vm_phase
 from shared.derived.vm_properties import PLACED, condition
 from shared.model import VmPhase
 from shared.parts.membership import CheckKind
+from shared.parts.restores import UnrecordedVm
 from shared.records.vm_groups import GroupVersion, VmGroup
 
 REPLACEMENT_WINDOW = timedelta(hours=1)
@@ -27,6 +28,8 @@ REPLACEMENT_WINDOW = timedelta(hours=1)
 ABSENT_MAX = 10
 # A backup or a migration may hold a member for long; after this, a person is told.
 REMOVAL_LIMIT_S = 3600
+# Of the members without a record, in one sentence.
+NAMED_MAX = 10
 
 
 class Action(enum.Enum):
@@ -86,15 +89,25 @@ class Planner:
     During an update, the *canary* is the oldest member of the current version that has not been
     ready for long enough. Unless the old one goes first, it is the one member beyond the pool.
     New members that have not settled in time are *stuck*, and stop the update.
+
+    ``unrecorded`` members are newer than a restored backup. Until the group is confirmed, none is
+    added in place of one that runs.
     """
 
-    def __init__(self, group: VmGroup, members: Sequence[Member], around: Surroundings) -> None:
+    def __init__(
+        self,
+        group: VmGroup,
+        members: Sequence[Member],
+        around: Surroundings,
+        unrecorded: Sequence[UnrecordedVm] = (),
+    ) -> None:
         self._group = group
         self._members = members
         self._around = around
         self._times = group.times
         # Since the backup, somebody may have released or protected members, and stored data there.
         self._is_restored = group.epoch != around.epoch
+        self._unrecorded = unrecorded if self._is_restored else ()
         staying = [member for member in members if member.state is not MemberState.LEAVING]
         self.outdated = [m for m in staying if self.is_outdated(m) and not m.kept]
         self.stuck = [member for member in staying if self._is_stuck(member)]
@@ -120,7 +133,9 @@ class Planner:
         return member.membership.version != self._group.current.number
 
     def missing(self) -> int:
-        return self._group.wanted - len(self._pool) - sum(map(self._may_return, self._absent))
+        awaited = sum(map(self._may_return, self._absent))
+        awaited += sum(vm.is_running for vm in self._unrecorded)
+        return self._group.wanted - len(self._pool) - awaited
 
     def surplus(self) -> list[Member]:
         """Return the members beyond the wanted number, in the order in which they go."""
@@ -144,6 +159,14 @@ class Planner:
     def problem(self) -> str:
         """Return what needs a person; empty if nothing does."""
         group = self._group
+        if self._unrecorded:
+            names = sorted(vm.name for vm in self._unrecorded)
+            more = f" and {len(names) - NAMED_MAX} more" if len(names) > NAMED_MAX else ""
+            return (
+                "the control plane was restored from a backup that lacks the members "
+                f"{', '.join(names[:NAMED_MAX])}{more}: an administrator can take them back "
+                "(novacron cluster restore-review --recover); do that before --confirm"
+            )
         if self._is_restored and any(map(self._is_withheld, self._due())):
             verb, option = ("rm", "") if group.deleting else ("set", " --confirm")
             return (

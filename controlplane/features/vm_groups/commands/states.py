@@ -8,12 +8,15 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from controlplane.commands.reservations import Reservations, tenant_name
 from controlplane.commands.shared_objects import Records
 from shared.derived.members import is_ready
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import is_deleted
 from shared.model import Node, ObservedPower, Power, Vm, VmPhase
 from shared.parts.membership import Health, Membership
+from shared.parts.restores import UnrecordedVm
+from shared.records.vm_groups import VmGroup
 
 
 class MemberState(enum.StrEnum):
@@ -57,6 +60,13 @@ class Member(Struct, frozen=True, kw_only=True):
     trial_s: float
     kept: str
     is_reachable: bool
+
+
+def unrecorded_members(records: Reservations, group: VmGroup) -> list[UnrecordedVm]:
+    """Return the members that are newer than a restored backup, and not recovered yet."""
+    if not records.unrecorded:
+        return []
+    return records.unrecorded.members_of(tenant_name(records, group.tenant), group.name)
 
 
 def classify(records: Records, vms: Iterable[Vm], ages: Ages) -> list[Member]:

@@ -11,7 +11,7 @@ from controlplane.commands.restored import is_recovering
 from controlplane.features.vm_groups.commands.groups import NoteProblem
 from controlplane.features.vm_groups.commands.members import TakeStep
 from controlplane.features.vm_groups.commands.plan import Action, Planner, Step, Surroundings
-from controlplane.features.vm_groups.commands.states import Situation, classify
+from controlplane.features.vm_groups.commands.states import Situation, classify, unrecorded_members
 from controlplane.features.vm_groups.services.versions import new_member
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.context import Context, Principal, Scope
@@ -94,7 +94,8 @@ class MaintainGroups:
 
     async def _maintain(self, group: VmGroup, around: Surroundings) -> None:
         state = self._term.state
-        planner = Planner(group, classify(state, state.members_of(group.id), around.ages), around)
+        members = classify(state, state.members_of(group.id), around.ages)
+        planner = Planner(group, members, around, unrecorded_members(state, group))
         steps, refusal = list(planner.steps()), ""
         # Refused steps count too, so the order must not let the same ones come first for ever.
         if len(steps) > STEPS_MAX:

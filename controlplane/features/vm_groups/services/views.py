@@ -6,7 +6,13 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 
 from controlplane.features.vm_groups.commands.plan import Planner, Surroundings, author_for
-from controlplane.features.vm_groups.commands.states import Member, MemberState, Situation, classify
+from controlplane.features.vm_groups.commands.states import (
+    Member,
+    MemberState,
+    Situation,
+    classify,
+    unrecorded_members,
+)
 from controlplane.features.vm_groups.schemas import GroupMemberView, VersionView, VmGroupView
 from controlplane.services.context import Context
 from controlplane.services.revisions import epoch_of
@@ -36,7 +42,7 @@ def plan_by_records(
 
     members = classify(state, state.members_of(group.id), ages)
     around = Surroundings(now=now, epoch=epoch_of(state), ages=ages)
-    return members, Planner(group, members, around)
+    return members, Planner(group, members, around, unrecorded_members(state, group))
 
 
 def group_view(state: ClusterState, group: VmGroup, now: datetime) -> VmGroupView:

@@ -24,7 +24,9 @@ async def test_sessions_that_start_together_leave_time_for_other_tasks(monkeypat
         in_sync[iteration] += isinstance(message, InSync)
 
     channel, wake = SimpleNamespace(send=send), asyncio.Event()
-    session = SimpleNamespace(node_id="n", channel=channel, wake=wake, sent={}, migrations={})
+    session = SimpleNamespace(
+        node_id="n", channel=channel, wake=wake, sent={}, migrations={}, copies=None
+    )
     tasks = [asyncio.create_task(sender.run(session)) for _ in range(AGENTS)]
     while iteration < 2 * AGENTS:
         await asyncio.sleep(0)
@@ -42,7 +44,9 @@ async def test_a_session_that_ends_while_it_waits_does_not_block_the_others(monk
     sender = DesiredSender(SimpleNamespace(term=Term(1, 1)), state, None, dict, None, None)
     sent = asyncio.Queue()
     channel, wake = SimpleNamespace(send=sent.put), asyncio.Event()
-    session = SimpleNamespace(node_id="n", channel=channel, wake=wake, sent={}, migrations={})
+    session = SimpleNamespace(
+        node_id="n", channel=channel, wake=wake, sent={}, migrations={}, copies=None
+    )
     ended, remaining = (asyncio.create_task(sender.run(session)) for _ in range(2))
     await asyncio.sleep(0)
 

@@ -92,6 +92,7 @@ const VMS = {
   changed_outside: (data) => `was changed outside NovaCron${because(data.detail)}`,
   displaced: (data) => `is on hold${because(data.why)}`,
   located: () => "was located",
+  recovered: () => "was recovered from its node after the restore",
   unproven: (data) => `is on hold after the restore${because(data.why)}`,
   not_found: (data) => `was not found${on(data.node)} after the restore`,
   files_kept: (data) =>

@@ -21,6 +21,7 @@ from shared.journals.migration import EndState, Leftover, MigrationClaim, Migrat
 from shared.messages.protocol import Intent, VmReport
 from shared.model import AttemptState, DiskSpec, NodeState, ObservedPower, Power, Term, Vm, VmPhase
 from shared.parts.attachments import DiskFiles
+from shared.parts.restores import UnrecordedVm
 from shared.records.history_entries import AuditRecord
 from tests.worlds.commands.disks import attach, made, make_volume, volume
 from tests.worlds.core.restored_world import DOWN, EPOCH, FLOOR, HELD, RUNNING, RestoredWorld
@@ -400,7 +401,13 @@ def test_a_guest_on_a_node_that_comes_late_is_adopted_if_nothing_else_runs() -> 
 def test_vms_that_no_record_is_of_are_told_once_and_shown() -> None:
     world, _ = restored()
     for _ in range(2):
-        world.apply(RecordNodeReport(node_id=world.two, unrecorded=("vm-9", "vm-10"), by=LEADER))
+        world.apply(
+            RecordNodeReport(
+                node_id=world.two,
+                unrecorded=(UnrecordedVm(id="vm-9"), UnrecordedVm(id="vm-10")),
+                by=LEADER,
+            )
+        )
     assert world.node(world.two).recovery.unrecorded == ("vm-9", "vm-10")
     assert world.events().count("node.unrecorded_vms") == 1
     world.apply(RecordNodeReport(node_id=world.two, unrecorded=(), by=LEADER))

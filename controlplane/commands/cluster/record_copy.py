@@ -1,0 +1,138 @@
+"""Defines the copy of a VM's records that its node stores, and derives it from the state. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.reservations import tenant_name
+from controlplane.state import ClusterState
+from shared.derived.vm_properties import images_of, is_watched, ports_of
+from shared.model import AttemptState, Node, ObservedPower, Vm
+from shared.parts.restores import UnrecordedVm
+from shared.records.cloud_init import SealedSeed
+from shared.records.images import Image
+from shared.records.tpm import SavedFirmware, TpmState
+from shared.records.vm_groups import GroupVersion, VmGroup
+from shared.records.volumes import Volume
+from shared.text.units import KIB
+
+# Saved TPM states beyond these limits are left out, the oldest first. A typical one takes 15 kB,
+# and all records of a VM must fit into one commit of 128 writes and 1.5 MiB.
+FIRMWARE_BYTES_MAX = 256 * KIB
+FIRMWARE_COUNT_MAX = 48
+
+
+class RecordCopy(Struct, frozen=True, kw_only=True):
+    """A VM's record with those that only it uses, and its images.
+
+    ``node`` and ``tenant`` are names, since both may be created again with other ids. ``version``
+    is that of its VM group. Of two copies, the one with the greater ``as_of`` (epoch and revision)
+    is newer.
+    """
+
+    vm: Vm
+    node: str
+    tenant: str
+    volumes: tuple[Volume, ...] = ()
+    seeds: tuple[SealedSeed, ...] = ()
+    tpm: TpmState | None = None
+    firmware: tuple[SavedFirmware, ...] = ()
+    images: tuple[Image, ...] = ()
+    version: GroupVersion | None = None
+    as_of: tuple[int, int] = (0, 0)
+
+
+def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
+    """Return the copy of a VM; None if there is nothing to recover, as for a watched domain."""
+    node = state.find(Node, vm.status.node or "")
+    if node is None or is_watched(vm):
+        return None
+    earlier = () if vm.disks_before is None else vm.disks_before.disks
+    volume_ids = dict.fromkeys(disk.volume for disk in (*vm.spec.disks, *earlier) if disk.volume)
+    volumes = (state.find(Volume, volume_id) for volume_id in volume_ids)
+    seed_ids = dict.fromkeys((vm.seed, None if vm.next_image is None else vm.next_image.seed))
+    seeds = (state.find(SealedSeed, seed_id) for seed_id in seed_ids if seed_id)
+    images = (state.find(Image, image_id) for image_id in images_of(vm))
+    tpm = state.find(TpmState, vm.id)
+    return RecordCopy(
+        vm=_without_observations(vm),
+        node=node.name,
+        tenant=tenant_name(state, vm.tenant),
+        volumes=tuple(volume for volume in volumes if volume and volume.vm == vm.id),
+        seeds=tuple(filter(None, seeds)),
+        tpm=tpm,
+        firmware=tuple(_saved_firmware(state, vm, tpm)),
+        images=tuple(replace(i, replicas=(), updated_at=i.created_at) for i in images if i),
+        version=_version_of(state, vm),
+    )
+
+
+def summary_of(copy: RecordCopy) -> UnrecordedVm:
+    """Return what the cluster records about a VM until it is recovered."""
+    vm = copy.vm
+    return UnrecordedVm(
+        id=vm.id,
+        name=vm.name,
+        tenant_name=copy.tenant,
+        has_copy=True,
+        ports=ports_of(vm.id, vm.spec, vm.ports),
+        security_groups=tuple(nic.groups for nic in vm.spec.nics),
+        volumes=tuple(volume.id for volume in copy.volumes),
+        group_name="" if vm.member is None or vm.deleting else vm.member.group_name,
+    )
+
+
+def _without_observations(vm: Vm) -> Vm:
+    """Drop what changes often and is reported again, so that few changes need a new copy."""
+    status, attempt = vm.status, vm.status.attempt
+    if attempt is not None and attempt.state is AttemptState.PERMITTED:
+        attempt = replace(attempt, state=AttemptState.RUNNING)
+    status = replace(
+        status,
+        attempt=attempt,
+        power_seen=ObservedPower.ABSENT,
+        observed_revision=0,
+        answered_request=0,
+        addresses=(),
+        conditions=(),
+        crashes=0,
+        not_before=None,
+        fault=None,
+        migration=None,
+        leftovers=(),
+        logs_on=(),
+        kept_gib={},
+        locked_since=None,
+        backup=status.backup if status.backup and status.backup.restores else None,
+        rests_on="",
+        failed_on=(),
+        standby_on="",
+        program=None,
+    )
+    return replace(vm, updated_at=vm.created_at, request=None, request_number=0, status=status)
+
+
+def _saved_firmware(state: ClusterState, vm: Vm, tpm: TpmState | None) -> Iterator[SavedFirmware]:
+    """Yield the saved states of a VM's snapshots, then its retained ones, within the limits."""
+    retained = () if tpm is None else tpm.retained
+    ids = [snapshot.firmware for snapshot in reversed(vm.disks.snapshots) if snapshot.firmware]
+    ids += (entry.id for entry in reversed(retained))
+    free_bytes = FIRMWARE_BYTES_MAX
+    for saved_id in list(dict.fromkeys(ids))[:FIRMWARE_COUNT_MAX]:
+        if (saved := state.find(SavedFirmware, saved_id)) is not None:
+            firmware = saved.firmware
+            free_bytes -= len(firmware.uefi_variables)
+            free_bytes -= 0 if firmware.tpm is None else len(firmware.tpm.secret)
+            if free_bytes < 0:
+                return
+            yield saved
+
+
+def _version_of(state: ClusterState, vm: Vm) -> GroupVersion | None:
+    if vm.member is None or (group := state.find(VmGroup, vm.member.group)) is None:
+        return None
+    found = (version for version in group.versions if version.number == vm.member.version)
+    return next((replace(version, proven=False) for version in found), None)

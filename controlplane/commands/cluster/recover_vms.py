@@ -1,0 +1,355 @@
+"""Recreates the records of a VM that is newer than the restored backup, from its record copy.
+
+The copy is treated like a VM in the backup: its numbers start again above the epoch's floor, and
+the nodes' reports decide where it is and whether it runs (``recovery.py``). No guest is touched.
+"""
+
+from __future__ import annotations
+
+import itertools
+from typing import ClassVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.commands.cluster.record_copy import RecordCopy
+from controlplane.commands.cluster.recovered_nics import NicRecovery, is_not_found
+from controlplane.commands.cluster.recovery import SettleVm
+from controlplane.commands.cluster.restored_vm import restored_vm
+from controlplane.commands.operations import RECOVER, put_vm, record_done
+from controlplane.commands.resources.quotas import check_quotas
+from controlplane.commands.restored import RECOVERED, is_recovering, must_tell
+from controlplane.commands.transaction import Author, Savepoint, Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
+from controlplane.commands.vm.disks import without_disk
+from controlplane.commands.vm.locate_vm import ReportedDomain, is_stopped
+from shared.derived.pools import configured_pools, pools_of
+from shared.derived.vm_properties import condition, disks_change
+from shared.errors import QuotaExceeded, StateConflict
+from shared.journals.imports import Hold
+from shared.model import DEFAULT_TENANT, AttemptState, Node, Power, Record, Vm
+from shared.parts.restores import NUMBERS_PER_S
+from shared.records.cluster import Cluster
+from shared.records.identity import Share, Tenant
+from shared.records.images import Image, ImageState
+from shared.records.imports import Import
+from shared.records.pools import Pool
+from shared.records.vm_groups import GroupVersion, VmGroup
+from shared.records.volumes import Volume
+
+# Leaves room for the suffix in a name of 63 characters.
+_STEM_MAX = 48
+
+
+class RecoverVm(Struct, frozen=True, kw_only=True, tag="recover_vm"):
+    """Returns the id of a finished operation. Raises StateConflict, UpgradeUnfinished.
+
+    ``copy`` is the newest one, with its seeds encrypted for ``tenant``, an id. ``seen`` are the
+    VM's domains on the nodes in ``reported_by``, of which ``holder`` had that copy. ``replicas``
+    are the registered ones, which then report whether they still have a recovered image.
+    """
+
+    # The VM exists and uses its resources, whatever the restored quota says.
+    is_exempt_from_quotas: ClassVar[bool] = True
+
+    copy: RecordCopy
+    tenant: str
+    holder: str
+    seen: tuple[ReportedDomain, ...]
+    reported_by: tuple[str, ...]
+    replicas: tuple[str, ...]
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        since, plan = transaction.savepoint(), recover(transaction, self)
+        if plan.obstacles:
+            raise StateConflict(f"cannot recover {plan.vm.name!r}: {'; '.join(plan.obstacles)}")
+        operation_id = record_done(transaction, RECOVER, plan.vm, self.by)
+        transaction.add_notes(since, plan.notes)
+        return operation_id
+
+
+class RecoveryPlan(Struct, frozen=True, kw_only=True):
+    """``obstacles`` prevent the recovery; ``notes`` say where the VM is not as it was."""
+
+    vm: Vm
+    obstacles: tuple[str, ...]
+    notes: tuple[str, ...] = ()
+
+
+def recover(transaction: Transaction, order: RecoverVm) -> RecoveryPlan:
+    """Write a VM's records; with obstacles, the caller must discard the transaction's changes.
+
+    Raises StateConflict, UpgradeUnfinished.
+    """
+    cluster = check_recoverable(transaction)
+    if transaction.find(Vm, order.copy.vm.id) is not None:
+        raise StateConflict(f"{order.copy.vm.name!r} was recovered already")
+    return _Recovery(transaction, order, cluster).run()
+
+
+def check_recoverable(transaction: Transaction) -> Cluster:
+    """Return the cluster once it is known what all nodes have.
+
+    Raises StateConflict, UpgradeUnfinished.
+    """
+    require_level(transaction, REVIEW_LEVEL, "recovering VMs")
+    cluster = transaction.cluster()
+    if cluster is None or cluster.restored is None:
+        raise StateConflict("the cluster was never restored from a backup, so no VM lacks a record")
+    if is_recovering(cluster):
+        raise StateConflict(
+            "not all nodes have reported their VMs since the restore: wait for them (novacron "
+            "cluster status), or confirm that one is off (novacron node confirm-off)"
+        )
+    return cluster
+
+
+class _Recovery:
+    def __init__(self, transaction: Transaction, order: RecoverVm, cluster: Cluster) -> None:
+        self._transaction = transaction
+        self._order = order
+        self._copy = order.copy
+        self._cluster = cluster
+        self._floor = cluster.epoch * NUMBERS_PER_S
+        self._runs = any(not is_stopped(seen) for seen in order.seen)
+        self._obstacles: list[str] = []
+        self._notes: list[str] = []
+
+    def run(self) -> RecoveryPlan:
+        transaction, order = self._transaction, self._order
+        since = transaction.savepoint()
+        vm = self._on_its_node(replace(self._copy.vm, tenant=order.tenant))
+        self._check_tenant_and_domain(vm)
+        self._check_pools(vm)
+        nics = NicRecovery(transaction, order.by, self._obstacles, self._notes)
+        vm = self._with_import(self._in_its_group(nics.connected(vm)))
+        self._put_volumes(vm)
+        if self._obstacles:
+            return RecoveryPlan(vm=vm, obstacles=tuple(dict.fromkeys(self._obstacles)))
+        vm = self._with_name(vm)
+        self._put_secrets(vm)
+        self._put_images(vm)
+        transaction.audit(RECOVER, vm.id, order.by, vm.tenant)
+        transaction.event("vm.recovered", vm.id, order.by, tenant=vm.tenant, name=vm.name)
+        put_vm(transaction, vm)
+        reported_by = frozenset(order.reported_by)
+        SettleVm(vm_id=vm.id, seen=order.seen, reported_by=reported_by, by=order.by).decide(
+            transaction
+        )
+        self._forget_reports(vm.id)
+        vm = transaction.vm(vm.id)
+        self._note_outcome(vm, since)
+        return RecoveryPlan(vm=vm, obstacles=(), notes=tuple(self._notes))
+
+    def _on_its_node(self, vm: Vm) -> Vm:
+        """Return the VM as a backup would have it. It starts only if no node can have it unseen."""
+        transaction, holder = self._transaction, self._order.holder
+        owner = transaction.node_by_name(self._copy.node)
+        if owner is None or owner.id not in self._order.reported_by:
+            owner = None
+        is_certain = owner and not any(must_tell(self._cluster, n) for n in transaction.nodes())
+        if not is_certain and vm.spec.power is not Power.STOPPED:
+            vm = replace(vm, spec=replace(vm.spec, power=Power.STOPPED))
+            if not self._runs:
+                self._notes.append(
+                    "it stays stopped, because a node that has not reported may have newer data: "
+                    f"start it if you are sure (novacron vm start {vm.name})"
+                )
+        node_id, attempt = holder if owner is None else owner.id, vm.status.attempt
+        status = replace(
+            vm.status, node=node_id, attempt=attempt and replace(attempt, node=node_id)
+        )
+        return restored_vm(replace(vm, status=status), self._floor, transaction.now)
+
+    def _check_tenant_and_domain(self, vm: Vm) -> None:
+        if vm.tenant != DEFAULT_TENANT and self._transaction.find(Tenant, vm.tenant) is None:
+            name = self._copy.tenant
+            self._obstacles.append(
+                f"its tenant {name!r} is missing: create it again (novacron tenant create {name})"
+            )
+        if (twin := self._transaction.vm_by_domain(vm.domain_uuid)) is not None:
+            self._obstacles.append(
+                f"its domain is recorded as VM {twin.name!r}: release that VM first (novacron vm "
+                f"release {twin.name})"
+            )
+
+    def _check_pools(self, vm: Vm) -> None:
+        node = self._transaction.node(vm.status.node or "")
+        for pool in sorted(pools_of(vm).difference(configured_pools(node))):
+            if self._transaction.by_name(Pool, pool) is None:
+                self._obstacles.append(
+                    f"its storage pool {pool!r} is missing: create it again with the same options "
+                    f"(novacron pool create {pool})"
+                )
+
+    def _in_its_group(self, vm: Vm) -> Vm:
+        """Return a member with the id of its VM group, and the number of its version there."""
+        if (member := vm.member) is None or vm.deleting:
+            return replace(vm, member=None)
+        transaction, name = self._transaction, member.group_name
+        group = transaction.find(VmGroup, member.group) or transaction.by_name(
+            VmGroup, name, vm.tenant
+        )
+        if group is None:
+            self._obstacles.append(
+                f"its VM group {name!r} is missing: create it again (novacron vm-group create "
+                f"{name})"
+            )
+            return vm
+        # Numbers of versions were given out again since the backup.
+        own = self._copy.version
+        alike = (v.number for v in group.versions if own and _content(v) == _content(own))
+        number = max(alike, default=0)
+        if own is not None and not number:
+            self._notes.append(
+                f"VM group {name!r} lacks its version, from template {own.template!r}, and will "
+                "replace it: to prevent that, repeat the group's update before the recovery"
+            )
+        placement = vm.spec.placement
+        rules = tuple(
+            replace(rule, group=group.id) if rule.group == member.group else rule
+            for rule in placement.anti_affinity
+        )
+        spec = replace(vm.spec, placement=replace(placement, anti_affinity=rules))
+        return replace(vm, spec=spec, member=replace(member, group=group.id, version=number))
+
+    def _with_import(self, vm: Vm) -> Vm:
+        """Tie an imported VM to its import, through which its hold is lifted."""
+        if (old_self := self._copy.vm.old_self) is None:
+            return vm
+        record = self._transaction.find(Import, old_self.id)
+        if record is not None and self._transaction.find(Vm, record.vm) is None:
+            self._transaction.put(replace(record, vm=vm.id))
+        elif old_self.hold is Hold.NONE:
+            self._notes.append(f"its import {old_self.name!r} is lost, so it has no rollback")
+            return replace(vm, old_self=None)
+        else:
+            self._notes.append(
+                f"its import {old_self.name!r} is lost and was not complete, so it must not start: "
+                "clone it to access its data, or delete it and import it again"
+            )
+        return vm
+
+    def _put_volumes(self, vm: Vm) -> None:
+        transaction = self._transaction
+        for volume in self._copy.volumes:
+            known = transaction.find(Volume, volume.id)
+            holder = transaction.find(Vm, known.vm or "") if known else None
+            if known is not None and holder is not None:
+                # A volume has one writer, so a running guest proves that the other has let it go.
+                if disks_change(holder) or not (self._runs or _is_stopped(holder)):
+                    self._obstacles.append(
+                        f"its volume {known.name!r} is attached to VM {holder.name!r}: detach it "
+                        f"(novacron volume detach {known.name})"
+                    )
+                    continue
+                put_vm(transaction, without_disk(holder, known.disk))
+                self._notes.append(f"its volume {known.name!r} was detached from {holder.name!r}")
+            name = known and known.name
+            transaction.put(
+                replace(
+                    volume,
+                    name=name or self._free_name(Volume, "volume", volume.name, vm.tenant),
+                    tenant=vm.tenant,
+                    updated_at=transaction.now,
+                    node=volume.node and vm.status.node,
+                    change=max(volume.change, self._floor),
+                    protected=volume.protected or bool(known and known.protected),
+                )
+            )
+
+    def _put_secrets(self, vm: Vm) -> None:
+        """Write the VM's seeds and TPM states, which are still encrypted."""
+        copy, saved_ids = self._copy, {saved.id for saved in self._copy.firmware}
+        for record in (*copy.seeds, *copy.firmware):
+            self._transaction.put(record)
+        if copy.tpm is not None:
+            retained = tuple(entry for entry in copy.tpm.retained if entry.id in saved_ids)
+            self._transaction.put(replace(copy.tpm, retained=retained))
+        lost = [s.name for s in vm.disks.snapshots if s.firmware and s.firmware not in saved_ids]
+        if lost:
+            self._notes.append(
+                "it cannot be reverted to these snapshots, whose TPM state or UEFI variables did "
+                f"not fit into its record copy: {', '.join(lost)}"
+            )
+
+    def _put_images(self, vm: Vm) -> None:
+        """Recreate newer images under their ids, which the VM's files name as backing files."""
+        transaction = self._transaction
+        for image in self._copy.images:
+            if transaction.find(Image, image.id) is not None:
+                continue
+            is_known = image.tenant == DEFAULT_TENANT or transaction.find(Tenant, image.tenant)
+            tenant = image.tenant if is_known else vm.tenant
+            transaction.put(
+                replace(
+                    image,
+                    name=self._free_name(Image, "image", image.name, tenant),
+                    tenant=tenant,
+                    updated_at=transaction.now,
+                    state=ImageState.READY,
+                    fault=None,
+                    replicas=self._order.replicas,
+                )
+            )
+            # Its share is lost, and without one all tenants could use an image of the first.
+            transaction.put(Share(id=image.id, tenants=() if tenant == vm.tenant else (vm.tenant,)))
+            self._notes.append(f"its image {image.name!r} is recovered too, for its tenant only")
+
+    def _with_name(self, vm: Vm) -> Vm:
+        """A VM that no node has gives up its name: it was deleted and created again."""
+        transaction = self._transaction
+        holder = transaction.vm_by_name(vm.tenant, vm.name)
+        if holder is None or not is_not_found(holder):
+            return replace(vm, name=self._free_name(Vm, "VM", vm.name, vm.tenant))
+        name = _unused_name(transaction, Vm, vm.tenant, f"{vm.name[:_STEM_MAX]}-old")
+        put_vm(transaction, replace(holder, name=name))
+        by = self._order.by
+        transaction.event("vm.changed", holder.id, by, tenant=holder.tenant, changed=["name"])
+        self._notes.append(f"the backup's VM {vm.name!r}, which no node has, is now {name!r}")
+        return vm
+
+    def _free_name(self, kind: type[Record], word: str, name: str, tenant: str) -> str:
+        if self._transaction.by_name(kind, name, tenant) is None:
+            return name
+        free = _unused_name(self._transaction, kind, tenant, f"{name[:_STEM_MAX]}-recovered")
+        self._notes.append(f"another {word} has the name {name!r}, so this one is {free!r}")
+        return free
+
+    def _forget_reports(self, vm_id: str) -> None:
+        reporters = sorted(n for n, vm in self._transaction.unrecorded.vms() if vm.id == vm_id)
+        for node in filter(None, (self._transaction.find(Node, n) for n in reporters)):
+            recovery = replace(
+                node.recovery,
+                unrecorded=tuple(other for other in node.recovery.unrecorded if other != vm_id),
+                vms=tuple(other for other in node.recovery.vms if other.id != vm_id),
+            )
+            self._transaction.put(replace(node, recovery=recovery))
+
+    def _note_outcome(self, vm: Vm, since: Savepoint) -> None:
+        if vm.deleting:
+            self._notes.append("it was being deleted, and the deletion continues")
+        elif (caveat := condition(vm, RECOVERED)) is not None:
+            self._notes.append(caveat.message)
+        try:
+            check_quotas(self._transaction, since)
+        except QuotaExceeded:
+            self._notes.append(
+                f"its tenant {self._copy.tenant!r} exceeds its quota (novacron tenant quota)"
+            )
+
+
+def _unused_name(transaction: Transaction, kind: type[Record], tenant: str, stem: str) -> str:
+    names = itertools.chain([stem], (f"{stem}-{number}" for number in itertools.count(2)))
+    return next(name for name in names if transaction.by_name(kind, name, tenant) is None)
+
+
+def _content(version: GroupVersion) -> tuple[object, ...]:
+    return version.template, version.spec, version.labels
+
+
+def _is_stopped(vm: Vm) -> bool:
+    attempt = vm.status.attempt
+    has_ended = attempt is None or attempt.state is AttemptState.ENDED
+    return has_ended and vm.spec.power is Power.STOPPED and vm.status.unproven is None

@@ -1,0 +1,111 @@
+"""Connects a recovered VM's NICs to the restored networks, with their addresses and filters."""
+
+from __future__ import annotations
+
+import ipaddress
+
+from msgspec.structs import replace
+
+from controlplane.commands.network.nic_groups import ensure_default_group, group_named
+from controlplane.commands.operations import put_vm
+from controlplane.commands.restored import RECOVERED
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.vm.vm_allocation import free_address
+from shared.derived.vm_properties import condition, may_have_disks
+from shared.model import NicSpec, Power, Vm
+from shared.parts.attachments import Port, bare_address
+from shared.parts.firewall import DEFAULT_GROUP
+from shared.records.networks import Network
+
+
+class NicRecovery:
+    """Adds to ``obstacles`` what the operator must do first, and to ``notes`` what it changes."""
+
+    def __init__(
+        self, transaction: Transaction, by: Author, obstacles: list[str], notes: list[str]
+    ) -> None:
+        self._transaction = transaction
+        self._by = by
+        self._obstacles = obstacles
+        self._notes = notes
+
+    def connected(self, vm: Vm) -> Vm:
+        """Return the VM with the present ids of its overlay networks."""
+        if vm.deleting:
+            return replace(vm, spec=replace(vm.spec, nics=()), ports=())
+        for nic in vm.spec.nics:
+            self._check_groups(vm, nic)
+        return replace(vm, ports=tuple(self._port(vm, port) for port in vm.ports))
+
+    def _check_groups(self, vm: Vm, nic: NicSpec) -> None:
+        for name in nic.groups:
+            if name == DEFAULT_GROUP:
+                ensure_default_group(self._transaction, vm.tenant, self._by)
+            elif group_named(self._transaction, vm.tenant, name) is None:
+                self._obstacles.append(
+                    f"its security group {name!r} is missing: create it again with its rules "
+                    f"(novacron security-group create {name})"
+                )
+
+    def _port(self, vm: Vm, port: Port) -> Port:
+        transaction = self._transaction
+        if (twin := transaction.find(Vm, transaction.vm_id_by_mac(port.mac) or "")) is not None:
+            self._obstacles.append(f"its MAC {port.mac} is used by {_remove_nic(twin)}")
+        if not (port.bridge or port.nat or port.ovn or port.address):
+            return port  # the nodes' configuration has its network
+        network = transaction.by_name(Network, port.network, vm.tenant if port.ovn else "")
+        subnet = None if port.address is None else str(ipaddress.ip_interface(port.address).network)
+        if network is None:
+            option = f" --subnet {subnet}" if subnet else ""
+            self._obstacles.append(
+                f"its network {port.network!r} is missing: create it again with the same options "
+                f"(novacron network create {port.network}{option})"
+            )
+            return port
+        if subnet is not None and subnet != network.subnet:
+            self._obstacles.append(
+                f"its address {port.address} does not match the subnet of network "
+                f"{network.name!r}: create that network again with --subnet {subnet}"
+            )
+            return port
+        if port.address is not None:
+            self._claim(network, bare_address(port.address))
+        # The UUID of an overlay port stays: the guest's tap has it.
+        return replace(port, ovn=port.ovn and replace(port.ovn, network=network.id))
+
+    def _claim(self, network: Network, address: str) -> None:
+        """Take an address from a VM that has no guest, such as one deleted after the backup."""
+        transaction = self._transaction
+        holder = transaction.find(Vm, transaction.vm_id_by_address(network.key, address) or "")
+        if holder is None:
+            return
+        has_no_guest = is_not_found(holder) or not may_have_disks(holder)
+        other = free_address(transaction, network) if has_no_guest else None
+        if other is None:
+            self._obstacles.append(f"its address {address} is used by {_remove_nic(holder)}")
+            return
+        nics, ports = list(holder.spec.nics), list(holder.ports)
+        for index, port in enumerate(ports):
+            if port.network_key == network.key and bare_address(port.address or "") == address:
+                nics[index] = replace(nics[index], address=None)
+                ports[index] = replace(port, address=other)
+        spec = replace(holder.spec, nics=tuple(nics))
+        put_vm(transaction, replace(holder, spec=spec, ports=tuple(ports)))
+        transaction.event("vm.changed", holder.id, self._by, tenant=holder.tenant, changed=["nics"])
+        self._notes.append(
+            f"VM {holder.name!r}, which no node has, had its address {address} too, and "
+            f"gets {bare_address(other)}"
+        )
+
+
+def is_not_found(vm: Vm) -> bool:
+    """Return whether no node had a VM of the backup, and nobody has started it since."""
+    recovered = condition(vm, RECOVERED)
+    is_gone = recovered is not None and recovered.reason == "not_found"
+    return is_gone and vm.spec.power is Power.STOPPED and vm.adoption is None
+
+
+def _remove_nic(holder: Vm) -> str:
+    return (
+        f"VM {holder.name!r} ({holder.id}): delete that VM, or remove its NIC (novacron vm nic rm)"
+    )

@@ -1,0 +1,81 @@
+"""Converts a VM's record from a backup or a record copy into one of the new epoch. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from datetime import datetime
+
+from msgspec.structs import replace
+
+from controlplane.commands.vm.lazy_disks import with_own_files
+from shared.derived.vm_properties import (
+    ON_ITS_NODE,
+    is_watched,
+    may_have_run,
+    nodes_of,
+    reverts_disks,
+    stopped_move_of,
+    switches_pool,
+)
+from shared.journals.imports import Hold
+from shared.model import Vm
+from shared.parts.restores import Unproven
+
+
+def restored_vm(vm: Vm, floor: int, now: datetime, following: Container[str] = ()) -> Vm:
+    """Keep a VM's desired state and its nodes; hold back all other activity.
+
+    Migrations and cleanups must first wait for the nodes' reports. A VM that is being deleted
+    keeps its pending cleanups. ``following`` are the restores whose guests still read from a vault.
+    """
+    if vm.cloud is not None:
+        # It may have been created, or released, since: so it is searched, and not deleted.
+        launch = vm.cloud.launch and replace(vm.cloud.launch, attempts=floor)
+        return replace(vm, deleting=False, cloud=replace(vm.cloud, launch=launch))
+    status, claim = vm.status, None if stopped_move_of(vm) else vm.status.backup
+    follows = claim is not None and claim.operation in following
+    if follows and vm.disks.lazy and vm.disks_before is None:
+        # Its disks may have begun to follow since the backup: then they have these files.
+        vm = with_own_files(vm)
+    # Files created since the backup also have numbers.
+    disks = replace(vm.disks, change=max(vm.disks.change, floor))
+    if not switches_pool(vm):
+        disks = replace(disks, move=None)  # its operation ends, and its node deletes the copies
+    before = vm.disks_before
+    if before is not None and reverts_disks(vm):
+        before = replace(before, state=disks)
+    if vm.adoption is not None and vm.adoption.created:
+        # Its node tells whether it was released: it may also have refused that.
+        vm = replace(vm, adoption=None)
+    if vm.old_self is not None and vm.old_self.hold is not Hold.BACK:
+        # Its old guest may have been started again since, or have been stopped.
+        vm = replace(vm, old_self=replace(vm.old_self, hold=Hold.RESTORED))
+    return replace(
+        vm,
+        updated_at=now,
+        disks=disks,
+        disks_before=before,
+        request=None,
+        request_number=max(vm.request_number, floor),
+        status=replace(
+            status,
+            generation=max(status.generation, floor),
+            answered_request=max(status.answered_request, floor),
+            observed_revision=0,
+            crashes=0,
+            not_before=None,
+            fault=None,
+            migration=None,
+            # The disks of a new VM that was being restored are not whole: it must not start.
+            backup=claim if claim and (follows or not may_have_run(vm)) else None,
+            leftovers=status.leftovers if vm.deleting else (),
+            has_run=may_have_run(vm),
+            rests_on="",
+            # The nodes' reports locate a VM that another tool had migrated, like any other.
+            conditions=tuple(
+                condition for condition in status.conditions if condition.type != ON_ITS_NODE
+            ),
+            # A domain that is only watched is never started, so its location needs no proof.
+            unproven=None if is_watched(vm) else Unproven(nodes=nodes_of(vm)),
+        ),
+    )

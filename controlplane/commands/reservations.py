@@ -1,0 +1,63 @@
+"""Keeps the addresses, MACs and volumes of VMs without a record from other VMs."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from controlplane.commands.shared_objects import Records
+from controlplane.unrecorded_index import UnrecordedIndex, address_key
+from shared.errors import StateConflict
+from shared.model import Vm
+from shared.records.cluster import Cluster
+from shared.records.identity import Tenant
+from shared.records.networks import Network
+
+# Tenants read this, so it does not name the VM, which may be another tenant's.
+UNRECORDED_VM = (
+    "a VM that is newer than the restored cluster backup, and that an administrator has yet to "
+    "recover (novacron cluster restore-review --recover)"
+)
+
+
+class Reservations(Records, Protocol):
+    """The current state, or a transaction over it."""
+
+    @property
+    def unrecorded(self) -> UnrecordedIndex: ...
+
+    def cluster(self) -> Cluster | None: ...
+
+
+def tenant_name(records: Records, tenant_id: str) -> str:
+    tenant = records.find(Tenant, tenant_id)
+    return tenant_id if tenant is None else tenant.name
+
+
+def is_reserved(records: Reservations, network: Network, address: str) -> bool:
+    """Return whether a VM without a record has an address."""
+    if not records.unrecorded:
+        return False
+    tenant = tenant_name(records, network.tenant) if network.ovn else ""
+    return bool(records.unrecorded.with_address(tenant, network.name, address))
+
+
+def check_volume_unreserved(records: Reservations, volume_id: str, name: str) -> None:
+    """Raise StateConflict if a volume is attached to a VM without a record."""
+    if records.unrecorded and records.unrecorded.with_volume(volume_id):
+        raise StateConflict(f"volume {name!r} is attached to {UNRECORDED_VM}")
+
+
+def check_start_unreserved(records: Reservations, vm: Vm) -> None:
+    """Raise StateConflict if a VM's address, MAC or volume has passed to a VM without a record."""
+    if not (unrecorded := records.unrecorded):
+        return
+    for disk in vm.spec.disks:
+        check_volume_unreserved(records, disk.volume or "", disk.name)
+    for port in vm.ports:
+        holders = unrecorded.with_mac(port.mac)
+        holders += unrecorded.with_address(*address_key(tenant_name(records, vm.tenant), port))
+        if any(holder.is_running and holder.id != vm.id for holder in holders):
+            raise StateConflict(
+                f"{vm.name!r} must not start: its address in network {port.network!r} is used by "
+                f"{UNRECORDED_VM}"
+            )

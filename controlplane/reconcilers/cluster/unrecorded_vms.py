@@ -1,0 +1,61 @@
+"""Describes a node's VMs that have no record, from its survey and its record copies."""
+
+from __future__ import annotations
+
+import itertools
+import logging
+
+from msgspec.structs import replace
+
+from controlplane.commands.cluster.record_copy import summary_of
+from controlplane.reconcilers.term_parts import TermParts
+from controlplane.record_copies import copy_query, open_copy, origin_of
+from shared.derived.states import RUNNING_POWERS
+from shared.errors import RecordUnreadable, Unavailable
+from shared.messages.queries import Survey
+from shared.parts.restores import UnrecordedVm
+from shared.records.cluster import Cluster
+
+log = logging.getLogger(__name__)
+
+
+class UnrecordedVms:
+    """Reads each copy once in a term."""
+
+    def __init__(self, term: TermParts) -> None:
+        self._term = term
+        self._numbers = itertools.count(1)
+        # By node, then by VM id and stamp; None for a copy that cannot be decrypted.
+        self._read: dict[str, dict[tuple[str, bytes], UnrecordedVm | None]] = {}
+
+    async def describe(
+        self, cluster: Cluster, node_id: str, survey: Survey
+    ) -> tuple[UnrecordedVm, ...]:
+        """Return the VMs by id. Raises NodeUnreachable, Overloaded."""
+        recorded, origin = self._term.state.vms, origin_of(cluster)
+        # A copy of this epoch without a record is that of a VM that was just deleted.
+        stamps = {
+            vm_id: stamp
+            for vm_id, stamp in survey.record_copies.items()
+            if vm_id not in recorded and not stamp.startswith(origin)
+        }
+        read = self._read.setdefault(node_id, {})
+        for key in read.keys() - stamps.items():
+            del read[key]
+        for key in sorted(stamps.items() - read.keys()):
+            read[key] = await self._summary(cluster, node_id, key[0])
+        vms = {vm.id: vm for vm in read.values() if vm is not None}
+        for domain in survey.domains:
+            if domain.vm_id not in recorded:
+                vm = vms.get(domain.vm_id) or UnrecordedVm(id=domain.vm_id)
+                vms[vm.id] = replace(vm, is_running=domain.power in RUNNING_POWERS)
+        return tuple(vms[vm_id] for vm_id in sorted(vms))
+
+    async def _summary(self, cluster: Cluster, node_id: str, vm_id: str) -> UnrecordedVm | None:
+        query = copy_query(f"record-copy-{next(self._numbers)}", vm_id)
+        answer = await self._term.sessions.ask(node_id, query)
+        try:
+            return summary_of(open_copy(self._term.encryptor, cluster, vm_id, answer))
+        except (RecordUnreadable, Unavailable) as error:
+            log.warning("cannot read the record copy of %s: %s", vm_id, error, extra={"vm": vm_id})
+            return None

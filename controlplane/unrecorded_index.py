@@ -1,0 +1,72 @@
+"""Indexes what the VMs without a record hold, as their nodes have reported it after a restore."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from shared.model import Node
+from shared.parts.attachments import Port, bare_address
+from shared.parts.restores import UnrecordedVm
+
+
+class UnrecordedIndex:
+    """Empty, and false, in a cluster without such VMs. Tenants and networks are matched by name,
+    since they may have been created again with other ids.
+    """
+
+    def __init__(self) -> None:
+        self._by_node: dict[str, tuple[UnrecordedVm, ...]] = {}
+        # Built at the first lookup after a change.
+        self._holders: dict[tuple[str, ...], dict[str, UnrecordedVm]] | None = None
+
+    def __bool__(self) -> bool:
+        return bool(self._by_node)
+
+    def note(self, node_id: str, node: Node | None) -> None:
+        """Apply a node's record; None if it was deleted."""
+        vms = () if node is None else node.recovery.vms
+        if vms != self._by_node.get(node_id, ()):
+            self._by_node[node_id], self._holders = vms, None
+            if not vms:
+                del self._by_node[node_id]
+
+    def vms(self) -> Iterator[tuple[str, UnrecordedVm]]:
+        """Yield each VM after the id of a node that reports it."""
+        return ((node_id, vm) for node_id, vms in self._by_node.items() for vm in vms)
+
+    def with_address(self, tenant_name: str, network: str, address: str) -> list[UnrecordedVm]:
+        """``tenant_name`` is that of an overlay network, and empty for a cluster-wide one."""
+        return self._holding("address", tenant_name, network, address)
+
+    def with_mac(self, mac: str) -> list[UnrecordedVm]:
+        return self._holding("mac", mac)
+
+    def with_volume(self, volume_id: str) -> list[UnrecordedVm]:
+        return self._holding("volume", volume_id)
+
+    def members_of(self, tenant_name: str, group_name: str) -> list[UnrecordedVm]:
+        return self._holding("group", tenant_name, group_name)
+
+    def _holding(self, *key: str) -> list[UnrecordedVm]:
+        if self._holders is None:
+            self._holders = {}
+            # Of a VM on two nodes, the report of a running guest comes last and counts.
+            for _, vm in sorted(self.vms(), key=lambda found: (found[1].is_running, found[0])):
+                for held in _keys_of(vm):
+                    self._holders.setdefault(held, {})[vm.id] = vm
+        return list(self._holders.get(key, {}).values())
+
+
+def address_key(tenant_name: str, port: Port) -> tuple[str, str, str]:
+    """Return the arguments of ``with_address`` for a port of a tenant's VM."""
+    return tenant_name if port.ovn else "", port.network, bare_address(port.address or "")
+
+
+def _keys_of(vm: UnrecordedVm) -> Iterator[tuple[str, ...]]:
+    for port in vm.ports:
+        yield "mac", port.mac
+        if port.address is not None:
+            yield "address", *address_key(vm.tenant_name, port)
+    yield from (("volume", volume_id) for volume_id in vm.volumes)
+    if vm.group_name:
+        yield "group", vm.tenant_name, vm.group_name
