@@ -23,7 +23,7 @@ from shared.firmware.selftest_guest import READY
 from shared.journals.migration import EndState
 from shared.journals.selftests import TEST_DISK
 from shared.messages.samples import Sample
-from shared.model import ObservedPower, VmSpec
+from shared.model import ObservedPower, Port, VmSpec
 from shared.parts.attachments import PoolFile
 from shared.parts.containers import INIT_PREFIX, STARTING
 from shared.parts.inventory import ForeignLoad
@@ -100,6 +100,9 @@ class SimulatedDomain:
 
     ``vm_id`` is None for a foreign domain, and ``spec`` for one that was never managed.
     """
+
+    # They have the addresses that its guest is given when it starts.
+    ports: tuple[Port, ...] = ()
 
     def __init__(
         self,

@@ -222,7 +222,7 @@ class SimulatedNodeState:
         for file in definition.volumes():
             self.storage.blank.pop((file.pool, file.name), None)
         domain.generation_id = definition.generation_id
-        domain.is_job = definition.is_job
+        domain.is_job, domain.ports = definition.is_job, definition.ports
         domain.filtered = {firewall.mac for firewall in definition.firewalls}
         domain.virtualization = self.facts.virtualization
         domain.nics = tuple(

@@ -101,6 +101,7 @@ class Client:
         await self._ask("snapshot", use(take_snapshot, vm_id, NewSnapshot(name=name)))
 
     async def delete_snapshot(self, vm_id: str, snapshot: str) -> None:
+        self._replay.decisions.snapshots_asked.add(snapshot)
         await self._ask("delete snapshot", use(delete_snapshot, vm_id, snapshot))
 
     async def revert(self, vm_id: str, snapshot: str) -> None:
@@ -200,6 +201,10 @@ class Client:
                 raise
 
         return about
+
+    def forget_revisions(self) -> None:
+        """Begin anew after a restore, whose revisions are those of another etcd."""
+        self._floor = 0
 
     async def look(self) -> None:
         """List the VMs at any replica, which must know at least what was seen before."""

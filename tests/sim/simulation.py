@@ -10,6 +10,7 @@ from typing import Any
 from unittest.mock import patch
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.election import ElectionSettings
 from controlplane.services.context import Permission, Principal, Scope
@@ -38,24 +39,27 @@ from tests.sim.invariants.ledger import LEDGER_CHECKS
 from tests.sim.invariants.settled import acknowledged_is_kept
 from tests.sim.observers.events import Died, SimEvent
 from tests.sim.observers.sizes import sizes
+from tests.sim.settings import EVERYTHING, RESTORES_CYCLE, SimulationSettings
 from tests.sim.trace import Tell, Trace
 from tests.sim.virtual_loop import run_virtual
+from tests.sim.workloads.automation import Automation
 from tests.sim.workloads.backups import Backups
 from tests.sim.workloads.ceph_images import BaseImages
 from tests.sim.workloads.clones import Clones
 from tests.sim.workloads.disk_moves import DiskMoves, MovedDisks
 from tests.sim.workloads.imports import Imports
 from tests.sim.workloads.ledger import DiskTrouble, audit, before_midnight
-from tests.sim.workloads.losses import Losses, LossSettings
+from tests.sim.workloads.losses import Losses
 from tests.sim.workloads.next_sizes import NextSizes
 from tests.sim.workloads.overlays import Overlays
 from tests.sim.workloads.rebalances import VMS_MAX, Rebalances
 from tests.sim.workloads.restarts import Restarts
+from tests.sim.workloads.restores import Restores
 from tests.sim.workloads.routers import Routers
 from tests.sim.workloads.sign_ons import SignOns
 from tests.sim.workloads.standbys import Standbys
 from tests.sim.workloads.stopped_moves import StoppedMoves
-from tests.sim.workloads.teams import Teams, TeamSettings, recounts
+from tests.sim.workloads.teams import Teams, recounts
 from tests.sim.workloads.tpms import Tpms
 from tests.sim.workloads.upgrade import EVERY, Upgrade, first_level
 from tests.sim.workloads.vms import Workload
@@ -82,61 +86,6 @@ RESTART_LIMIT_S = 90.0
 REBALANCE_PAUSE_S = 900.0
 MEASURE_PERIOD_S = 20.0
 JUDGE = Principal("judge", frozenset(Permission), Scope(every=True))
-
-
-class SimulationSettings(Struct, frozen=True, kw_only=True):
-    """The amount of operations, of faults, of nodes that lose power for long, and of teams.
-
-    ``restarts`` VMs are started again while their node cannot do that. ``moves``: there are mostly
-    migrations, and half of the faults are theirs. ``crowded``: more VMs stop and start than fit.
-    ``clones``, ``disk_moves`` and ``stopped_moves`` come only beside ``backups``, for which guests
-    write. So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a
-    seed half as long again. So do imports, in one of ``imports_every`` seeds; with 0 in none.
-    ``overlays_every`` says the same of overlay networks, and ``rebalances_every`` of rebalancing.
-    Seeds with overlay networks also have groups and routers in one of ``routers_every`` seeds.
-    One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
-    In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
-    One of ``ceph_every`` has a Ceph pool, with VMs from images that get deleted.
-    Without ``markers``, shared pools are not verified, and nodes report each change of free space;
-    the seeds of most planted bugs depend on that.
-    ``webhooks`` get the events, also days after all else has come to rest.
-    ``tpms``: guests keep secrets in TPMs; no seed has an upgrade then, and ``backups`` must be off.
-    """
-
-    operations: int = 60
-    faults: int = 15
-    losses: LossSettings = LossSettings()
-    teams: TeamSettings = TeamSettings()
-    backups: bool = True
-    clones: bool = True
-    disk_moves: bool = True
-    standbys: tuple[int, ...] = (1,)
-    imports_every: int = 6
-    overlays_every: int = 10
-    routers_every: int = 0
-    rebalances_every: int = 0
-    midnights_every: int = 0
-    stopped_moves: bool = True
-    restarts: int = 3
-    next_sizes_every: int = 0
-    ceph_every: int = 0
-    markers: bool = False
-    webhooks: bool = False
-    tpms: bool = False
-    moves: bool = False
-    crowded: bool = False
-    duration_s: float = 600.0
-
-
-# What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
-EVERYTHING = SimulationSettings(
-    routers_every=40,
-    rebalances_every=26,
-    midnights_every=3,
-    next_sizes_every=2,
-    ceph_every=7,
-    markers=True,
-)
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
@@ -178,7 +127,9 @@ class _Run:
         self, seed: int, settings: SimulationSettings, tell: Tell | None, only: Check | None
     ) -> None:
         self._seed = seed
-        self._settings = settings
+        self._upgrades = seed % EVERY == EVERY - 1 and not settings.tpms
+        self._has_restores = seed % RESTORES_CYCLE in settings.restores and not self._upgrades
+        self._settings = settings.before_restores() if self._has_restores else settings
         if only is None:
             self._judge = Judge()
         else:
@@ -205,15 +156,19 @@ class _Run:
         self._webhooks: Webhooks | None = None
         self._base_images: BaseImages | None = None
         self._tpms: Tpms | None = None
+        self._automation: Automation | None = None
+        self._restores: Restores | None = None
 
     async def main(self) -> Outcome:
         asyncio.get_running_loop().set_exception_handler(self._callback_failed)
         rng = random.Random(self._seed)
-        upgrades = self._seed % EVERY == EVERY - 1 and not self._settings.tpms
+        upgrades = self._upgrades
         backups, every = self._settings.backups and not upgrades, self._settings.overlays_every
         ovn = backups and every > 0 and self._seed % every == 0
         balances = _has_rebalances(self._seed, self._settings.rebalances_every)
         shape = _shape(rng, backups=backups, ovn=ovn, kvm=balances)
+        if self._has_restores:  # Room for the small VMs of ``Automation``.
+            shape = replace(shape, node_cpus=3, node_memory_mib=5120)
         if self._has_midnight:
             shape = before_midnight(shape, self._seed, self._settings.duration_s)
         cluster = SimCluster(
@@ -254,6 +209,15 @@ class _Run:
             self._rebalances.client.outcomes = workload.client.outcomes
             workload.vms_max = VMS_MAX
         story = self._story(cluster, workload, (faults, self._losses), upgrade)
+        await self._unless_stopped(self._watched(cluster, workload, story))
+        return await self._end(cluster, workload, faults)
+
+    def _watched(self, cluster: SimCluster, workload: Workload, story: Any) -> Any:
+        """Return the story, with the witnesses that run beside it."""
+        replay = self._judge.replay
+        if self._has_restores:
+            self._automation = Automation(cluster, replay, self._seed, workload.client.outcomes)
+            story = until_one_ends(story, self._automation.witness.watch())
         if cluster.settings.ovn:
             self._overlays = Overlays(cluster, replay, self._seed)
             self._overlays.outcomes = workload.client.outcomes
@@ -263,8 +227,7 @@ class _Run:
             story = until_one_ends(story, self._routers.witness.watch())
         if self._settings.webhooks:
             story = self._with_webhooks(cluster, workload, story)
-        await self._unless_stopped(story)
-        return await self._end(cluster, workload, faults)
+        return story
 
     async def _with_webhooks(self, cluster: SimCluster, workload: Workload, story: Any) -> None:
         webhooks = self._webhooks = Webhooks(cluster, self._judge.replay, self._seed, self._stop)
@@ -310,6 +273,8 @@ class _Run:
             workload.is_new = True
         if self._rebalances is not None:
             await self._rebalances.begin()
+        if self._automation is not None:
+            await self._automation.begin()
         measuring = asyncio.ensure_future(self._measure(cluster))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(workload.run())
@@ -382,6 +347,8 @@ class _Run:
                 tasks.create_task(self._tpms.run(self._settings.duration_s))
             if self._routers is not None and self._faults is not None:
                 tasks.create_task(self._routers.run(self._settings.duration_s, self._faults.note))
+            if self._automation is not None:
+                tasks.create_task(self._automation.run(self._settings.duration_s))
             if self._base_images is not None:
                 tasks.create_task(self._base_images.run(self._settings.duration_s))
             if self._has_midnight:
@@ -399,11 +366,31 @@ class _Run:
             await self._settle(cluster, workload, SETTLE_LIMIT_S + pause_s)
             if self._violation is None and await losses.lose_for_ever():
                 await self._settle(cluster, workload, RESTART_LIMIT_S)
+        if self._violation is None and self._automation is not None:
+            await self._restore(cluster, workload, self._automation)
         if self._violation is None and self._audits:
             witness = self._judge.replay.holdings
             if (violation := await audit(cluster, witness, self._audits)) is not None:
                 self._stop(violation)
             workload.client.outcomes["ledger: day closed"] += len(witness.closed)
+
+    async def _restore(
+        self, cluster: SimCluster, workload: Workload, automation: Automation
+    ) -> None:
+        """Go on in the same cluster, with all that the workloads have left in it."""
+        faults = self._faults
+        assert faults is not None, "the story has begun"
+
+        async def load(duration_s: float) -> None:
+            workload.client.forget_revisions()
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(workload.run())
+                tasks.create_task(faults.run(self._settings.faults, duration_s))
+
+        self._restores = Restores(cluster, self._judge.replay, self._seed, automation, load)
+        await self._restores.run(faults.note)
+        if self._must_settle:
+            await self._settle(cluster, workload, SETTLE_LIMIT_S)
 
     async def _measure(self, cluster: SimCluster) -> None:
         while True:
@@ -419,6 +406,8 @@ class _Run:
             if asyncio.get_running_loop().time() >= end_s:
                 self._stop(Violation("everything_settles", "; ".join(complaints)))
                 return
+            if self._automation is not None:
+                await self._automation.unprotect_what_does_not_fit()
             await workload.delete_what_does_not_fit()
             if self._tpms is not None:
                 await self._tpms.reset_missing_states()
@@ -446,6 +435,8 @@ class _Run:
                 *(() if self._routers is None else self._routers.witness.complaints()),
                 *(() if self._tpms is None else self._tpms.witness.complaints()),
             ]
+            if self._restores is not None:
+                complaints = self._restores.needs_no_operator(complaints)
             if complaints:
                 return complaints
             await asyncio.sleep(SETTLE_LOOK_S)
@@ -494,7 +485,7 @@ class _Run:
                 self._observe(arrival)
         if self._imports is not None and self._violation is None:
             self._imports.take(event)
-        for part in (self._overlays, self._routers, self._webhooks, self._tpms):
+        for part in (self._overlays, self._routers, self._webhooks, self._tpms, self._automation):
             if part is not None and self._violation is None:
                 part.witness.take(event)
         if self._aim is not None:

@@ -4,17 +4,21 @@ from __future__ import annotations
 
 from hashlib import sha256
 
+from msgspec import Struct
+from msgspec.structs import replace
+
 from controlplane.commands.resources.images import (
     NoteCopy,
     RegisterImage,
     StoreContent,
     UpdateImage,
 )
-from controlplane.commands.transaction import Author
+from controlplane.commands.transaction import Author, Transaction
 from controlplane.images.catalog import BUILT_IN
 from shared.model import DEFAULT_TENANT, DiskSpec
+from shared.parts.containers import ContainerImage
 from shared.parts.spec_parts import DiskSource
-from shared.records.images import ImageFormat, ImageState
+from shared.records.images import Image, ImageFormat, ImageState
 from tests.sim.cluster import SimCluster
 
 IMAGE = "base"
@@ -55,6 +59,19 @@ async def add_image(cluster: SimCluster, replaces: str = "", name: str = IMAGE) 
     while context.state.images[image_id].record.state is not ImageState.READY:
         await context.state.changes.next()
     return image_id
+
+
+class MarkAsContainer(Struct, frozen=True):
+    image_id: str
+
+    def decide(self, transaction: Transaction) -> None:
+        image, container = transaction.resource(Image, self.image_id), ContainerImage(id="sha256:0")
+        transaction.put(replace(image, format=ImageFormat.CONTAINER, container=container))
+
+
+async def add_container_image(cluster: SimCluster, name: str) -> None:
+    marking = MarkAsContainer(await add_image(cluster, name=name))
+    await cluster.leading().leader.apply(marking, 5.0)
 
 
 def from_image(name: str = "root", pool: str = "default", *, copy: bool = False) -> DiskSpec:

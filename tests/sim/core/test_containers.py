@@ -5,8 +5,6 @@ from __future__ import annotations
 import asyncio
 
 import pytest
-from msgspec import Struct
-from msgspec.structs import replace
 
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.seeds import values_in
@@ -17,23 +15,14 @@ from controlplane.services.vm.disks import revert_vm, take_snapshot
 from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import all_files, program_of
-from shared.parts.containers import ContainerImage, ContainerPatch, Mount
+from shared.parts.containers import ContainerPatch, Mount
 from shared.parts.spec_parts import DiskSource, NewDisk
-from shared.records.images import Image, ImageFormat
 from shared.records.spec_patch import SpecParts
 from tests.sim.bench import ADMIN
-from tests.sim.components.images import add_image
+from tests.sim.components.images import add_container_image
 from tests.sim.components.node import SHARED_POOL
 from tests.sim.standby_bench import run
 from tests.worlds.sim.node_loss import lose
-
-
-class MarkAsContainer(Struct, frozen=True):
-    image_id: str
-
-    def decide(self, transaction) -> None:
-        image, container = transaction.resource(Image, self.image_id), ContainerImage(id="sha256:0")
-        transaction.put(replace(image, format=ImageFormat.CONTAINER, container=container))
 
 
 async def begin(bench, pool="default"):
@@ -41,8 +30,7 @@ async def begin(bench, pool="default"):
     await bench.cluster.start()
     await bench.cluster.until_ready()
     for name in ("v1", "v2"):
-        marking = MarkAsContainer(await add_image(bench.cluster, name=name))
-        await bench.cluster.leading().leader.apply(marking, 5.0)
+        await add_container_image(bench.cluster, name)
     root = NewDisk(name="root", size_gib=1, pool=pool, source=DiskSource(image="v1"))
     container = ContainerPatch(env={"A": "a"}, mounts=(Mount(disk="data", path="/data"),))
     disks = (root, NewDisk(name="data", size_gib=1, pool=pool))

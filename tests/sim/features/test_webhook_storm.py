@@ -10,7 +10,8 @@ import pytest
 
 from tests.sim.observers.webhook_witness import NEVER_MORE, NOTHING_PASSED
 from tests.sim.planted import outbound
-from tests.sim.simulation import SimulationSettings, simulate
+from tests.sim.settings import SimulationSettings
+from tests.sim.simulation import simulate
 
 STORM = SimulationSettings(
     webhooks=True, operations=32, faults=12, duration_s=300.0, backups=False, restarts=0

@@ -29,6 +29,7 @@ from tests.sim.invariants import (
     INVARIANTS,
     Judge,
     Violation,
+    decisions,
     rebalances,
 )
 from tests.sim.invariants.guests import HELD_WITHIN_S, last_copy_is_kept, single_runner
@@ -285,8 +286,9 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
 }
 
 
-# Those of rebalancing have a module of tests of their own.
-NAMES = [each.__name__ for each in INVARIANTS if each.__module__ != rebalances.__name__]
+# These have modules of tests of their own.
+ELSEWHERE = (rebalances.__name__, decisions.__name__)
+NAMES = [each.__name__ for each in INVARIANTS if each.__module__ not in ELSEWHERE]
 
 
 @pytest.mark.parametrize("name", NAMES)

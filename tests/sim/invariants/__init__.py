@@ -48,11 +48,16 @@ I32 rebalancing           moving_vm_fits_on_both, reserved_room_is_kept, balance
 I33 the ledger            at rest: ledger_is_what_was_committed, days_are_closed_alike
 I34 next sizes            record_has_the_size_of_the_guest, reboot_is_no_power_off
 I35 TPMs                  guest_finds_its_secret, recorded_tpm_never_goes_back,
-                          generation_id_follows_reverts; at rest: TpmWitness.complaints
+                          generation_id_follows_reverts, guest_keeps_its_tpm;
+                          at rest: TpmWitness.complaints
 I36 groups and routers    no_packet_passes_without_a_rule, gateways_are_admitted_nodes,
                           active_gateway_has_an_uplink, gateways_do_not_fail_back,
                           outside_addresses_are_unique; at rest: RouterWitness.complaints
 I37 base images in Ceph   base_image_outlives_its_disks
+I38 people's decisions    data_is_deleted_by_decision, guest_is_stopped_by_decision
+I39 addresses             address_has_one_guest
+I40 filters               filter_is_removed_by_decision
+I41 admission rules       denied_vm_is_not_recorded
 """
 
 from __future__ import annotations
@@ -63,6 +68,7 @@ from tests.sim.invariants import (
     backups,
     ceph_images,
     clones,
+    decisions,
     disk_moves,
     guests,
     imports,
@@ -160,6 +166,12 @@ INVARIANTS: tuple[Invariant, ...] = (
     routers.active_gateway_has_an_uplink,
     routers.gateways_do_not_fail_back,
     routers.outside_addresses_are_unique,
+    decisions.data_is_deleted_by_decision,
+    decisions.guest_is_stopped_by_decision,
+    decisions.address_has_one_guest,
+    decisions.filter_is_removed_by_decision,
+    decisions.guest_keeps_its_tpm,
+    decisions.denied_vm_is_not_recorded,
     teams.quota_is_kept,
     teams.usage_is_a_recount,
     teams.tenants_are_apart,

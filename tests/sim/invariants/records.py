@@ -117,6 +117,7 @@ def nothing_acknowledged_is_lost(before: Replay, event: SimEvent) -> Iterator[st
     elif isinstance(event, Committed):
         for kind, vm_id, record in event.records:
             asked = vm_id in before.delete_asked or vm_id in before.on_trial
+            asked |= bool(before.decisions.all)  # Then ``data_is_deleted_by_decision`` judges it.
             if kind is Vm and record is None and not asked:
                 yield f"{vm_id} is gone, and nobody asked for that"
 
@@ -199,6 +200,8 @@ def views_are_monotone(before: Replay, event: SimEvent) -> Iterator[str]:
 def what_is_there_is_found(before: Replay, event: SimEvent) -> Iterator[str]:
     """I4: A write is refused for what is gone, never for what a replica has not seen yet."""
     if not isinstance(event, ToldGone) or event.vm_id in before.delete_asked:
+        return
+    if event.vm_id in before.decisions.given_up:
         return
     # A restore or a clone that fails takes its VM back, whose record may stay for a lost node.
     if event.vm_id in before.vms and event.vm_id not in before.on_trial:

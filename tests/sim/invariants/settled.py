@@ -26,6 +26,7 @@ from shared.derived.vm_properties import (
 )
 from shared.journals.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Power, Vm
+from shared.parts.cloud_instance import InstanceState
 from shared.parts.node_power import ended_boot
 from shared.records.standbys import copy_file
 from tests.sim.observers.replay import Replay, attempt_is_open
@@ -237,6 +238,9 @@ def _settled_vm(vm: Vm, replay: Replay, found: dict[str, Found]) -> Iterator[str
             if not found[replay.names[left.node]].is_gone:
                 yield f"{left.node} may still have files of {vm.id}, which was deleted"
         return
+    if vm.cloud is not None:
+        yield from _settled_instance(vm, vm.cloud.state)
+        return
     node_id = vm.status.node
     node = None if node_id is None else found.get(replay.nodes[node_id].name)
     running = None if node is None else node.running.get(vm.id)
@@ -263,6 +267,13 @@ def _settled_vm(vm: Vm, replay: Replay, found: dict[str, Found]) -> Iterator[str
         yield f"{vm.name} is wanted {vm.spec.power.value} and is not"
     elif vm.status.power_seen.value != vm.spec.power.value:
         yield f"{vm.name} is {vm.spec.power.value}, recorded is {vm.status.power_seen.value}"
+
+
+def _settled_instance(vm: Vm, state: InstanceState) -> Iterator[str]:
+    if vm.deleting:
+        yield f"{vm.name} is still being deleted"
+    elif state not in (InstanceState.RUNNING, InstanceState.STOPPED, InstanceState.GONE):
+        yield f"{vm.name} is {state.value} at its provider"
 
 
 def _waits_for_its_node(vm: Vm, node: Node) -> Iterator[str]:

@@ -7,6 +7,7 @@ from msgspec import Struct
 from shared.model import DEFAULT_TENANT, Record
 from shared.records.coordination import LeaderKey
 from shared.records.history_entries import HistoryEntry
+from tests.sim.observers.decisions import DecisionEvent
 from tests.sim.observers.import_events import ImportEvent
 from tests.sim.observers.overlay_events import OverlayEvent
 from tests.sim.observers.sign_on_replay import SignOnEvent
@@ -308,6 +309,7 @@ SimEvent = (
     | WrongArrival
     | TpmStarted
     | TpmRecorded
+    | DecisionEvent
     | ImportEvent
     | OverlayEvent
     | SignOnEvent

@@ -133,6 +133,7 @@ class HoldingReplay:
         self.clock_s, self.head = max(self.clock_s, date_s), None
         for each in (*self._open.values(), *self._out.values()):
             each.end_s = self.clock_s
+        self._back_s |= dict.fromkeys(self._out, self.clock_s)
         for table in (self._records, self._nodes, self._open, self._out):
             table.clear()
         if not self.blind or self.blind[-1].end_s != NEVER:
@@ -183,6 +184,8 @@ class HoldingReplay:
             self._spans.append(self._open[record_id])
 
     def _may_run(self, vm: Vm) -> bool:
+        if vm.cloud is not None:
+            return vm.cloud.running_since is not None
         attempt = vm.status.attempt
         if attempt is None or attempt.state is AttemptState.ENDED:
             return False
@@ -252,6 +255,23 @@ def _had(record: Vm | Volume) -> Had | None:
         return Had(record.id, record.tenant, record.name, node, size, attached=attached)
     if record.deleting and record.name == record.id:
         return None
+    if (rented := record.cloud) is not None:
+        return (
+            Had(
+                id=record.id,
+                tenant=record.tenant,
+                name=record.name,
+                node="",
+                disk_gib=_sums(
+                    [(f"{rented.cloud_name}/{d.type}", d.size_gib) for d in rented.disks]
+                ),
+                labels=_pairs(record.labels),
+                flavor=f"{rented.cloud_name}/{rented.type}",
+                addresses=len(rented.public_addresses),
+            )
+            if rented.exists
+            else None
+        )
     spec = record.spec
     shows_snapshots = any(not each.temporary for each in record.disks.snapshots)
     return Had(

@@ -19,6 +19,7 @@ from shared.records.history_entries import AuditRecord, FinishedOperation
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
+from tests.sim.observers.decisions import DecisionEvent, DecisionReplay
 from tests.sim.observers.events import (
     Acknowledged,
     Arrived,
@@ -54,6 +55,7 @@ class Replay:
         self.vms: dict[str, Vm] = {}
         self.series: dict[str, StandbySeries] = {}
         self.volumes: dict[str, Volume] = {}
+        self.decisions = DecisionReplay()
         self.teams = TeamReplay()
         self.holdings = HoldingReplay()
         self.rebalances = RebalanceReplay()
@@ -122,6 +124,7 @@ class Replay:
             self.restarts_made[attempt] = self.restarts_made.get(attempt, 0) + 1
         elif isinstance(event, DeleteAsked):
             self.delete_asked[event.vm_id] = None
+            self.decisions.ask_deletion(event.vm_id)
         elif isinstance(event, Acknowledged):
             self.acknowledged[event.operation_id] = event.vm_id
             if event.key:
@@ -133,6 +136,8 @@ class Replay:
             self.holdings.lose(event.date_s)
         elif isinstance(event, SignOnEvent):
             self.teams.sign_ons.take(event)
+        elif isinstance(event, DecisionEvent):
+            self.decisions.take(event)
 
     def _hear_of_end(self, event: SaidOff) -> None:
         self.proofs[event.node, event.boot_id] = None
@@ -155,6 +160,7 @@ class Replay:
 
     def _lose(self) -> None:
         """Forget the records; keep events on nodes, and the orders that nodes got."""
+        self.decisions.lose(self.vms)
         for records in (self.vms, self.nodes, self.operations, self.finished, self.acknowledged):
             records.clear()
         for facts in (self.deleted, self.written, self.unseen, self.keys, self.answers):
@@ -197,6 +203,8 @@ class Replay:
             self.running[event.node, event.vm_id] = event.generation
         else:
             self.running.pop((event.node, event.vm_id), None)
+        if isinstance(event, Ended) and not event.by_agent:
+            self.decisions.powered_off.add(event.vm_id)
         if isinstance(event, Started):
             self.started[attempt], self.sizes[attempt] = event.node, event.size
             self.rebooted.discard(attempt)
@@ -224,6 +232,7 @@ class Replay:
                 self.written.setdefault(record_id, []).append(commit.revision)
                 if not isinstance(record, Vm) or is_deleted(record):
                     self.unseen.setdefault(record_id, commit.revision)
+        self.decisions.commit(commit.records, restoring=self.restoring)
         self.teams.take(commit.records, commit.time_s)
         self.rebalances.take(commit.records, commit.time_s)
         is_noted = any(getattr(entry, "ledger", b"") for entry in commit.history)
@@ -241,6 +250,7 @@ class Replay:
         if isinstance(record, Operation) and isinstance(record.saga, SelftestJournal):
             for case in record.saga.cases:  # Whoever starts a self-test asks for their deletion.
                 self.delete_asked |= dict.fromkeys(filter(None, (case.vm, case.restored_vm)))
+                self.decisions.given_up.update(filter(None, (case.vm, case.restored_vm)))
         if isinstance(record, Vm):
             if record.status.backup is not None and record_id not in self.vms:
                 self.on_trial[record_id] = None

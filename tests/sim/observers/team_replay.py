@@ -113,7 +113,7 @@ class TeamReplay:
 
 def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
     """Count what one record uses of each measure of a quota."""
-    if isinstance(record, Vm) and not is_deleted(record):
+    if isinstance(record, Vm) and not is_deleted(record) and record.cloud is None:
         yield "vms", 1
         # A size that waits counts, and so does the one that a failed start would go back to.
         shapes = [each for each in (record.spec, record.next_size, fallback_size(record)) if each]

@@ -55,7 +55,8 @@ from tests.sim.planted import (
 )
 from tests.sim.planted.ceph_images import base_image_is_deleted_under_a_disk
 from tests.sim.planted.stopped_moves import copies_are_not_flushed, old_files_go_before_the_commit
-from tests.sim.simulation import SimulationSettings, simulate
+from tests.sim.settings import RESTORES_CYCLE, SimulationSettings
+from tests.sim.simulation import simulate
 from tests.sim.workloads.losses import LossSettings
 from tests.sim.workloads.teams import TeamSettings
 
@@ -145,6 +146,10 @@ TPMS = replace(
     losses=LossSettings(),
     next_sizes_every=2,
     duration_s=300.0,
+)
+# All that acts by itself, and restores; with few other operations, and without other faults.
+RESTORES = replace(
+    NO_LOSSES, restores=tuple(range(RESTORES_CYCLE)), operations=12, faults=0, duration_s=180.0
 )
 # Nodes that are lost around midnight.
 MIDNIGHTS = replace(SOUND_DEVICES, operations=16, midnights_every=1, duration_s=200.0)

@@ -90,10 +90,12 @@ class Workload:
 
     async def run(self) -> None:
         looking = asyncio.ensure_future(self._look())
-        async with asyncio.TaskGroup() as clients:
-            for _ in range(CLIENTS):
-                clients.create_task(self._use(self._operations // CLIENTS))
-        looking.cancel()
+        try:
+            async with asyncio.TaskGroup() as clients:
+                for _ in range(CLIENTS):
+                    clients.create_task(self._use(self._operations // CLIENTS))
+        finally:
+            looking.cancel()
 
     async def _look(self) -> None:
         while True:

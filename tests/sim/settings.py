@@ -1,0 +1,81 @@
+"""Says what happens in a seed of the simulation, and in which seeds."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from tests.sim.workloads.losses import LossSettings
+from tests.sim.workloads.teams import TeamSettings
+
+# A prime, so that the seeds with restores meet those of every other workload.
+RESTORES_CYCLE = 11
+
+
+class SimulationSettings(Struct, frozen=True, kw_only=True):
+    """The amount of operations, of faults, of nodes that lose power for long, and of teams.
+
+    ``restarts`` VMs are started again while their node cannot do that. ``moves``: there are mostly
+    migrations, and half of the faults are theirs. ``crowded``: more VMs stop and start than fit.
+    ``clones``, ``disk_moves`` and ``stopped_moves`` come only beside ``backups``, for which guests
+    write. So do ``standbys``, and only in the seeds with one of these remainders of 3: they make a
+    seed half as long again. So do imports, in one of ``imports_every`` seeds; with 0 in none.
+    ``overlays_every`` says the same of overlay networks, and ``rebalances_every`` of rebalancing.
+    Seeds with overlay networks also have groups and routers in one of ``routers_every`` seeds.
+    One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
+    In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
+    One of ``ceph_every`` has a Ceph pool, with VMs from images that get deleted.
+    Without ``markers``, shared pools are not verified, and nodes report each change of free space;
+    the seeds of most planted bugs depend on that.
+    ``webhooks`` get the events, also days after all else has come to rest.
+    ``tpms``: guests keep secrets in TPMs; no seed has an upgrade then, and ``backups`` must be off.
+    Seeds without an upgrade whose remainder of ``RESTORES_CYCLE`` is in ``restores`` have all that
+    acts by itself, and end with restores of the control plane.
+    """
+
+    operations: int = 60
+    faults: int = 15
+    losses: LossSettings = LossSettings()
+    teams: TeamSettings = TeamSettings()
+    backups: bool = True
+    clones: bool = True
+    disk_moves: bool = True
+    standbys: tuple[int, ...] = (1,)
+    imports_every: int = 6
+    overlays_every: int = 10
+    routers_every: int = 0
+    rebalances_every: int = 0
+    midnights_every: int = 0
+    stopped_moves: bool = True
+    restarts: int = 3
+    next_sizes_every: int = 0
+    ceph_every: int = 0
+    markers: bool = False
+    webhooks: bool = False
+    tpms: bool = False
+    restores: tuple[int, ...] = ()
+    moves: bool = False
+    crowded: bool = False
+    duration_s: float = 600.0
+
+    def before_restores(self) -> SimulationSettings:
+        """Return a shorter first part, so that a seed with restores costs about as much as any."""
+        return replace(
+            self,
+            operations=self.operations // 3,
+            faults=self.faults // 2,
+            restarts=self.restarts // 3,
+            losses=replace(self.losses, count=(self.losses.count + 1) // 2),
+            duration_s=self.duration_s / 3,
+        )
+
+
+# What a seed has unless a test says otherwise. A quarter of those with rebalancing have an upgrade.
+EVERYTHING = SimulationSettings(
+    routers_every=40,
+    rebalances_every=26,
+    midnights_every=3,
+    next_sizes_every=2,
+    ceph_every=7,
+    markers=True,
+)

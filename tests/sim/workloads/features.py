@@ -1,0 +1,45 @@
+"""Says which workload uses each installed feature in the random clusters, or why none does."""
+
+from __future__ import annotations
+
+from tests.sim.workloads.automation import Automation
+from tests.sim.workloads.backups import Backups
+from tests.sim.workloads.imports import Imports
+from tests.sim.workloads.ledger import DiskTrouble
+from tests.sim.workloads.overlays import Overlays
+from tests.sim.workloads.rebalances import Rebalances
+from tests.sim.workloads.routers import Routers
+from tests.sim.workloads.sign_ons import SignOns
+from tests.sim.workloads.standbys import Standbys
+
+WORKLOADS: dict[str, type] = {
+    "alerts": Automation,
+    "backups": Backups,
+    "clouds": Automation,
+    "costs": Automation,
+    "expiry": Automation,
+    "forecast": Automation,
+    "imports": Imports,
+    "ledger": DiskTrouble,
+    "ovn": Overlays,
+    "policies": Automation,
+    "rebalance": Rebalances,
+    "recommendations": Automation,
+    "routers": Routers,
+    "schedules": Automation,
+    "security_groups": Automation,
+    "selftest": Automation,
+    "sign_on": SignOns,
+    "standbys": Standbys,
+    "vm_groups": Automation,
+}
+
+WITHOUT_WORKLOAD: dict[str, str] = {
+    "certificate": "It changes only the API's TLS listener, and simulated clients use no TLS.",
+    "federation": "It needs several clusters: tests/sim/federation has its own seeds.",
+    "traces": "It changes no record, and only exports to a collector, which is not simulated.",
+    "webhooks": (
+        "Its receivers are away for days, which would expire all else: "
+        "tests/sim/features/test_webhook_storm.py adds it to seeds of its own."
+    ),
+}
