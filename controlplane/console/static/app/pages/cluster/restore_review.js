@@ -32,9 +32,10 @@ export function RestoreReview() {
   ];
 }
 
-/** @param {{review: Review, reload: () => Promise<void>}} props */
+/** @param {{review: Review, reload: () => void}} props */
 function Actions({ review, reload }) {
   const later = review.actions_total - review.actions.length;
+  const items = review.actions.map((action, place) => ({ ...action, id: `${place}` }));
   const confirm = () =>
     ask({
       title: "Confirm the restore?",
@@ -58,12 +59,12 @@ function Actions({ review, reload }) {
       ),
     },
     listing({
-      answer: { data: { items: review.actions }, problem: null, reload },
+      answer: { data: { items }, problem: null, reload },
       label: "Pending actions",
       head: ["VM", "Tenant", "When", "Action", "By", "To prevent it"],
       empty: h(Empty, null, "Nothing is due to be stopped or deleted."),
       row: (action) => [
-        action.vm_name,
+        h("span", { style: { whiteSpace: "nowrap" } }, action.vm_name),
         action.tenant,
         action.at ? h(Ago, { at: action.at }) : "At once",
         action.action,
@@ -75,7 +76,7 @@ function Actions({ review, reload }) {
   );
 }
 
-/** @param {{review: Review, reload: () => Promise<void>}} props */
+/** @param {{review: Review, reload: () => void}} props */
 function Unrecorded({ review, reload }) {
   return h(
     Card,
