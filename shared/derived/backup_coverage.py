@@ -4,9 +4,19 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from msgspec.structs import replace
+
 from shared.derived.vm_properties import is_deleted, is_watched, may_have_run
 from shared.model import Vm
 from shared.records.backups import Backup, BackupPlan, BackupSeries
+
+# Two clocks that are right differ by less.
+_AHEAD_MAX = timedelta(minutes=5)
+
+
+def is_postdated(at: datetime, now: datetime) -> bool:
+    """Return whether a time is from a clock that was ahead, so that it says nothing about age."""
+    return at > now + _AHEAD_MAX
 
 
 def covers(plan: BackupPlan, vm: Vm) -> bool:
@@ -48,6 +58,9 @@ def is_overdue(plan: BackupPlan, vm: Vm, series: BackupSeries | None, now: datet
     """
     if not vm.spec.disks or not may_have_run(vm):
         return False
+    if series is not None and series.backups and is_postdated(series.backups[-1].at, now):
+        dated = (backup for backup in series.backups if not is_postdated(backup.at, now))
+        series = replace(series, backups=tuple(dated))
     newest = newest_good(series)
     since = max(vm.created_at, plan.created_at) if newest is None else newest.at
     return now - since > timedelta(hours=plan.alarm_h)

@@ -8,27 +8,30 @@ from collections.abc import Callable, Collection, Mapping
 from datetime import datetime
 from typing import Any
 
-from shared.derived.backup_coverage import is_bad
+from shared.derived.backup_coverage import is_bad, is_postdated
 from shared.derived.backup_schedule import zone_of
 from shared.records.backups import Backup, BackupPlan, BackupSeries, Keep
 
 _Period = Callable[[datetime], Any]
 
 
-def surplus(series: BackupSeries, plans: Mapping[str, BackupPlan]) -> tuple[str, ...]:
+def surplus(
+    series: BackupSeries, plans: Mapping[str, BackupPlan], now: datetime
+) -> tuple[str, ...]:
     """Return the backups of a series that can go, oldest first.
 
     Each plan decides about its own. Those that somebody has asked for stay, as do those of a plan
     that was deleted or is paused, and the one that the next backup goes on from. A copy of many
-    moments is of no other use than that. A backup that lacks disks displaces no complete one.
+    moments is of no other use than that. A backup that lacks disks displaces no complete one,
+    and one that is dated after ``now`` no earlier one.
     """
     if series.expired:
         return tuple(backup.id for backup in series.backups)
-    of_plan: dict[str, list[Backup]] = defaultdict(list)
+    of_plan: dict[tuple[str, bool], list[Backup]] = defaultdict(list)
     for backup in series.backups:
-        of_plan[backup.plan].append(backup)
+        of_plan[backup.plan, is_postdated(backup.at, now)].append(backup)
     retained = {series.base}
-    for plan_id, backups in of_plan.items():
+    for (plan_id, _), backups in of_plan.items():
         plan = plans.get(plan_id)
         if plan is None or plan.paused:
             retained |= {each.id for each in backups if not each.many_moments}

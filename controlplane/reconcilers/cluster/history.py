@@ -10,11 +10,12 @@ from collections.abc import Awaitable, Callable, Sequence
 from datetime import timedelta
 
 from controlplane.commands.cluster.cluster import TRIM_MAX, TrimHistory
+from controlplane.commands.guard.holds import restore_hold
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from controlplane.store.history import FORGET_MAX, History
 from controlplane.store.history_reader import PeerHistory
-from shared.records.history_entries import HistoryEntry
+from shared.records.history_entries import FinishedOperation, HistoryEntry
 from shared.runtime.clock import Clock
 
 # The newest entries stay in etcd: followers that lag a little find them there.
@@ -110,6 +111,8 @@ class ForgetHistory:
     replica.
 
     Audit records move to the replica's archive, for as long as the cluster's settings say.
+    A replica whose clock jumps forward must not delete years of them, so ages count only up to
+    the leader's last entry, and not at all while the leader doubts its clock.
     """
 
     name = "history retention"
@@ -130,11 +133,18 @@ class ForgetHistory:
 
     async def reconcile(self) -> None:
         now, cluster = self._clock.now(), self._state.cluster()
+        if cluster is not None and cluster.clock_doubt is not None:
+            return
+        if (last := self._state.history.get(self._state.last_seq)) is not None:
+            now = min(
+                now, last.operation.updated_at if isinstance(last, FinishedOperation) else last.at
+            )
         before = now - timedelta(days=RETENTION_DAYS)
         below = min(self._state.history, default=self._state.last_seq + 1)
         if (filed := await self._filed_seq()) is not None:
             below = min(below, filed + 1)
         while await self._history.forget(before, below=below) == FORGET_MAX:
             pass
-        if cluster is not None:
+        # Somebody may have raised the setting after the backup that was restored.
+        if cluster is not None and restore_hold(cluster) is None:
             await self._history.expire_archive(now - timedelta(days=cluster.audit.keep_days))

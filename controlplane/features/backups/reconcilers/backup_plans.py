@@ -25,7 +25,7 @@ from controlplane.features.backups.sagas.verify import VERIFYING
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state import ClusterState
-from shared.derived.backup_coverage import covers, is_bad, is_suspect, newest_good
+from shared.derived.backup_coverage import covers, is_bad, is_postdated, is_suspect, newest_good
 from shared.derived.backup_schedule import begins_after, last_due, window
 from shared.errors import LeadershipLost, NovacronError
 from shared.journals.backups import BackupJournal, VerifyJournal
@@ -109,11 +109,15 @@ class BackUpByPlans:
         if series is None:
             return _NEVER
         # By the clock of the control plane, which is in the ids: a vault's may be wrong.
-        if any(
-            backup.plan == plan.id and created_at_of(backup.id) >= at for backup in series.backups
-        ):
+        times = (created_at_of(backup.id) for backup in series.backups if backup.plan == plan.id)
+        if any(time >= at and not is_postdated(time, now) for time in times):
             return None
-        if series.failure is not None and now < series.failure.at + _pause(series.failure.count):
+        failure = series.failure
+        if (
+            failure
+            and now < failure.at + _pause(failure.count)
+            and not is_postdated(failure.at, now)
+        ):
             return None
         newest = newest_good(series)
         return _NEVER if newest is None else newest.at

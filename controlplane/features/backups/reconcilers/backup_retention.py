@@ -49,7 +49,7 @@ class DeleteSurplusBackups:
                 continue
             if series.target in away:
                 continue
-            due = surplus(series, plans)
+            due = surplus(series, plans, now)
             if gone := self._unless_held(series, due):
                 if (series.vm, series.target) in self._busy():
                     continue  # The vault is about to write there, or to read one of them.

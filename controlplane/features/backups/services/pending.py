@@ -16,7 +16,7 @@ def pending_actions(context: Context, now: datetime) -> Iterator[PendingAction]:
     state = context.state
     plans = {stored.record.id: stored.record for stored in state.all_of(BackupPlan)}
     for series in [stored.record for stored in state.all_of(BackupSeries)]:
-        ids, target = surplus(series, plans), state.find(BackupTarget, series.target)
+        ids, target = surplus(series, plans, now), state.find(BackupTarget, series.target)
         if not ids or target is None:
             continue
         pruned = [backup for backup in series.backups if backup.id in ids]

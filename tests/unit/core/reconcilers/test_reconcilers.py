@@ -420,12 +420,16 @@ async def test_history_is_forgotten_after_its_time_and_never_what_etcd_has() -> 
     for seq in range(1, last - in_etcd + 1):
         state.remove_history(seq)
 
-    async def reach_after(days: float) -> Reach:
+    async def reach_after(days: float, by_leader: float | None = None) -> Reach:
         clock.at = BORN + timedelta(days=days)
+        if last in state.history:
+            at = BORN + timedelta(days=days if by_leader is None else by_leader)
+            state.history[last] = replace(state.history[last], at=at)
         await forget.reconcile()
         return await history.reach()
 
     assert await reach_after(RETENTION_DAYS - 0.1) == Reach(1, last)
+    assert await reach_after(10_000, by_leader=1) == Reach(1, last)
     assert await reach_after(RETENTION_DAYS + 0.1) == Reach(last - in_etcd + 1, last)
     state.history.clear()
     assert await reach_after(RETENTION_DAYS + 0.1) == Reach(last, last)

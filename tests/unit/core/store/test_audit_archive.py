@@ -18,6 +18,7 @@ from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter, EntryType, Owners
 from shared.errors import Unavailable
 from shared.parts.cluster.settings import AuditSettings
+from shared.parts.restores import ClockDoubt, Restored
 from shared.records.cluster import Cluster
 from shared.records.history_entries import AuditRecord, HistoryEntry
 from shared.runtime.executor import inline
@@ -131,10 +132,18 @@ async def test_files_are_deleted_when_all_their_records_are_too_old(folder: Path
     await history.close()
 
 
-async def test_records_are_kept_for_as_long_as_is_set(folder: Path) -> None:
+@pytest.mark.parametrize(
+    ("hold", "left"),
+    [
+        ({}, 3),
+        ({"restored": Restored(backup_at=BORN, at=BORN, awaits_review=True)}, 33),
+        ({"clock_doubt": ClockDoubt(since=BORN, ahead_s=900)}, 33),
+    ],
+)
+async def test_records_are_kept_for_as_long_as_is_set_and_during_a_hold(folder, hold, left):
     history, state, clock = opened(folder), ClusterState(), HandClock()
     settings = AuditSettings(keep_days=60)
-    state.put(Cluster(id="cluster-1", cell=CELL, created_at=BORN, audit=settings), 1)
+    state.put(Cluster(id="cluster-1", cell=CELL, created_at=BORN, audit=settings, **hold), 1)
     await history.append(entries(100))
     for entry in entries(100):
         state.put_history(entry)
@@ -144,7 +153,7 @@ async def test_records_are_kept_for_as_long_as_is_set(folder: Path) -> None:
         clock.at = BORN + timedelta(days=days)
         await ForgetHistory(state, history, clock).reconcile()
         kept.append(len(await seqs(history)))
-    assert kept == [33, 33, 33, 3]
+    assert kept == [33, 33, 33, left]
     await history.close()
 
 

@@ -181,6 +181,24 @@ async def test_vault_deletes_no_backup_from_before_a_hold_until_that_ends():
     assert list(world.vault.archives[TARGET, world.db]) == [newest.id]
 
 
+async def test_backup_from_a_clock_that_was_ahead_neither_ends_nor_displaces_later_ones():
+    world = PlanWorld(keep=Keep(last=2, daily=0, weekly=0, monthly=0))
+    world.vault.min_age_days = 0
+    await later(60, world.back_up_all())
+    year = world.loop_clock.now() + timedelta(days=365)
+    ids = IdSource(CELL, SimpleNamespace(now=lambda: year), random.Random(3))
+    future = replace(world.newest(), id=ids.new("backup"), at=year)
+    world.put(replace(world.series(), backups=(world.newest(), future)))
+    late = world.loop_clock.now() + timedelta(days=3)
+    assert is_overdue(world.plan, world.vm(world.db), world.series(), late)
+
+    for _ in range(2):
+        assert await later(86400, world.back_up_all()) == 1
+    _, *latest = world.vault.archives[TARGET, world.db]
+    await world.surplus.reconcile()
+    assert [backup.id for backup in world.series().backups] == [*latest, future.id]
+
+
 async def test_the_newest_backup_is_checked_as_often_as_the_plan_says() -> None:
     world = PlanWorld(verify_days=7, boot=True)
     await later(60, world.back_up_all())

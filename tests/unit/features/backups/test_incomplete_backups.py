@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from msgspec.structs import replace
@@ -78,4 +78,8 @@ def test_incomplete_backups_displace_only_each_other() -> None:
         for day in range(7)
     )
     series = BackupSeries(id="series", vm="vm-1", vm_name="db", target="t", backups=backups)
-    assert surplus(series, {plan.id: plan}) == ("backup-0", "backup-3", "backup-4")
+    assert surplus(series, {plan.id: plan}, datetime(2100, 1, 1, tzinfo=UTC)) == (
+        "backup-0",
+        "backup-3",
+        "backup-4",
+    )

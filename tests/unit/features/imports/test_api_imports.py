@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -198,9 +199,9 @@ async def test_copy_of_many_moments_is_only_tried_and_goes_with_its_import() -> 
 
     with pytest.raises(StateConflict, match="not crash-consistent"):
         world.apply(restore)
-    assert surplus(series(world), {}) == (old,)
+    assert surplus(series(world), {}, datetime(2100, 1, 1, tzinfo=UTC)) == (old,)
     await world.ask_api("DELETE", IMPORT)
-    assert surplus(series(world), {}) == (old, new)
+    assert surplus(series(world), {}, datetime(2100, 1, 1, tzinfo=UTC)) == (old, new)
     world.apply(replace(restore, source=Source(series=series(world).id, backup=at_rest)))
 
 

@@ -167,5 +167,8 @@ def test_only_a_plans_own_backups_expire() -> None:
         backups=(by_hand, of_lost_plan, *by_plan),
         base=by_plan[1].id,
     )
-    assert surplus(series, {plan.id: plan}) == (by_plan[0].id,)
-    assert surplus(series, {plan.id: replace(plan, paused=True)}) == ()
+    assert surplus(series, {plan.id: plan}, datetime(2100, 1, 1, tzinfo=UTC)) == (by_plan[0].id,)
+    assert (
+        surplus(series, {plan.id: replace(plan, paused=True)}, datetime(2100, 1, 1, tzinfo=UTC))
+        == ()
+    )
