@@ -257,16 +257,9 @@ class _Run:
             coverage=faults.coverage,
         )
 
-    async def _story(
-        self,
-        cluster: SimCluster,
-        workload: Workload,
-        trouble: tuple[Faults, Losses],
-        upgrade: Upgrade | None,
-    ) -> None:
-        faults, losses = trouble
+    async def _begin(self, cluster: SimCluster, workload: Workload) -> None:
         await cluster.start()
-        if upgrade is None:  # images come only after an upgrade's end
+        if not self._upgrades:  # images come only after an upgrade's end
             await cluster.until_ready()
             await add_image(cluster)
             await self._add_ceph_pool(cluster, workload)
@@ -275,6 +268,16 @@ class _Run:
             await self._rebalances.begin()
         if self._automation is not None:
             await self._automation.begin()
+
+    async def _story(
+        self,
+        cluster: SimCluster,
+        workload: Workload,
+        trouble: tuple[Faults, Losses],
+        upgrade: Upgrade | None,
+    ) -> None:
+        faults, losses = trouble
+        await self._begin(cluster, workload)
         measuring = asyncio.ensure_future(self._measure(cluster))
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(workload.run())

@@ -9,10 +9,9 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from shared.model import Vm
+from shared.model import DiskSpec, Vm
 from shared.parts.attachments import DiskFiles, DiskState, VmSnapshot
 from shared.parts.membership import Membership, ReadyCheck
-from shared.parts.spec_parts import DiskSpec
 from shared.records.history_entries import AuditRecord
 from tests.sim.invariants import INVARIANTS, Judge, Violation, decisions
 from tests.sim.invariants.decisions import DENIED, OFFICE, PLAN, SNAPSHOTS

@@ -9,6 +9,7 @@ from unittest.mock import patch
 from msgspec.structs import replace
 
 from controlplane.cluster_backup import restoration
+from controlplane.commands.cluster import recover_vms
 from controlplane.commands.forwardable import feature_of
 from controlplane.reconcilers.cluster.clock_watch import ClockJudge
 from controlplane.store import applier
@@ -37,6 +38,19 @@ def confirmation_survives_a_restore() -> AbstractContextManager[Any]:
         return replace(made, cluster=replace(made.cluster, restored=restored))
 
     return patch.object(restoration._RestorationBuilder, "finished", keep_confirmation)
+
+
+def recovered_vm_has_no_tpm() -> AbstractContextManager[Any]:
+    """The recovery of a VM leaves its TPM out."""
+
+    def without_tpm(transaction: Any, order: Any) -> Any:
+        vm = order.copy.vm
+        spec = replace(vm.spec, hardware=replace(vm.spec.hardware, tpm=False))
+        copy = replace(order.copy, vm=replace(vm, spec=spec), tpm=None)
+        return recover(transaction, replace(order, copy=copy))
+
+    recover = recover_vms.recover
+    return patch.object(recover_vms, "recover", without_tpm)
 
 
 def leader_trusts_its_clock() -> AbstractContextManager[Any]:

@@ -21,6 +21,7 @@ from controlplane.services.cluster.restore_review import confirm_restore, get_re
 from controlplane.services.context import Context, Principal
 from controlplane.services.preconditions import catch_up
 from controlplane.services.schemas.restore_review import RestoreConfirmation, RestoreReview
+from controlplane.services.vm.vm_recovery import RecoveryOrder, recover_vms
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import condition
 from shared.errors import NovacronError
@@ -51,8 +52,9 @@ ACCEPTED_SHARE = 0.2
 JUMP_SHARE = 0.6
 CLOCK_LEAD = timedelta(seconds=UNSAVED_S[0])
 POLL_S = 2.0
-# A restore leaves these to an operator: what it finds on nodes and in pools without a record.
-STRAYS = ("stray domain", "stray volume", "no file of its VM")
+RECOVERY_TRIES, RECOVER_AGAIN_S = 4, 15.0
+# A restore leaves these to an operator: files that the records do not know.
+STRAYS = ("stray volume", "no file of its VM")
 
 # Runs other workloads and faults for some seconds; it is cancelled when etcd is lost.
 Load = Callable[[float], Coroutine[Any, Any, None]]
@@ -70,6 +72,7 @@ class Restores:
         self._people = automation.people
         self._load = load
         self._disaster = Disaster(self)
+        self._unrecovered: dict[str, tuple[str, ...]] = {}
 
     async def run(self, note: Callable[[str], None]) -> None:
         """Restore once or twice, and heal; ``note`` counts what the faults meet."""
@@ -95,6 +98,7 @@ class Restores:
         """Return the complaints at rest, but for what the manual leaves to an operator."""
         vms = [vm for vm in self._replay.vms.values() if _needs_attention(vm)]
         left = [*STRAYS, *(f"{vm.name} " for vm in vms), *(vm.id for vm in vms)]
+        left += self._unrecovered
         return [each for each in complaints if not any(part in each for part in left)]
 
     @contextlib.asynccontextmanager
@@ -148,11 +152,30 @@ class Restores:
                     await self._people.confirm_off(node)
             await asyncio.sleep(POLL_S)
         await self._scene.last(*self._rng.choice(OPERATOR_S))
+        await self._recover()
         review = await self._review()
         await self._repeat_decisions(review)
         await self._confirm(review)
         for name in list(self.cluster.nodes):
             await self._people.uncordon(name)
+
+    async def _recover(self) -> None:
+        """Recover the newer VMs, and try again for a while those that have obstacles."""
+
+        async def recover(context: Context, who: Principal) -> None:
+            await catch_up(context)
+            result = await recover_vms(context, who, RecoveryOrder())
+            refused = (each for each in result.items if not each.recovered)
+            self._unrecovered = {each.id: each.obstacles for each in refused}
+            self._unrecovered |= dict.fromkeys(result.remaining, ())
+            self._people.outcomes["VMs recovered"] += sum(each.recovered for each in result.items)
+
+        for _ in range(RECOVERY_TRIES):
+            if await self._people.insist("recover", recover) and not self._unrecovered:
+                return
+            self._scene.note(f"not recovered: {self._unrecovered}")
+            await asyncio.sleep(RECOVER_AGAIN_S)
+        self._people.outcomes["VMs not recovered"] += len(self._unrecovered)
 
     async def _review(self) -> RestoreReview:
         reviews = list[RestoreReview]()
