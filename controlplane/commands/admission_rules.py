@@ -1,24 +1,30 @@
 """Tests a client's change of a VM against the admission rules, in its transaction.
 
-Only the commands in ``CHECKED`` are tested, and only a new violation counts. So no rule can refuse
-a start, a migration, a restore, or anything that the leader does by itself.
+Every request is tested by what it writes, unless ``admission_exemptions.py`` lists its command.
+Only a new violation counts.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
+from typing import Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
+from controlplane.commands.admission_exemptions import EXEMPT
 from controlplane.commands.record_view import RecordView
+from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Savepoint, Transaction
 from controlplane.rules.admission import Failures, expression_set
 from controlplane.rules.facts import RuledCell
 from controlplane.rules.policy_facts import NEVER_H, BackupFacts, JudgedVm
+from controlplane.state import name_of
 from shared.derived.backup_coverage import covers, newest_good
 from shared.errors import FieldError, RuleViolated
 from shared.model import Record, Vm
+from shared.parts.attachments import DiskOrigin
+from shared.parts.spec_parts import DiskSource
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, series_id
 from shared.records.federation import MEMBERSHIP, Cell, Membership
 from shared.records.identity import Tenant
@@ -26,15 +32,18 @@ from shared.records.images import Image
 from shared.records.networks import Network
 from shared.records.policies import AdmissionRule, Mode
 
-# The tags of the commands by which users decide what a VM is. VM groups call ``admit`` themselves.
-CHECKED = frozenset(
-    {
-        *("create_vm", "create_cloud_vm", "clone_vm", "start_import"),
-        *("change_vm", "apply_recommendation", "add_nic", "remove_nic", "set_nic_groups"),
-        *("grow_disk", "move_disk", "remove_disk", "attach_volume", "detach_volume"),
-    }
-)
 _BY = Author("admission rules")
+# A VM before and after a request; a new one has no ``before``.
+VmChange = tuple[Vm | None, Vm]
+
+
+@runtime_checkable
+class StatesVmChanges(Protocol):
+    """A command whose writes are not what it asks for, for example because a saga does the rest."""
+
+    def vm_changes(self, transaction: Transaction, written: list[VmChange]) -> Iterable[VmChange]:
+        """Return the changes to test instead of the written ones. It is called after ``decide``."""
+        ...
 
 
 class Judge:
@@ -48,7 +57,8 @@ class Judge:
         self._cell = RuledCell() if own is None else RuledCell(own.name, own.labels)
 
     def seen(self, vm: Vm) -> JudgedVm:
-        return JudgedVm(vm, self.tenant_name(vm.tenant), self._cell, self._name_of, self._backups)
+        tenant = self.tenant_name(vm.tenant)
+        return JudgedVm(vm, tenant, self._cell, self._name_of, self._owner_of, self._backups)
 
     def tenant_name(self, tenant_id: str) -> str:
         tenant = self._records.find(Tenant, tenant_id)
@@ -58,13 +68,18 @@ class Judge:
         """Return what is not true of a VM, now or after the changes that it waits for."""
         tested = expression_set(expressions)
         found = tested.failures(self.seen(vm))
-        if vm.next_size is None and vm.disks.move is None:
+        if not _is_waiting(vm):
             return found
         return {**tested.failures(self.seen(_as_intended(vm))), **found}
 
     def _name_of(self, reference: str) -> str:
         found = self._records.find(Image, reference) or self._records.find(Network, reference)
         return reference if found is None else found.name
+
+    def _owner_of(self, kind: type[Image | Network], reference: str, tenant: str) -> str | None:
+        records = self._records
+        found = records.find(kind, reference) or usable(records, kind, reference, tenant)
+        return None if found is None else name_of(found)[1]
 
     def _backups(self, vm: Vm) -> BackupFacts:
         records = self._records
@@ -76,15 +91,37 @@ class Judge:
         return BackupFacts(names, min(ages_h, default=NEVER_H))
 
 
+def _is_waiting(vm: Vm) -> bool:
+    return bool(vm.next_size or vm.next_image or vm.disks.move)
+
+
+def _with_common_pending(before: Vm, after: Vm) -> Vm:
+    """Return a VM with those of its pending changes that a request leaves as they are."""
+    sizes = [vm.next_size and replace(vm.next_size, postponed=None) for vm in (before, after)]
+    images = [vm.next_image and vm.next_image.id for vm in (before, after)]
+    return replace(
+        before,
+        next_size=before.next_size if sizes[0] == sizes[1] else None,
+        next_image=before.next_image if images[0] == images[1] else None,
+        disks=before.disks if after.disks.move else replace(before.disks, move=None),
+    )
+
+
 def _as_intended(vm: Vm) -> Vm:
-    spec, size, move = vm.spec, vm.next_size, vm.disks.move
+    """Return a VM as it is after the changes that it waits for."""
+    spec, size, image, move = vm.spec, vm.next_size, vm.next_image, vm.disks.move
     if move is not None:
         disks = (replace(d, pool=move.pool) if d.name == move.disk else d for d in spec.disks)
         spec = replace(spec, disks=tuple(disks))
-    if size is None:
-        return replace(vm, spec=spec)
-    spec = replace(spec, vcpus=size.vcpus, memory_mib=size.memory_mib)
-    return replace(vm, spec=spec, flavor=size.flavor)
+    if image is not None:
+        root = replace(spec.disks[0], source=DiskSource(image=image.name))
+        spec = replace(spec, disks=(root, *spec.disks[1:]))
+        others = (origin for origin in vm.origins if origin.disk != root.name)
+        vm = replace(vm, origins=(DiskOrigin(disk=root.name, image=image.id), *others))
+    if size is not None:
+        spec = replace(spec, vcpus=size.vcpus, memory_mib=size.memory_mib)
+        vm = replace(vm, flavor=size.flavor)
+    return replace(vm, spec=spec)
 
 
 def enforced(rules: Iterable[AdmissionRule]) -> list[AdmissionRule]:
@@ -94,17 +131,20 @@ def enforced(rules: Iterable[AdmissionRule]) -> list[AdmissionRule]:
 def check_admission(transaction: Transaction, command: object, since: Savepoint) -> None:
     """Raise RuleViolated, or add warnings to the operations that began after ``since``."""
     config = getattr(command, "__struct_config__", None)
-    if config is None or config.tag not in CHECKED:
+    if config is None or config.tag is None or config.tag in EXEMPT:
         return
     if rules := enforced(transaction.all_of(AdmissionRule)):
-        for before, after in list(_vm_changes(transaction.changes_since(since))):
-            warnings = _admit(transaction, rules, before, after)
-            if warnings:
-                transaction.add_notes(since, warnings)
-            for warning in warnings:
-                transaction.event(
-                    "vm.rule_warned", after.id, _BY, tenant=after.tenant, detail=warning
-                )
+        changes = list(_vm_changes(transaction.changes_since(since)))
+        if isinstance(command, StatesVmChanges):
+            changes = list(command.vm_changes(transaction, changes))
+        warned: dict[str, Vm] = {}
+        for before, after in changes:
+            # Each warning once: a transaction has no room for an event about each of many VMs.
+            warned = dict.fromkeys(_admit(transaction, rules, before, after), after) | warned
+        if warned:
+            transaction.add_notes(since, tuple(warned))
+        for warning, vm in warned.items():
+            transaction.event("vm.rule_warned", vm.id, _BY, tenant=vm.tenant, detail=warning)
 
 
 def admit(transaction: Transaction, vm: Vm, before: Vm | None = None) -> tuple[str, ...]:
@@ -115,28 +155,45 @@ def admit(transaction: Transaction, vm: Vm, before: Vm | None = None) -> tuple[s
 
 def _vm_changes(
     changes: Iterable[tuple[Record | None, Record | None]],
-) -> Iterator[tuple[Vm | None, Vm]]:
+) -> Iterator[VmChange]:
     for before, after in changes:
         if isinstance(after, Vm):
             yield before if isinstance(before, Vm) else None, after
+
+
+def _new_failures(
+    judge: Judge, expressions: frozenset[str], before: Vm | None, after: Vm
+) -> Failures:
+    """Return what a change makes untrue of a VM, at once or with the changes that it waits for."""
+    failures = judge.failures(expressions, after)
+    if not failures or before is None:
+        return failures
+    tested = expression_set(expressions)
+    earlier = dict(tested.failures(judge.seen(before)))
+    if _is_waiting(before):
+        # A violation that is only pending excuses itself, but no other one.
+        pending = tested.failures(judge.seen(_as_intended(_with_common_pending(before, after))))
+        present = tested.failures(judge.seen(after))
+        earlier |= {text: why for text, why in pending.items() if text not in present}
+        if after.spec == (intended := _as_intended(before)).spec != before.spec:
+            earlier |= tested.failures(judge.seen(intended))  # The request makes that change now.
+    if after.cloud or after.adoption:
+        # That some of its facts are unknown is no violation, so it excuses none.
+        earlier = {text: why for text, why in earlier.items() if not why or failures.get(text)}
+    return {text: why for text, why in failures.items() if text not in earlier}
 
 
 def _admit(
     transaction: Transaction, rules: list[AdmissionRule], before: Vm | None, after: Vm
 ) -> tuple[str, ...]:
     judge, now = Judge(transaction, transaction.now), transaction.now
-    expressions = frozenset(rule.expression for rule in rules)
-    if not (failures := judge.failures(expressions, after)):
+    failures = _new_failures(judge, frozenset(rule.expression for rule in rules), before, after)
+    if not failures:
         return ()
-    earlier = {} if before is None else judge.failures(expressions, before)
-    if before is not None and (intended := _as_intended(before)) != before:
-        # A violation that only waits for the next start excuses no other one.
-        waits = _as_intended(after).spec == intended.spec
-        earlier = earlier if waits else expression_set(expressions).failures(judge.seen(before))
     refusals, warnings = [], []
     for rule in sorted(rules, key=lambda rule: rule.name):
         error = failures.get(rule.expression)
-        if error is None or rule.expression in earlier or not rule.applies_to(after.tenant):
+        if error is None or not rule.applies_to(after.tenant):
             continue
         if rule.exemption_of(after.id, now) is not None:
             continue

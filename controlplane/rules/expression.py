@@ -154,7 +154,7 @@ def _costly(text: str, dialect: Dialect) -> Iterator[FieldError]:
             why = f"is not available in {dialect.name}"
         elif call and any(inside):
             why = "cannot be used inside another all or exists"
-        elif call and found["list"] not in LOOPS:
+        elif call and found["list"] not in loops:
             why = f"can be used with {', '.join(loops)} only"
         if why:
             message = f"column {found.start('call') + 1}: {call} {why}"

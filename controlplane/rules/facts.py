@@ -22,7 +22,9 @@ LIST_MAX = 256
 
 _encode = msgspec.msgpack.Encoder(order="deterministic").encode
 TEXTS = "map<string,string>"
-_OBJECTS = "list<map<string,dyn>>"
+OBJECTS = "list<map<string,dyn>>"
+# A list that placement rules cannot read.
+CDROMS = "vm.spec.cdroms"
 
 
 class RuledCell(NamedTuple):
@@ -98,14 +100,14 @@ VM_FACTS: dict[str, Fact] = {
     "vm.spec.memory_mib": Fact("int", _of_vm(lambda vm: vm.spec.memory_mib)),
     "vm.spec.cpu": Fact("string", _of_vm(lambda vm: vm.spec.cpu or "")),
     "vm.spec.boot.firmware": Fact("string", _of_vm(lambda vm: vm.spec.boot.firmware.value)),
-    "vm.spec.disks": Fact(_OBJECTS, _of_vm(_disks), ("name", "size_gib", "pool", "source.image")),
+    "vm.spec.disks": Fact(OBJECTS, _of_vm(_disks), ("name", "size_gib", "pool", "source.image")),
     "vm.spec.nics": Fact(
-        _OBJECTS,
+        OBJECTS,
         _of_vm(lambda vm: [{"network": nic.network} for nic in vm.spec.nics]),
         ("network",),
     ),
     "vm.spec.devices": Fact(
-        _OBJECTS,
+        OBJECTS,
         _of_vm(
             lambda vm: [
                 {"name": device.name, "amount": device.amount} for device in vm.spec.devices
@@ -130,7 +132,7 @@ NODE_FACTS: dict[str, Fact] = {
     "node.inventory.cpu.cores": Fact("int", _reported(lambda has: has.cpu.cores)),
     "node.inventory.cpu.threads": Fact("int", _reported(lambda has: has.cpu.threads)),
     "node.inventory.pools": Fact(
-        _OBJECTS,
+        OBJECTS,
         _reported(
             lambda has: [
                 {"name": pool.name, "capacity_gib": pool.capacity_gib, "shared": pool.shared}
@@ -140,7 +142,7 @@ NODE_FACTS: dict[str, Fact] = {
         ("name", "capacity_gib", "shared"),
     ),
     "node.inventory.devices": Fact(
-        _OBJECTS,
+        OBJECTS,
         _reported(
             lambda has: [{"name": device.name, "count": device.count} for device in has.devices]
         ),
@@ -155,7 +157,7 @@ NODE_FACTS: dict[str, Fact] = {
 }
 PLACEMENT = Dialect("placement rules", VM_FACTS | NODE_FACTS)
 # The lists that an expression may go through item by item, and the most items of one.
-LOOPS = tuple(name for name, fact in (VM_FACTS | NODE_FACTS).items() if fact.type == _OBJECTS)
+LOOPS = (*(name for name, fact in PLACEMENT.facts.items() if fact.type == OBJECTS), CDROMS)
 LOOP_MAX = 32
 
 

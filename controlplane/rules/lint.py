@@ -7,19 +7,38 @@ from collections.abc import Collection, Iterator
 from difflib import get_close_matches
 
 from controlplane.rules.expression import compiled, without_texts
-from controlplane.rules.facts import TEXTS, Dialect
+from controlplane.rules.facts import CDROMS, TEXTS, Dialect
 from shared.errors import FieldError, ValidationFailed
 
 # Names with dots, without the last one if that is called.
 _PATH = r"(?:\s*\.\s*\w+\b(?!\s*\())"
 _REFERENCE = re.compile(rf"(?<![\w.])\.?(?P<path>(?:vm|node|cell|event)\b{_PATH}*)")
 _LOOP = re.compile(r"(?P<list>[\w.]+)\s*\.\s*(?:all|exists|exists_one)\s*\(\s*(?P<item>\w+)\s*,")
+_SHARED = re.compile(r"""(?<!labels)(?:\.\s*shared\b|\[\s*['"]shared['"])""")
+_ALLOWED_IMAGE = re.compile(r"\.\s*image\s*(?:==|in\b|\.\s*startsWith)|==\s*[\w.]+\.image\b")
 
 
 def reads(text: str, *prefixes: str) -> bool:
     """Return whether an expression reads a fact that begins with one of some names."""
     found = _REFERENCE.finditer(without_texts(text))
     return any("".join(reference["path"].split()).startswith(prefixes) for reference in found)
+
+
+def reads_shared_or_cdroms(text: str) -> bool:
+    """Return whether an expression reads a fact that release 0.7 lacks."""
+    is_of_vm = reads(text, "vm.spec.disks", "vm.spec.nics")
+    return reads(text, CDROMS) or (is_of_vm and _SHARED.search(text) is not None)
+
+
+def image_warnings(text: str) -> tuple[str, ...]:
+    """Return a warning if an admission rule approves images by their names alone."""
+    is_of_images = reads(text, "vm.spec.disks", CDROMS)
+    if not (is_of_images and _ALLOWED_IMAGE.search(without_texts(text))) or _SHARED.search(text):
+        return ()
+    return (
+        "a tenant can give its own image the name of a shared one: also test shared, as in "
+        "\"d.source.shared && d.source.image == 'debian-13'\"",
+    )
 
 
 def expression_faults(text: str, dialect: Dialect, pointer: str) -> tuple[FieldError, ...]:

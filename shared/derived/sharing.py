@@ -21,6 +21,11 @@ def may_use(tenant: str, owner: str, share: Share | None) -> bool:
     return tenant in share.tenants
 
 
+def is_shared(owner: str, tenant: str) -> bool:
+    """Return whether an object that a tenant uses is there for others too, and not just its own."""
+    return owner != tenant or owner == DEFAULT_TENANT
+
+
 def pool_id(name: str) -> str:
     """Return the id that stands for a storage pool in its share."""
     return f"{_POOL_PREFIX}{name}"

@@ -44,17 +44,33 @@ class CloudNic(Struct, frozen=True, kw_only=True, gc=False):
     public: bool = False
 
 
+class MappedName(Struct, frozen=True, kw_only=True, gc=False):
+    """An image or a network that a cloud has a mapping of. ``shared``: not the tenant's own."""
+
+    name: str
+    shared: bool
+
+
+class Requested(Struct, frozen=True, kw_only=True, gc=False):
+    """A VM's image, disks and networks by their names in the cluster, for admission rules."""
+
+    image: MappedName
+    disks_gib: tuple[tuple[str, int], ...]
+    networks: tuple[MappedName, ...]
+
+
 class Launch(Struct, frozen=True, kw_only=True, gc=False):
     """The parameters of a creation, fixed so that every attempt sends the same request.
 
     ``disks_gib`` begins with the root disk. ``attempts`` counts the calls that may have created an
-    instance; it is raised before each call.
+    instance; it is raised before each call. A VM from before 0.8 has no ``requested``.
     """
 
     image: str
     disks_gib: tuple[int, ...]
     nics: tuple[CloudNic, ...]
     attempts: int = 0
+    requested: Requested | None = None
 
 
 class CloudInstance(Struct, frozen=True, kw_only=True, gc=False):

@@ -52,7 +52,8 @@ def admission_rule() -> None:
 def create_rule(invocation: Invocation, /, form: str | None, **fields: str | None) -> None:
     """Create a rule. The CEL EXPRESSION must be true of every VM.
 
-    No rule stops a VM, or refuses a start, a migration, a backup, a restore or a deletion.
+    No rule stops a VM, or refuses a start, a migration, a backup, a deletion, or restoring a VM as
+    it was.
     """
     output, body = invocation.output(form), given(**fields)
     with naming_fields(body, expression="EXPRESSION"):

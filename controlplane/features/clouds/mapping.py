@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from msgspec import Struct
 
 from controlplane.commands.shared_objects import Records, is_open_to, usable
+from shared.derived.sharing import is_shared
 from shared.errors import FieldError
 from shared.model import Power, VmSpec
-from shared.parts.cloud_instance import CloudDisk, CloudNic, Launch
+from shared.parts.cloud_instance import CloudDisk, CloudNic, Launch, MappedName, Requested
 from shared.records.clouds import Cloud, InstanceType
 from shared.records.identity import Share
 from shared.records.images import Image
@@ -74,10 +75,23 @@ def mapped(
         faults.append(FieldError("/spec/nics", "missing", "a VM at a cloud needs a network"))
     if faults or instance_type is None or image is None:
         return None, tuple(faults)
+
+    def mapped_name(word: str, name: str) -> MappedName:
+        owner = cloud.owners.get(f"{word}:{name}", "")
+        # A network with an owner is an overlay network, which is never shared.
+        shared = is_shared(owner, tenant) if word == "image" else not owner
+        return MappedName(name=name, shared=shared)
+
+    requested = Requested(
+        image=mapped_name("image", image),
+        disks_gib=tuple((d.name, instance_type.root_gib or d.size_gib) for d in spec.disks),
+        networks=tuple(mapped_name("network", nic.network) for nic in spec.nics),
+    )
     launch = Launch(
         image=cloud.images[image],
         disks_gib=tuple(disk.size_gib for disk in spec.disks),
         nics=tuple(nic_of(cloud.networks[nic.network]) for nic in spec.nics),
+        requested=requested,
     )
     return Mapped(instance_type, launch), ()
 

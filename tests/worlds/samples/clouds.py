@@ -4,7 +4,15 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from shared.parts.cloud_instance import CloudDisk, CloudInstance, CloudNic, InstanceState, Launch
+from shared.parts.cloud_instance import (
+    CloudDisk,
+    CloudInstance,
+    CloudNic,
+    InstanceState,
+    Launch,
+    MappedName,
+    Requested,
+)
 from shared.records.clouds import Cloud, CloudStatus, InstanceType, Orphan, Spent
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
@@ -25,6 +33,11 @@ INSTANCE = CloudInstance(
         disks_gib=(8,),
         nics=(CloudNic(network="subnet-1", groups=("sg-1",), public=True),),
         attempts=2,
+        requested=Requested(
+            image=MappedName(name="debian-13", shared=True),
+            disks_gib=(("root", 8),),
+            networks=(MappedName(name="lan", shared=True),),
+        ),
     ),
     as_of=AT,
     month="2026-01",

@@ -7,13 +7,14 @@ the steps in ``controlplane/features/backups/sagas/restore.py``.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from datetime import timedelta
 from typing import TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.admission_rules import VmChange
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import DeleteVolume
@@ -32,12 +33,14 @@ from shared.derived.vm_properties import first_file
 from shared.errors import NameTaken, StateConflict
 from shared.journals.backups import BackupClaim, RestoredDisk, RestoreJournal
 from shared.model import (
+    DiskSpec,
     Operation,
     Power,
     Record,
     Vm,
+    VmSpec,
 )
-from shared.parts.attachments import PoolFile
+from shared.parts.attachments import PoolFile, Port
 from shared.parts.tpm import EncryptedFirmware, EncryptedTpm
 from shared.records.backups import Backup, BackupSeries, lack_of, series_id
 from shared.records.volumes import Volume
@@ -70,9 +73,20 @@ class Course(Struct, frozen=True, kw_only=True):
     notes: tuple[str, ...] = ()
 
 
+class AsBackedUp(Struct, frozen=True, kw_only=True):
+    """The VM that a restore would make if its request changed nothing."""
+
+    name: str
+    labels: dict[str, str]
+    spec: VmSpec
+    flavor: str | None
+    ports: tuple[Port, ...]
+
+
 class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
     """Makes a new VM of a backup; its disks, ``uefi_variables`` and ``tpm`` come from there.
 
+    ``as_backed_up`` is None unless the request changes the VM.
     Returns the operation's id. Raises what ``CreateVm`` raises, and NotFound without the backup.
     """
 
@@ -81,6 +95,7 @@ class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
     course: Course
     uefi_variables: bytes = b""
     tpm: EncryptedTpm | None = None
+    as_backed_up: AsBackedUp | None = None
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, HARDWARE_LEVEL, "a backup")
@@ -106,6 +121,17 @@ class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
         spec = replace(vm.spec, power=Power.RUNNING)
         put_vm(transaction, replace(vm, spec=spec, status=replace(vm.status, backup=claim)))
         return operation.id
+
+    def vm_changes(self, transaction: Transaction, written: list[VmChange]) -> Iterator[VmChange]:
+        """Yield only what the request changes: no rule refuses the VM as it was backed up."""
+        if (was := self.as_backed_up) is None:
+            return
+        for _, vm in written:
+            spec = was.spec
+            if spec.cdroms == self.vm.spec.cdroms:
+                spec = replace(spec, cdroms=vm.spec.cdroms)  # These have their images' ids.
+            before = replace(vm, name=was.name, labels=was.labels, flavor=was.flavor, spec=spec)
+            yield before if spec.nics == self.vm.spec.nics else replace(before, ports=was.ports), vm
 
 
 class RestoreDisk(Struct, frozen=True, kw_only=True, tag="restore_disk"):
@@ -149,6 +175,13 @@ class RestoreDisk(Struct, frozen=True, kw_only=True, tag="restore_disk"):
         made = _there(transaction, Volume, volume_id)
         transaction.put(replace(made, restore=operation.id))
         return operation.id
+
+    def vm_changes(self, transaction: Transaction, written: list[VmChange]) -> Iterator[VmChange]:
+        """Yield the VM with the volume that the saga will attach."""
+        if self.attach_to:
+            vm = transaction.vm(self.attach_to)
+            disk = DiskSpec(name=self.name, size_gib=self.size_gib, pool=self.pool)
+            yield vm, replace(vm, spec=replace(vm.spec, disks=(*vm.spec.disks, disk)))
 
     def _node_to_attach(self, transaction: Transaction) -> str | None:
         """Return the node of the VM that gets the volume, since the volume has to be there."""

@@ -19,6 +19,7 @@ from controlplane.features.backups.commands.restore_over import RestoreOver, che
 from controlplane.features.backups.commands.restores import (
     RESTORE,
     RESTORE_VOLUME,
+    AsBackedUp,
     Course,
     RestoreAsVm,
     RestoreDisk,
@@ -116,7 +117,7 @@ async def restore_backup(
         env = {**found.env, **given_env(order.spec)}
         new = replace(new, cloud_init=CloudInit() if has_seed else None, env=env)
         seed = encrypted_seed(context, found.principal, new) if has_seed else None
-        return await start_operation(context, _as_vm(found, order, new, seed))
+        return await start_operation(context, _as_vm(context.state, found, order, new, seed))
     if order.into is RestoreInto.SAME_VM:
         return await start_operation(context, await _restore_in_place(context, found, order))
     return await start_operation(context, await _as_volume(context, found, order))
@@ -135,7 +136,7 @@ async def plan_restore(
     )
     if order.into is RestoreInto.NEW_VM:
         new = _new_vm(context.state, found, order)
-        as_vm = _as_vm(found, order, new)
+        as_vm = _as_vm(context.state, found, order, new)
         await dry_run(context, as_vm)
         notes += as_vm.course.notes
         vm = hypothetical_vm(context, found.principal, new)
@@ -194,7 +195,11 @@ def _foreign_fields(order: RestoreOrder) -> Iterator[FieldError]:
 
 
 def _as_vm(
-    found: _Found, order: RestoreOrder, new: NewVm, seed: SealedSeed | None = None
+    state: ClusterState,
+    found: _Found,
+    order: RestoreOrder,
+    new: NewVm,
+    seed: SealedSeed | None = None,
 ) -> RestoreAsVm:
     vm = CreateVm(
         name=new.name,
@@ -213,7 +218,31 @@ def _as_vm(
         course=_course(order, new_vm_notes(new.spec, has_state=found.tpm is not None)),
         uefi_variables=variables_for(new.spec, found.archived),
         tpm=found.tpm,
+        as_backed_up=_as_backed_up(state, found, order, new),
     )
+
+
+def _as_backed_up(
+    state: ClusterState, found: _Found, order: RestoreOrder, new: NewVm
+) -> AsBackedUp | None:
+    archived, spec = found.archived, _backed_up_spec(state, found, order)
+    # A name that the restore chooses is no change by the request.
+    name = archived.name if order.name else new.name
+    if (name, archived.labels, spec) == (new.name, new.labels, new.spec):
+        return None
+    flavor = matching_flavor(state, found.series.tenant, archived, spec)
+    return AsBackedUp(
+        name=name,
+        labels=archived.labels,
+        spec=spec,
+        flavor=None if flavor is None else flavor.name,
+        ports=archived.ports,
+    )
+
+
+def _backed_up_spec(state: ClusterState, found: _Found, order: RestoreOrder) -> VmSpec:
+    spec = copied_spec(found.archived, found.backup.disks, keep_addresses=order.keep_addresses)
+    return without_deleted_references(state, found.series.tenant, spec)
 
 
 def _keeps_nics(order: RestoreOrder) -> bool:
@@ -223,8 +252,7 @@ def _keeps_nics(order: RestoreOrder) -> bool:
 def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     """Return the complete new VM. Raises ValidationFailed with every fault and its remedy."""
     tenant, archived = found.series.tenant, found.archived
-    spec = copied_spec(archived, found.backup.disks, keep_addresses=order.keep_addresses)
-    spec = without_deleted_references(state, tenant, spec)
+    spec = _backed_up_spec(state, found, order)
     faults: list[FieldError] = []
     if order.keep_addresses and _has_old_guest(state, found.series, spec):
         message = (

@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.admission_rules import VmChange
 from controlplane.commands.operations import (
     ADOPT,
     CREATE,
@@ -23,6 +24,7 @@ from controlplane.commands.operations import (
     put_vm,
 )
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.vms import check_name_free
 from controlplane.features.clouds.billing import Billing, Outlook, instance_of
 from controlplane.features.clouds.commands.clouds import check_cloud_level, check_writable
@@ -160,6 +162,8 @@ class CreateCloudVm(Struct, frozen=True, kw_only=True, tag="create_cloud_vm"):
         there, faults = mapped(transaction, cloud, self.tenant, self.spec, self.flavor)
         if there is None:
             raise ValidationFailed(faults)
+        if not has_level(transaction, REVIEW_LEVEL):
+            there = replace(there, launch=replace(there.launch, requested=None))
         vm = planned_vm(transaction, cloud, self.tenant, self.name, there)
         unpriced = check_creation(transaction, cloud, vm).unpriced
         guest = GuestSpec(hostname=self.spec.guest.hostname, ssh_keys=self.spec.guest.ssh_keys)
@@ -175,6 +179,14 @@ class CreateCloudVm(Struct, frozen=True, kw_only=True, tag="create_cloud_vm"):
         transaction.event("vm.created", vm.id, self.by, tenant=vm.tenant, name=vm.name)
         note = f"the limit does not fully count {named('VMs', unpriced)}, which lack prices"
         return _open(transaction, CREATE, vm, self.by, *([note] if unpriced else []))
+
+    def vm_changes(self, transaction: Transaction, written: list[VmChange]) -> Iterator[VmChange]:
+        """Yield the VM with the requested names, which are not stored during an upgrade."""
+        cloud = transaction.resource(Cloud, self.cloud_id)
+        there, _ = mapped(transaction, cloud, self.tenant, self.spec, self.flavor)
+        assert there is not None, "decide has mapped it"
+        for before, vm in written:
+            yield before, replace(vm, cloud=replace(instance_of(vm), launch=there.launch))
 
 
 class AdoptInstance(Struct, frozen=True, kw_only=True, tag="adopt_instance"):

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from controlplane.commands.record_view import word_of
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
-from controlplane.rules.lint import reads
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, require_level
+from controlplane.rules.lint import reads, reads_shared_or_cdroms
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Record, Vm
 from shared.records.policies import EXEMPTIONS_MAX, RULES_MAX, AdmissionRule, Exemption, Mode
@@ -23,6 +23,12 @@ def check_room_for_rule(transaction: Transaction, kind: type[Record]) -> None:
         raise StateConflict(
             f"the cluster has {RULES_MAX} {word_of(kind)}s, the maximum: delete or combine some"
         )
+
+
+def check_facts_level(transaction: Transaction, expression: str) -> None:
+    """Raise UpgradeUnfinished for a rule that a leader of the previous release cannot evaluate."""
+    if reads_shared_or_cdroms(expression):
+        require_level(transaction, REVIEW_LEVEL, "a rule that reads shared or vm.spec.cdroms")
 
 
 def mode_faults(expression: str, mode: Mode) -> tuple[FieldError, ...]:
@@ -45,6 +51,7 @@ class CreateAdmissionRule(Struct, frozen=True, kw_only=True, tag="create_admissi
 
     def decide(self, transaction: Transaction) -> str:
         check_room_for_rule(transaction, AdmissionRule)
+        check_facts_level(transaction, self.rule.expression)
         return make_named(transaction, self.rule, self.by)
 
 
@@ -65,6 +72,7 @@ class ChangeAdmissionRule(Struct, frozen=True, kw_only=True, tag="change_admissi
             message=self.message or rule.message,
             mode=self.mode or rule.mode,
         )
+        check_facts_level(transaction, rule.expression)
         if faults := mode_faults(rule.expression, rule.mode):
             raise ValidationFailed(faults)
         return change_named(transaction, "admission_rule", rule, self.by)

@@ -7,7 +7,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.features.policies.commands.admission_rules import check_room_for_rule
+from controlplane.features.policies.commands.admission_rules import (
+    check_facts_level,
+    check_room_for_rule,
+)
 from shared.records.policies import EventRule, EventRuleStatus, RuleState
 
 
@@ -19,6 +22,7 @@ class CreateEventRule(Struct, frozen=True, kw_only=True, tag="create_event_rule"
 
     def decide(self, transaction: Transaction) -> str:
         check_room_for_rule(transaction, EventRule)
+        check_facts_level(transaction, self.rule.condition)
         status = EventRuleStatus(position=transaction.last_seq())
         return make_named(transaction, replace(self.rule, status=status), self.by)
 
@@ -43,6 +47,7 @@ class ChangeEventRule(Struct, frozen=True, kw_only=True, tag="change_event_rule"
             condition=self.condition or before.condition,
             state=self.state or before.state,
         )
+        check_facts_level(transaction, rule.condition)
         if rule != before:
             recent = before.status.recent if rule.state is before.state else {}
             status = replace(before.status, position=transaction.last_seq(), recent=recent)

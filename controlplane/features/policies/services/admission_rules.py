@@ -20,7 +20,7 @@ from controlplane.features.policies.schemas import (
     NewAdmissionRule,
     NewExemption,
 )
-from controlplane.rules.lint import expression_faults, expression_warnings
+from controlplane.rules.lint import expression_faults, expression_warnings, image_warnings
 from controlplane.rules.policy_facts import ADMISSION
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
@@ -43,6 +43,10 @@ async def rule_faults(
     if of_tenant is None or context.state.named(Tenant, of_tenant) is not None:
         return faults
     return (*faults, FieldError("/of_tenant", "not_found", f"there is no tenant {of_tenant!r}"))
+
+
+def rule_warnings(expression: str) -> tuple[str, ...]:
+    return expression_warnings(expression, ADMISSION) + image_warnings(expression)
 
 
 def new_rule(context: Context, new: NewAdmissionRule) -> AdmissionRule:
@@ -139,7 +143,7 @@ def _view(context: Context, stored: Versioned[AdmissionRule]) -> AdmissionRuleVi
         rule,
         of_tenant=_tenant_name(context.state, rule.of_tenant) or None,
         exemptions=tuple(_exemptions(context, rule)),
-        warnings=expression_warnings(rule.expression, ADMISSION),
+        warnings=rule_warnings(rule.expression),
     )
 
 

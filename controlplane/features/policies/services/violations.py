@@ -26,10 +26,13 @@ from controlplane.features.policies.schemas import (
     ViolationQuery,
     ViolationView,
 )
-from controlplane.features.policies.services.admission_rules import WRITE, new_rule, rule_faults
+from controlplane.features.policies.services.admission_rules import (
+    WRITE,
+    new_rule,
+    rule_faults,
+    rule_warnings,
+)
 from controlplane.rules.admission import Failures, expression_set
-from controlplane.rules.lint import expression_warnings
-from controlplane.rules.policy_facts import ADMISSION
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.pages import LIMIT_MAX
 from controlplane.services.revisions import cluster_revision
@@ -98,7 +101,7 @@ async def check_rule(context: Context, principal: Principal, check: RuleCheck) -
     rule = new_rule(context, new)
     scope = Scope(rule.of_tenant, every=not rule.of_tenant)
     page = await _page(context, scope, [rule], _vm_ids(context, scope), check.cursor, check.limit)
-    return replace(page, warnings=expression_warnings(rule.expression, ADMISSION))
+    return replace(page, warnings=rule_warnings(rule.expression))
 
 
 def _vm_ids(context: Context, scope: Scope) -> Sequence[str]:

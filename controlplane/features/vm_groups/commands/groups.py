@@ -8,7 +8,7 @@ from datetime import datetime
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from controlplane.commands.admission_rules import admit
+from controlplane.commands.admission_rules import VmChange, admit
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
@@ -215,6 +215,12 @@ class DeleteVmGroup(Struct, frozen=True, kw_only=True, tag="delete_vm_group"):
         transaction.audit("vm_group.delete", group.id, self.by, group.tenant)
         transaction.event("vm_group.delete_requested", group.id, self.by, tenant=group.tenant)
         return group.id
+
+    def vm_changes(self, transaction: Transaction, written: list[VmChange]) -> Iterator[VmChange]:
+        """Yield the members that are to stay as ordinary VMs."""
+        for vm in transaction.members_of(self.group_id) if self.keep_vms else ():
+            if not vm.deleting:
+                yield vm, replace(vm, member=None)
 
 
 class Autoscale(Struct, frozen=True, kw_only=True):

@@ -12,10 +12,12 @@ from msgspec.structs import replace
 from shared.model import Vm
 from shared.records.cluster import Cluster
 from shared.records.identity import Role
+from shared.records.images import ImageFormat
 from tests.source_tree import ROOT
 from tests.worlds.api.tenant_world import make_user, token_of
 from tests.worlds.api.world import BORN, SPEC, World
 from tests.worlds.core.archived import TARGET, archive
+from tests.worlds.core.world import ready_image
 from tests.worlds.features.import_world import ImportWorld
 
 OWNER = "'owner' in vm.labels"
@@ -280,7 +282,7 @@ async def test_rules_are_limited_and_wait_for_the_upgrade(world):
 
 
 def documented():
-    table = (ROOT / "docs/policies.md").read_text().split("### Ten rules")[1].split("\n## ")[0]
+    table = (ROOT / "docs/policies.md").read_text().split("### Example rules")[1].split("\n## ")[0]
     return [text.replace("\\|", "|") for text in re.findall(r"\| `(.+)` \|", table)]
 
 
@@ -296,15 +298,21 @@ VIOLATING = (
     {"flavor": None, "spec": {"memory_mib": 8256}},
     {"spec": {"disks": [{"name": "root", "size_gib": 51}]}},
     {"spec": {"nics": [{"network": "dmz"}]}},
+    {"spec": {"disks": [{"name": "root", "size_gib": 10, "source": {"image": "rocky-10"}}]}},
+    {"spec": {"cdroms": [{"image": "rocky-10"}]}},
 )
 
 
 @pytest.mark.parametrize(("expression", "bad"), list(zip(documented(), VIOLATING, strict=True)))
 async def test_documented_rule_finds_what_it_says(world, expression, bad):
     await world.call("POST flavors", {"name": "small", "vcpus": 1, "memory_mib": 64})
-    good = {"name": "db-1", "labels": {**OWNED, "env": "dev"}, "flavor": "small"}
+    red = (await world.call("POST tenants", {"name": "red"}))["id"]
+    own = replace(ready_image(world.ids.new("image"), "rocky-10"), format=ImageFormat.RAW)
+    world.state.put(replace(own, tenant=red), world.state.revision)
+    good = {"tenant": "red", "name": "db-1", "labels": {**OWNED, "env": "dev"}, "flavor": "small"}
     await create(world, **good)
     violating = {**good, "name": "db-2", **bad}
     await create(world, **violating)
     assert not (await rule(world, expression, "audit"))["warnings"]
-    assert await report(world) == [("owner", violating["name"], "violated")]
+    found = (await world.call("GET violations", **{"x-novacron-tenant": "red"}))["items"]
+    assert [(item["vm_name"], item["state"]) for item in found] == [(violating["name"], "violated")]

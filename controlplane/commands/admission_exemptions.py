@@ -1,0 +1,55 @@
+"""Lists the requests that write a VM, and that no admission rule may refuse.
+
+Admission rules test every other request. The leader's own commands have no tag, and are no
+requests: an HA restart, a group's replacement or a schedule's start is never tested.
+"""
+
+from __future__ import annotations
+
+# The tags of commands, by the reason for their exemption.
+EXEMPTIONS: dict[str, tuple[str, ...]] = {
+    "starts or stops a VM; what it gets at a start was tested when that was requested": (
+        "act_on_vm",
+        "act_on_cloud_vm",
+        "skip_scheduled_vms",
+    ),
+    "moves a VM, or records where it is": (
+        "request_migration",
+        "request_drain",
+        "request_rebalance",
+        "locate_vm",
+    ),
+    "handles the loss of a node, which must not wait": (
+        "request_fence",
+        "confirm_off",
+        "remove_lost_node",
+        "declare_gone",
+    ),
+    "deletes a VM, or gives it back": (
+        "delete_vm",
+        "release_vm",
+        "release_cloud_vm",
+        "import_back",
+        "end_import",
+    ),
+    "saves a VM's data, or deletes a snapshot of it": (
+        "request_backup",
+        "take_snapshot",
+        "delete_snapshot",
+        "merge_files",
+    ),
+    "brings a VM back as it was": (
+        "revert_vm",
+        "restore_over",
+        "request_standby_start",
+        "roll_back_vm_group",
+        "recover_vm",
+        "cancel_operation",
+    ),
+    "records a guest that exists anyway; a refusal would keep it out of the report": (
+        "adopt_domain",
+        "manage_vm",
+        "adopt_instance",
+    ),
+}
+EXEMPT = frozenset(tag for tags in EXEMPTIONS.values() for tag in tags)
