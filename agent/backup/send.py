@@ -21,6 +21,7 @@ from agent.hypervisor.backups import BackupSource, GuestBackups, OpenDisks
 from agent.hypervisor.disk_plan import wanted_disks
 from agent.hypervisor.disks import GuestDisks
 from agent.relay.port import Relays
+from agent.storage.interrupted_merges import check_chains
 from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, NovacronError, PoolAtWork, StateConflict
 from shared.messages.backup_orders import BackupJobState, EndSending, SendDisks
@@ -180,7 +181,7 @@ class DiskSendings:
             await check_stopped(self._disks, source.name, source.disks, adopted=adopted)
         try:
             async with asyncio.timeout(MERGES_LIMIT_S):
-                opened = await self._begin(order.vm, source)
+                opened = await self._begin(order, source)
         except TimeoutError as error:
             raise HypervisorError(
                 f"its disk files were still being merged after {MERGES_LIMIT_S / 60:.0f} min"
@@ -200,11 +201,16 @@ class DiskSendings:
             firmware=firmware,
         )
 
-    async def _begin(self, vm_id: str, source: BackupSource) -> OpenDisks:
+    async def _begin(self, order: SendDisks, source: BackupSource) -> OpenDisks:
+        async def begin() -> OpenDisks:
+            if not source.generation:
+                await check_chains(self._disks, order.spec, order.disks)
+            self._check_place(order.vm, source)
+            return await self._backups.begin(source)
+
         while True:
-            self._check_place(vm_id, source)
             # libvirt finishes what it has begun, and only then can it be ended.
-            beginning = asyncio.ensure_future(self._backups.begin(source))
+            beginning = asyncio.ensure_future(begin())
             try:
                 return await asyncio.shield(beginning)
             except asyncio.CancelledError:

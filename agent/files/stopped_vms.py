@@ -21,6 +21,7 @@ from agent.hypervisor.image_pool import image_of_file
 from agent.hypervisor.port import Hypervisor
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_obstacles import merged_by_others
+from agent.storage.interrupted_merges import check_chains
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import files_of
 from shared.errors import (
@@ -100,6 +101,7 @@ class StoppedVmFiles:
         if files := await self._guard.merged(desired):
             raise DiskElsewhere(merged_by_others(files))
         await self._changes.drift.check_newest(desired)
+        await check_chains(self._disks, desired.spec, desired.disks)
 
     async def _uefi_variables(self, desired: Desired) -> bytes:
         """Return the guest's variables, compressed; empty if the record has the right ones."""

@@ -132,6 +132,15 @@ class Merge(Struct, frozen=True):
     lower: str
 
 
+class SkippedFile(Struct, frozen=True, kw_only=True):
+    """A recorded file that the header of its ``overlay`` skips; ``top`` ends their chain."""
+
+    pool: str
+    name: str
+    overlay: str
+    top: str
+
+
 DiskStep = Attach | Detach | SwitchToOverlays | CreateOverlay | Resize
 
 
@@ -344,6 +353,9 @@ def merged_files(
     wanted: tuple[WantedDisk, ...], attached: tuple[AttachedDisk, ...]
 ) -> tuple[PoolFile, ...]:
     """Return the recorded files that a merge has removed from their backing chains.
+
+    The chains are those of a running QEMU, or repaired ones (``interrupted_merges.py``): a header
+    alone does not prove that a merge is complete.
 
     A file counts only if a lower file, which received its data, is still in the chain. Otherwise
     another tool has pulled the data up (virsh blockpull), and a snapshot may still need the file.

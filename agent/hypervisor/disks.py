@@ -18,6 +18,7 @@ from agent.hypervisor.disk_plan import (
     DiskCopy,
     Merge,
     PoolVolumes,
+    SkippedFile,
     WantedDisk,
 )
 from shared.derived.vm_properties import all_files
@@ -111,7 +112,11 @@ class GuestDisks(Protocol):
         ...
 
     async def merge(self, name: str, generation: int, merge: Merge) -> None:
-        """Start a commit of one file into its backing file; the disk is ``busy`` until it ends."""
+        """Start a commit of one file into its backing file; the disk is ``busy`` until it ends.
+
+        ``attached`` lacks the upper file only once the lower one is flushed. The header changes
+        before that, so a QEMU that dies may leave a disk that needs ``relink``.
+        """
         ...
 
     async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
@@ -121,6 +126,13 @@ class GuestDisks(Protocol):
         The disk and the upper file show the same data at every moment, whatever dies. Checkpoints
         still mark all changes, or count as broken. Cancelling the caller ends the merge, and so
         does a start of the domain. Fails while a guest on any node has the files open.
+        """
+        ...
+
+    async def relink(self, name: str, skipped: SkippedFile) -> None:
+        """Make a skipped file of a domain's disk the backing file of its overlay again.
+
+        Fails while a guest on any node has the overlay open.
         """
         ...
 

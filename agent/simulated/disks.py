@@ -17,6 +17,7 @@ from agent.hypervisor.disk_plan import (
     DiskCopy,
     Merge,
     PoolVolumes,
+    SkippedFile,
     WantedDisk,
 )
 from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, OnProgress
@@ -194,6 +195,21 @@ class SimulatedDisks:
         await self._call("begin_stopped_merge", name, begin)
         await asyncio.sleep(self._fabric.times.capture_s)
         await self._call("complete_stopped_merge", name, end)
+
+    async def relink(self, name: str, skipped: SkippedFile) -> None:
+        storage, pool = self._storage, skipped.pool
+
+        def relink() -> None:
+            running = (domain for domain in self._domains.values() if domain.is_active())
+            files = (file for domain in running for file in domain.disks.values())
+            if any(file.pool == pool and skipped.overlay in storage.chain(file) for file in files):
+                raise DiskLocked(f"volume {skipped.overlay!r} is locked by a guest")
+            if not storage.pool(pool).keys() >= {skipped.name, skipped.overlay}:
+                raise DiskMissing(f"pool {pool!r} lacks {skipped.name!r} or its overlay")
+            storage.over[pool, skipped.overlay] = skipped.name
+            self._fabric.merged.pop((pool, skipped.name), None)
+
+        await self._call("relink", name, relink)
 
     async def end_stopped_merge(self, name: str) -> None:
         await self._call("end_leftover_merge", name, lambda: None)

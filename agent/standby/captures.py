@@ -38,6 +38,7 @@ from agent.hypervisor.port import Hypervisor
 from agent.hypervisor.standbys import CAPTURE_PREFIX, CaptureSource, DiskNeed, StandbyDisks
 from agent.standby.jobs import ANSWER_WITHIN_S, failure
 from agent.storage.disk_obstacles import merged_by_others
+from agent.storage.interrupted_merges import check_chains
 from shared.errors import (
     DiskElsewhere,
     HypervisorError,
@@ -282,6 +283,7 @@ class Captures:
             raise DiskElsewhere(merged_by_others(drift.files))
         if source.generation:
             return
+        await check_chains(self._disks, desired.spec, desired.disks)
         unconfirmed = await self._guard.unconfirmed_disks(desired)
         tops = [PoolFile(pool=disk.pool, name=disk.files[-1]) for disk in unconfirmed]
         pools = await read_near(self._disks, tops)

@@ -37,6 +37,7 @@ from agent.storage.disk_obstacles import merged_by_others
 from agent.storage.disk_steps import DiskSteps
 from agent.storage.drift_tracker import DriftTracker
 from agent.storage.image_cache import ImageCopies
+from agent.storage.interrupted_merges import ChainRepairs
 from agent.storage.live_merges import LiveMerges
 from shared.derived.disk_merges import held_files
 from shared.derived.problems import problem, problem_of
@@ -90,6 +91,7 @@ class DiskChanges:
         self.markers = markers
         self.precedence = precedence
         self.live_merges = LiveMerges(guest_disks, precedence)
+        self.chains = ChainRepairs(guest_disks, precedence)
         self.drift = DriftTracker(hypervisor, guest_disks, fence)
         self._steps = DiskSteps(
             hypervisor,
@@ -98,6 +100,7 @@ class DiskChanges:
             fence,
             markers,
             self.drift,
+            self.chains,
             lambda vm_id: self.outcome(vm_id).merged,
         )
 
@@ -117,6 +120,7 @@ class DiskChanges:
         Raises HypervisorError if a domain defined from the record would use outdated data.
         """
         if not runs:
+            await self.chains.repair(desired)
             await self.check_start(desired)
             await self.drift.check_newest(desired)
             return

@@ -39,6 +39,7 @@ from agent.pools.markers import PoolMarkers
 from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_others
 from agent.storage.drift_tracker import DriftTracker
 from agent.storage.image_cache import ImageCopies
+from agent.storage.interrupted_merges import ChainRepairs
 from agent.storage.unfinished_overlays import unfinished_overlay
 from shared.errors import (
     DiskElsewhere,
@@ -68,6 +69,7 @@ class DiskSteps:
         fence: Fence,
         markers: PoolMarkers,
         drift: DriftTracker,
+        chains: ChainRepairs,
         merged: Callable[[str], tuple[PoolFile, ...]],
     ) -> None:
         self._hypervisor = hypervisor
@@ -76,6 +78,7 @@ class DiskSteps:
         self._fence = fence
         self._markers = markers
         self._drift = drift
+        self._chains = chains
         self._merged = merged
         self._guard = DriftGuard(disks, fence)
         self._detach_until_s: dict[str, float] = {}
@@ -209,6 +212,7 @@ class DiskSteps:
             case Attach(disk):
                 await self._make_new_volumes(desired)
                 await self._drift.check_newest(desired)
+                await self._chains.repair(desired, only_disk=disk.name)
                 await self._disks.attach(name, generation, disk)
             case SwitchToOverlays(files):
                 quiesced = is_quiesced_snapshot(desired.disks)

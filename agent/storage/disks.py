@@ -96,6 +96,7 @@ class Disks:
         fault = self._faults.pop(desired.vm_id, None)
         if fault is not None:
             raise fault
+        await self.changes.chains.repair(desired)
         await self.changes.check_start(desired)
         if not await self.changes.following.prepare(desired):
             return False
@@ -116,6 +117,8 @@ class Disks:
             return True
         runs, move = power in RUNNING_POWERS, desired.disks.move
         is_clean = await self.moves.clean_up(desired)
+        if not runs and (move is not None or self.changes.is_pending(desired)):
+            await self.changes.chains.repair(desired)
         if desired.disks_change:
             await self.moves.switch(desired, runs=runs)
             return await self.changes.apply(desired, runs=runs)
@@ -126,6 +129,7 @@ class Disks:
             self._merges.forget(desired.vm_id)
         else:
             await self._merges.advance(desired)
+            await self._merges.repair(desired)
         is_done = not runs or await self.changes.merge_unneeded(desired)
         if move is not None:
             is_done = await self.moves.copy(desired, move, runs=runs)

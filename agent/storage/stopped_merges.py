@@ -1,14 +1,15 @@
 """Merges those backing files of a stopped VM that no snapshot needs any more, one at a time.
 
 A merge runs in the background, and any other use of the VM's disks interrupts it
-(``agent/disk_precedence.py``). The qcow2 headers are the only record of progress, and are read
-before each step, so any process or the node may crash at any time. For a chain of *lower*, *upper*
-and an overlay of upper:
+(``agent/disk_precedence.py``). The qcow2 headers are the only durable record of progress, and are
+read before each step, so any process or the node may crash at any time. For a chain of *lower*,
+*upper* and an overlay of upper:
 
 1. Upper is committed into lower. The disk and its snapshots still read through upper, which hides
    every cluster that changes.
 2. The overlay's header gets lower as its backing file.
-3. Upper, which no header names any more, is deleted and reported as merged.
+3. Upper is deleted and reported as merged, if this agent has seen both steps end. Otherwise the
+   header may be that of a guest's incomplete merge, and is repaired (``interrupted_merges.py``).
 4. The leader removes upper from the record. Only then does the next merge start: lower may have
    become the top file of a snapshot.
 """
@@ -39,6 +40,7 @@ from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.restores import DiskRestores
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_copy import watch_merge_space
+from shared.derived.disk_merges import has_mergeable_files
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.protocol import Desired, Intent
 from shared.runtime.tasks import until_one_ends
@@ -75,6 +77,7 @@ class StoppedMerges:
         self._in_progress: set[str] = set()  # also between two merges
         self._start_timers: dict[str, asyncio.TimerHandle] = {}
         self._retry_at_s: dict[str, float] = {}
+        self._finished: dict[str, tuple[str]] = {}  # the upper file of each VM's last merge
 
     async def close(self) -> None:
         """Cancel all merges, and wait until they have ended."""
@@ -87,6 +90,7 @@ class StoppedMerges:
         """Cancel the merge of a VM that runs or has left this node, and drop its timers."""
         self._end_progress(vm_id)
         self._retry_at_s.pop(vm_id, None)
+        self._finished.pop(vm_id, None)
         self._cancel(vm_id)
 
     async def advance(self, desired: Desired) -> None:
@@ -106,6 +110,14 @@ class StoppedMerges:
             self._end_progress(vm_id)
         if is_stopped and continues:
             self._in_progress.add(vm_id)
+
+    async def repair(self, desired: Desired) -> None:
+        """Repair what ``advance`` has left, for readers such as backups; a failure is logged."""
+        if has_mergeable_files(desired.disks) and not self._precedence.is_used(desired.vm_id):
+            try:
+                await self._changes.chains.repair(desired)
+            except HypervisorError as error:
+                log.warning("%s: its backing chains cannot be repaired: %s", desired.name, error)
 
     async def before_start(self, desired: Desired) -> bool:
         """Return whether a guest can start now; if not, the VM is woken within START_WAIT_S."""
@@ -132,6 +144,7 @@ class StoppedMerges:
         if await self._guard.merged(desired):
             return False  # another tool has merged files: the drift comparison reports that
         await self._changes.drift.check_newest(desired)
+        await self._changes.chains.repair(desired, finished=self._finished.get(vm_id, ()))
         pools = await read_pools(self._disks, desired)
         disks = {
             disk.name: replace(disk, files=chain_of(disk.files[-1], pools[disk.pool]))
@@ -166,6 +179,8 @@ class StoppedMerges:
             )
         except HypervisorError as error:
             self._note_failure(desired, error)
+        else:
+            self._finished[desired.vm_id] = (merge.upper,)
 
     def _note_end(self, vm_id: str, using: contextlib.ExitStack, _: asyncio.Task[None]) -> None:
         del self._tasks[vm_id]

@@ -183,6 +183,23 @@ class LibvirtProcess:
         pid = self._qemu_pid(domain)
         subprocess.run([*self.inside, "kill", f"-{number.value}", str(pid)], check=True)
 
+    @contextlib.contextmanager
+    def killing_qemu_at_flush(self, domain: str, volume: str) -> Iterator[None]:
+        """Within the block, kill a domain's QEMU as it flushes a volume of the default pool."""
+        pid = self._qemu_pid(domain)
+        files = Path(f"/proc/{self._first}/root/proc/{pid}/fd").iterdir()
+        path = next(str(file.readlink()) for file in files if file.readlink().name == volume)
+        inject = ("-e", "trace=fdatasync", "-e", "inject=fdatasync:signal=KILL", "-P", path)
+        command = [*self.inside, "strace", "-f", "-o", os.devnull, *inject, "-p", str(pid)]
+        with subprocess.Popen(command, stderr=subprocess.PIPE) as strace:
+            assert strace.stderr is not None
+            assert b"attached" in strace.stderr.readline()
+            try:
+                yield
+            except BaseException:
+                self.signal_qemu(domain, signal.SIGKILL)  # strace ends with it
+                raise
+
     def has_ended_qemu(self, domain: str) -> bool:
         """Tell whether a QEMU that is stopped was sent the signal by which libvirtd ends it."""
         status = Path(f"/proc/{self._first}/root/proc/{self._qemu_pid(domain)}/status").read_text()

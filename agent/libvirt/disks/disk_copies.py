@@ -15,6 +15,7 @@ import json
 import logging
 import time
 from collections.abc import Callable, Collection, Mapping
+from copy import deepcopy
 from typing import Any
 
 import libvirt
@@ -324,4 +325,22 @@ def redefine(domain: libvirt.virDomain, old: Collection[str], new: DiskSource) -
     for disk in () if root is None else root.findall("./devices/disk"):
         if root is not None and any(layer.path in old for layer in layers_of(disk)[-1:]):
             new.apply(disk)
+            domain.connect().defineXML(etree.tostring(root, encoding="unicode"))
+
+
+def persist_chain(domain: libvirt.virDomain, disk: etree._Element) -> None:
+    """Copy a live disk's backing chain into the persistent definition, before a merge.
+
+    libvirt shortens it once the job has finished. Until then, a start by another tool does not
+    depend on the header that the job changes too early.
+    """
+    flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
+    root = parse_xml(domain.XMLDesc(flags)) if domain.isPersistent() else None
+    live = layers_of(disk)
+    for defined in () if root is None else root.findall("./devices/disk"):
+        layers = layers_of(defined)
+        if root is not None and layers[-1:] == live[-1:] and layers != live:
+            for old in defined.findall("backingStore"):
+                defined.remove(old)
+            defined.extend(deepcopy(chain) for chain in disk.findall("backingStore"))
             domain.connect().defineXML(etree.tostring(root, encoding="unicode"))

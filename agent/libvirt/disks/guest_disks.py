@@ -25,6 +25,7 @@ from agent.hypervisor.disk_plan import (
     DiskCopy,
     Merge,
     PoolVolumes,
+    SkippedFile,
     WantedDisk,
 )
 from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, TOO_SMALL, OnProgress
@@ -262,6 +263,7 @@ class LibvirtDisks:
             size_bytes = disk_bytes(await ceph.read(merge.upper, 0, HEAD_BYTES))
             if not await ceph.extend(merge.lower, size_bytes):
                 raise HypervisorError(TOO_SMALL)
+        await self._of(name, generation, partial(disk_copies.persist_chain, disk=disk))
         # Never blockPull: QEMU 7.2 crashes if disk statistics are read while it ends.
         await self._of(
             name, generation, lambda domain: domain.blockCommit(merge.target, lower, upper, 0, 0)
@@ -269,6 +271,9 @@ class LibvirtDisks:
 
     async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
         await offline_merges.merge_stopped(self._link, self._pools, name, disk, merge)
+
+    async def relink(self, name: str, skipped: SkippedFile) -> None:
+        await offline_merges.relink(self._link, self._pools, name, skipped)
 
     async def end_stopped_merge(self, name: str) -> None:
         await self._link.act(partial(end_helper, name=name, only=MERGE_HELPER_PREFIX))

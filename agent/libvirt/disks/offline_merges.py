@@ -25,7 +25,7 @@ import libvirt
 from lxml import etree
 
 from agent.hypervisor.disk_names import disk_target
-from agent.hypervisor.disk_plan import Merge, WantedDisk
+from agent.hypervisor.disk_plan import Merge, SkippedFile, WantedDisk
 from agent.hypervisor.restores import short_name
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.disks.disk_copies import ask_qemu, live_disk
@@ -40,7 +40,7 @@ from agent.libvirt.storage.qcow2_header import (
 from agent.libvirt.storage.stores import store_of
 from agent.libvirt.xml.disk_source import DiskSource, block_job_name
 from agent.libvirt.xml.domain import disk_element, parse_xml
-from shared.errors import HypervisorError
+from shared.errors import DiskMissing, HypervisorError
 from shared.parts.attachments import PoolFile
 from shared.parts.spec_parts import IoLimits
 
@@ -94,6 +94,28 @@ async def merge_stopped(
         await link.run_long(bypass)
 
     await _until_ended(steps(), cancelled)
+
+
+async def relink(
+    link: LibvirtLink, pools: LibvirtPools, domain_name: str, skipped: SkippedFile
+) -> None:
+    """Implement ``agent.hypervisor.disks.GuestDisks.relink``, under the helper's locks."""
+    store = store_of(pools, skipped.pool)
+    for volume in dict.fromkeys((skipped.top, skipped.overlay)):
+        with contextlib.suppress(DiskMissing):  # the top file of a revert is yet to be created
+            await store.claim(volume)
+    await store.read(skipped.name, 0, 1)  # QEMU does not check the name that it writes
+    backing, source = await store.backing(skipped.name), await store.source(skipped.overlay)
+
+    def change_header(connection: libvirt.virConnect) -> None:
+        disk = source.apply(disk_element(_TARGET, "", "merged", IoLimits()))
+        with running_helper(connection, MERGE_HELPER_PREFIX + domain_name, disk) as domain:
+            overlay = _nodes_by_volume(domain)[skipped.overlay]
+            _change_backing(domain, overlay, overlay, backing.path)
+
+    await _until_ended(link.run_long(change_header), asyncio.Event())
+    if backing_name(await store.read(skipped.overlay, 0, PAGE_BYTES)) != skipped.name:
+        raise HypervisorError(f"QEMU has not changed the backing file of {skipped.overlay!r}")
 
 
 async def _until_ended(steps: Awaitable[None], cancelled: asyncio.Event) -> None:
@@ -153,19 +175,29 @@ def _bypass(domain: libvirt.virDomain, files: tuple[str, ...], upper: str, lower
     The helper's locks keep guests from opening the disk meanwhile. QEMU flushes the header when it
     closes the file.
     """
-    found = ask_qemu(domain, "query-named-block-nodes", flat=True)
-    by_name = {node["node-name"]: node for node in found}
-    # Only the node that libvirt names "storage" is sure to have a plain path.
-    nodes = {
-        name_in(node["file"]): by_name.get(name.replace("-storage", "-format"), node)
-        for name, node in by_name.items()
-        if node["drv"] in ("file", "rbd")
-    }
+    nodes = _nodes_by_volume(domain)
     if not nodes.keys() >= {*files}:
         raise HypervisorError(f"another tool has changed the backing chain of {files[-1]!r}")
     top, over = nodes[files[-1]], nodes[files[files.index(upper) + 1]]
     _copy_bitmaps(domain, nodes[upper], top)
-    change = {"image-node-name": over["node-name"], "backing-file": lower}
+    _change_backing(domain, top, over, lower)
+
+
+def _nodes_by_volume(domain: libvirt.virDomain) -> dict[str, Mapping[str, Any]]:
+    found = ask_qemu(domain, "query-named-block-nodes", flat=True)
+    by_name = {node["node-name"]: node for node in found}
+    # Only the node that libvirt names "storage" is sure to have a plain path.
+    return {
+        name_in(node["file"]): by_name.get(name.replace("-storage", "-format"), node)
+        for name, node in by_name.items()
+        if node["drv"] in ("file", "rbd")
+    }
+
+
+def _change_backing(
+    domain: libvirt.virDomain, top: Mapping[str, Any], over: Mapping[str, Any], path: str
+) -> None:
+    change = {"image-node-name": over["node-name"], "backing-file": path}
     ask_qemu(domain, "change-backing-file", device=top["node-name"], **change)
 
 

@@ -12,6 +12,7 @@ from agent.hypervisor.disk_plan import (
     DiskCopy,
     Merge,
     PoolVolumes,
+    SkippedFile,
     WantedDisk,
 )
 from agent.hypervisor.disks import OnProgress
@@ -82,6 +83,9 @@ class ProcessDisks:
 
     async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
         await self._calls.by_process(lambda driver: driver.disks.merge_stopped(name, disk, merge))
+
+    async def relink(self, name: str, skipped: SkippedFile) -> None:
+        await self._calls.by_process(lambda driver: driver.disks.relink(name, skipped))
 
     async def end_stopped_merge(self, name: str) -> None:
         await self._calls.act(lambda driver: driver.disks.end_stopped_merge(name))

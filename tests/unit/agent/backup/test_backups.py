@@ -23,7 +23,7 @@ from shared.messages.backup_orders import BackupJobState, EndSending, SendDisks
 from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Stage, VaultPlace
 from shared.model import DiskSpec, ObservedPower, VmSpec
-from shared.parts.attachments import DiskState, PoolFile
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.runtime.codec import pack, unpack
 from tests.worlds.agent.agent_world import Node
 from tests.worlds.contract.hypervisor import NAME, definition, run_guest
@@ -273,3 +273,23 @@ async def test_an_agent_that_has_restarted_closes_what_was_open_and_begins_it_no
     await world.until(Stage.DONE, END)
     answer = await world.until(Stage.DONE, replace(NEXT, base=ORDER.checkpoint))
     assert (answer.full, world.vault.taken[-1][2]) == ({}, {2})
+
+
+async def test_backup_of_a_stopped_vm_waits_until_an_interrupted_merge_is_repaired(
+    world: World,
+) -> None:
+    chain = (ROOT.name, f"{NAME}-root+1.qcow2", f"{NAME}-root+2.qcow2")
+    for number, name in enumerate(chain[1:], start=1):
+        overlay = PoolFile(pool="default", name=name)
+        await world.driver.disks.switch_to_overlays(NAME, 1, {"vda": overlay}, quiesced=False)
+        world.storage.write(overlay, number, number)
+    await world.driver.stop(NAME, 1)
+    world.storage.over["default", chain[2]] = chain[0]
+    order = replace(
+        ORDER, generation=0, disks=DiskState(files=(DiskFiles(disk="root", files=chain),))
+    )
+    await world.until(Stage.WAITING, order)
+    await asyncio.sleep(0.1)
+    world.storage.over["default", chain[2]] = chain[1]
+    await world.until(Stage.DONE, order)
+    assert world.vault.taken == [("aa", {1: 1, 2: 2}, None)]

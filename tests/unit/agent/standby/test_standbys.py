@@ -131,6 +131,20 @@ async def test_other_work_ends_a_capture_at_once(
         assert work.problem.retryable
 
 
+async def test_disk_is_not_captured_until_its_interrupted_merge_is_repaired() -> None:
+    async with running() as pair:
+        node, chains = pair.source, ((ROOT, ROOT_1), (ROOT, ROOT_1, ROOT_2))
+        for number, chain in enumerate(chains, start=1):
+            disks = DiskState(change=number, files=(DiskFiles(disk="root", files=chain),))
+            await node.wants(spec=SPEC, revision=10 + number, disks=disks, disks_change=True)
+        node.state.guest_crashes(VM)
+        node.state.storage.over["default", ROOT_2] = ROOT
+        node.hooks.refuse["relink"] = HypervisorError("locked")
+        await node.wants(spec=SPEC, revision=13, disks=disks, **STOPPED)
+        order = replace(capture(1), generation=0, disks=disks)
+        assert "interrupted merge" in detail(await finish(node, order))
+
+
 async def test_start_ends_the_capture_of_a_stopped_vm() -> None:
     async with running() as pair:
         await pair.source.wants(spec=SPEC, revision=11, **STOPPED)

@@ -8,10 +8,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.hypervisor.disk_plan import Merge
+from agent.files.stopped_vms import StoppedVmFiles
+from agent.hypervisor.disk_plan import Merge, PoolVolumes
+from agent.storage.interrupted_merges import skipped_files
 from agent.storage.stopped_merges import RETRY_S, START_WAIT_S
 from shared.derived.vm_properties import volume_name
-from shared.errors import DiskLocked, HypervisorError
+from shared.errors import DiskLocked, HypervisorError, PoolAtWork
+from shared.messages.file_orders import InspectFiles
 from shared.messages.protocol import Intent
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
@@ -239,3 +242,95 @@ async def test_merge_of_a_blank_overlay_is_not_taken_for_that_of_another_tool() 
             await it.wants(revision=revision, disks=disks, **change)
         report = await it.wants(revision=13, disks=disks, **STOPPED)
         assert (report.merged_files, report.disk_files) == ((file(B),), ())
+
+
+async def die_as_merge_ends(it: Node, *overlays: str) -> dict[int, int]:
+    """Leave C's header naming A, which lacks B's data; return what the guest saw."""
+    data = await run_on(it, *overlays)
+    it.state.guest_crashes(VM)
+    it.state.storage.over["default", C] = A
+    assert it.state.storage.read(file(overlays[-1])) != data
+    return data
+
+
+@pytest.mark.parametrize(
+    "then",
+    [
+        RUNS | {"generation": 2},
+        STOPPED,
+        STOPPED | {"may_merge": False},
+        STOPPED | {"may_merge": False, "disks_change": True},
+    ],
+    ids=["starts", "merges-stopped", "is-held", "changes"],
+)
+@pytest.mark.parametrize("overlays", [(B, C), (B, C, D)], ids=["top", "middle"])
+@pytest.mark.parametrize("is_new_agent", [False, True])
+async def test_merge_whose_qemu_died_at_its_end_loses_no_data(
+    then: dict[str, Any], overlays: tuple[str, ...], is_new_agent: bool
+) -> None:
+    async with node() as it:
+        data = await die_as_merge_ends(it, *overlays)
+        if is_new_agent:
+            await it.start_agent()
+        await it.wants(revision=11, disks=recorded(A, *overlays), **then)
+        await asyncio.sleep(100)
+        assert it.state.storage.read(file(overlays[-1])) == data
+        is_merged = then.get("may_merge", True)
+        assert it.reports[-1].merged_files == ((file(B),) if is_merged else ())
+
+
+async def test_snapshot_that_a_revert_leaves_behind_is_repaired_too() -> None:
+    async with node() as it:
+        await die_as_merge_ends(it, B, C, D)
+        disks = recorded(A, E, snapshot=(A, B, C), change=4, discarded=(file(D),))
+        await it.wants(revision=11, disks=disks, disks_change=True, **STOPPED)
+        assert it.state.storage.chain(file(C)) == (A, B, C)
+
+
+async def test_guest_does_not_start_and_nothing_is_deleted_until_the_repair_succeeds() -> None:
+    async with node() as it:
+        await die_as_merge_ends(it, B, C)
+        it.hooks.refuse["relink"] = LEASED
+        await it.wants(revision=11, disks=recorded(A, B, C), **STOPPED)
+        report = await it.wants(revision=12, generation=2, disks=recorded(A, B, C), **RUNS)
+        assert report.power is ObservedPower.FAILED
+        assert B in await it.driver.volumes("default")
+
+
+async def test_readers_wait_for_the_repair() -> None:
+    async with node() as it:
+        await die_as_merge_ends(it, B, C)
+        disks, held = recorded(A, B, C), STOPPED | {"may_merge": False}
+        it.hooks.refuse["relink"] = LEASED
+        await it.wants(revision=11, disks=disks, **held)
+        files = StoppedVmFiles(
+            it.driver, it.driver.disks, it.vms.disks.changes, it.fence, it.agent.desired
+        )
+        order = InspectFiles(vm=VM, state=disks, disks=("root",))
+        with pytest.raises(PoolAtWork):
+            await files.inspect(order)
+        it.hooks.refuse.clear()
+        await asyncio.sleep(60)
+        assert [moved.name for moved in (await files.inspect(order)).files] == [A, B, C]
+
+
+@pytest.mark.parametrize(
+    ("below", "expected"),
+    [
+        ({B: A, C: B, D: C}, []),
+        ({B: A, C: A, D: C}, [B]),
+        ({B: A, C: B, D: A}, [C]),
+        ({C: A, D: C}, []),
+        # C was merged into A and deleted, so B would hide its data.
+        ({B: A, D: A}, []),
+        ({B: A, C: B, D: "other.qcow2"}, []),
+    ],
+    ids=["intact", "skipped", "two-skipped", "deleted", "outdated", "foreign"],
+)
+def test_only_a_file_that_still_hides_the_merge_is_skipped(
+    below: dict[str, str], expected: list[str]
+) -> None:
+    volumes = PoolVolumes(
+        sizes_bytes=dict.fromkeys((A, *below), 1), allocated_bytes={}, below=below
+    )
+    assert [found.name for found in skipped_files("default", (A, B, C, D), volumes)] == expected
