@@ -25,6 +25,9 @@ class UnrecordedIndex:
     def note(self, node_id: str, node: Node | None) -> None:
         """Apply a node's record; None if it was deleted."""
         vms = () if node is None else node.recovery.vms
+        if node is not None and node.recovery.unrecorded and not vms:
+            # A leader of release 0.7 records only the ids.
+            vms = tuple(UnrecordedVm(id=vm_id) for vm_id in node.recovery.unrecorded)
         if vms != self._by_node.get(node_id, ()):
             self._by_node[node_id], self._holders = vms, None
             if not vms:
@@ -37,6 +40,13 @@ class UnrecordedIndex:
     def with_address(self, tenant_name: str, network: str, address: str) -> list[UnrecordedVm]:
         """``tenant_name`` is that of an overlay network, and empty for a cluster-wide one."""
         return self._holding("address", tenant_name, network, address)
+
+    def with_unknown_address(self, network: str) -> list[UnrecordedVm]:
+        """Return the running VMs that may have any address of a cluster-wide network."""
+        return self._holding("unknown", network)
+
+    def with_overlay_nics(self) -> list[UnrecordedVm]:
+        return self._holding("overlay")
 
     def with_mac(self, mac: str) -> list[UnrecordedVm]:
         return self._holding("mac", mac)
@@ -65,8 +75,12 @@ def address_key(tenant_name: str, port: Port) -> tuple[str, str, str]:
 def _keys_of(vm: UnrecordedVm) -> Iterator[tuple[str, ...]]:
     for port in vm.ports:
         yield "mac", port.mac
+        if port.ovn is not None:
+            yield ("overlay",)
         if port.address is not None:
             yield "address", *address_key(vm.tenant_name, port)
+        elif vm.is_running and not vm.has_copy:
+            yield "unknown", port.network
     yield from (("volume", volume_id) for volume_id in vm.volumes)
     if vm.group_name:
         yield "group", vm.tenant_name, vm.group_name

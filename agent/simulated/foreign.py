@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 from agent.hypervisor.disk_names import disk_target
+from agent.hypervisor.network_names import recorded_bridge
 from agent.hypervisor.port import DomainDefinition
 from agent.simulated.guest import FOREIGN_SPEC, SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
 from shared.errors import DomainNotFound, HypervisorError
 from shared.journals.migration import EndState
-from shared.messages.foreign_domains import ForeignDomain
+from shared.messages.foreign_domains import ForeignDomain, ForeignNic
 from shared.model import ObservedPower
-from shared.parts.attachments import PoolFile
+from shared.parts.attachments import PoolFile, Port, bare_address
 from shared.runtime.ids import looks_like_id
 
 
@@ -23,10 +24,17 @@ def describe(domain: SimulatedDomain) -> ForeignDomain:
         uuid=info.uuid,
         power=info.power,
         spec=FOREIGN_SPEC if domain.vm_id is None else domain.spec,
+        nics=tuple(_nic(port) for port in domain.ports if domain.vm_id is not None),
         autostart=domain.autostart,
         vm_id=info.vm_id or "",
         generation=info.generation,
     )
+
+
+def _nic(port: Port) -> ForeignNic:
+    address = bare_address(port.address or "") if port.guarded else ""
+    network = "" if port.bridge or port.ovn else port.network
+    return ForeignNic(mac=port.mac, bridge=recorded_bridge(port), network=network, address=address)
 
 
 def files_in_use(

@@ -130,6 +130,7 @@ class SimulatedDomain:
         # Until when QEMU writes its disks into files for a standby.
         self.captured_until: float | None = None
         self.nics: tuple[DefinedNic, ...] = ()
+        self.ports: tuple[Port, ...] = ()
         # The MACs of the NICs that refer to a filter of their own.
         self.filtered: set[str] = set()
         self.cdroms = [] if spec is None else [cdrom.pinned for cdrom in spec.cdroms]

@@ -128,9 +128,15 @@ class PendingAction(Struct, frozen=True):
     remedy: str = ""
 
 
-class UnrecordedVm(Struct, frozen=True):
+class UnrecordedVmView(Struct, frozen=True):
     id: str = ""
-    node: str = ""
+    name: str = ""
+    tenant_name: str = ""
+    nodes: tuple[str, ...] = ()
+    is_running: bool = False
+    has_copy: bool = False
+    addresses: tuple[str, ...] = ()
+    group: str = ""
 
 
 class RestoreReview(Struct, frozen=True):
@@ -141,7 +147,7 @@ class RestoreReview(Struct, frozen=True):
     awaits_review: bool = False
     actions: tuple[PendingAction, ...] = ()
     actions_total: int = 0
-    unrecorded: tuple[UnrecordedVm, ...] = ()
+    unrecorded: tuple[UnrecordedVmView, ...] = ()
 
 
 class CpuGroup(Struct, frozen=True):

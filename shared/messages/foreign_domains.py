@@ -9,11 +9,15 @@ from shared.parts.attachments import DiskFiles
 
 
 class ForeignNic(Struct, frozen=True, kw_only=True):
-    """``network`` is the one that the node's configuration assigns to the bridge, if any."""
+    """``network`` is the one that the node's configuration assigns to the bridge, if any.
+
+    ``address`` is the one that NovaCron's anti-spoofing filter allows; empty without that filter.
+    """
 
     mac: str
     bridge: str
     network: str = ""
+    address: str = ""
 
 
 class ForeignDomain(Struct, frozen=True, kw_only=True):

@@ -166,6 +166,11 @@ class DiskState(Struct, frozen=True, kw_only=True, gc=False):
     move: DiskMove | None = None
 
 
+def subnet_of(port: Port) -> str | None:
+    """Return the subnet of a port's address, if it has one."""
+    return None if port.address is None else str(ipaddress.ip_interface(port.address).network)
+
+
 def bare_address(address: str) -> str:
     """Return an address without its prefix length."""
     return address.partition("/")[0]

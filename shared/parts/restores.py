@@ -70,8 +70,9 @@ class Unproven(Struct, frozen=True, kw_only=True, gc=False):
 class UnrecordedVm(Struct, frozen=True, kw_only=True, gc=False):
     """A VM that a node has and the records lack, with what no other VM may be given.
 
-    ``has_copy``: the node has a readable copy of its record. ``security_groups`` match the
-    ``ports``. ``volumes`` are ids, and ``group_name`` is that of its VM group.
+    ``has_copy``: the node has a readable copy of its record; then ``security_groups`` match the
+    ``ports``. Without one, the ports are read from its domain, and may lack their addresses.
+    ``volumes`` are ids, and ``group_name`` is that of its VM group.
     """
 
     id: str
@@ -90,7 +91,8 @@ class NodeRecovery(Struct, frozen=True, kw_only=True, gc=False):
 
     ``gone``: an operator has stated in this epoch that nothing runs there. ``unrecorded`` are the
     ids of VMs that have a domain or a record copy there but no record: they were made after the
-    backup. ``vms`` describes them, from schema level 7 on.
+    backup. ``vms`` describes them at every schema level: release 0.7 ignores the field, and the
+    nodes report it again within a minute.
     """
 
     told: int = 0

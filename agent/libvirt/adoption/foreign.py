@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 import libvirt
+from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import PoolVolumes
 from agent.hypervisor.network_names import NAT_NAME, nat_bridge
@@ -26,12 +27,13 @@ from agent.libvirt.node.facts import read_artefacts
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes as storage
 from agent.libvirt.storage.domain_scan import DomainTexts
-from agent.libvirt.xml.domain import AUTOSTART, BEGUN, NOT_BEGUN, metadata_attributes
+from agent.libvirt.xml.domain import AUTOSTART, BEGUN, NOT_BEGUN, metadata_attributes, parse_xml
 from agent.libvirt.xml.domain_files import FileName
 from agent.libvirt.xml.foreign import Described, NodeResources, OtherUse, VolumeFacts, describe_xml
+from agent.libvirt.xml.nwfilter import guarded_address, nic_filter_name
 from agent.pci_devices import disk_controllers
 from shared.errors import DomainNotFound, HypervisorError
-from shared.messages.foreign_domains import ForeignDomain
+from shared.messages.foreign_domains import ForeignDomain, ForeignNic
 from shared.model import ObservedPower
 
 _NO_DEFINITION = (
@@ -165,6 +167,7 @@ def _describe(
             described = describe_xml(known.texts[0], resources)
         refused = described.refused or "; ".join(_refusals(domain))
         ties = (*described.ties, *_ties(domain))
+        nics = tuple(_with_address(connection, info.vm_id, nic) for nic in described.nics)
         runs = domain.isActive()
         autostart = bool(domain.autostart()) if domain.isPersistent() else False
     except libvirt.libvirtError as error:
@@ -179,7 +182,7 @@ def _describe(
         power=info.power if runs else ObservedPower.STOPPED,
         spec=described.spec,
         files=described.files,
-        nics=described.nics,
+        nics=nics,
         autostart=autostart,
         ties=ties,
         settings=described.settings,
@@ -188,6 +191,17 @@ def _describe(
         vm_id=info.vm_id or "",
         generation=info.generation,
     )
+
+
+def _with_address(connection: libvirt.virConnect, vm_id: str | None, nic: ForeignNic) -> ForeignNic:
+    """Return a NIC with its address; one with security groups has that in its own filter."""
+    if vm_id is None or nic.address:
+        return nic
+    name = nic_filter_name(vm_id, nic.mac)
+    if name not in connection.listNWFilters():
+        return nic
+    root = parse_xml(connection.nwfilterLookupByName(name).XMLDesc(0))
+    return nic if root is None else replace(nic, address=guarded_address(root))
 
 
 def _refusals(domain: libvirt.virDomain) -> Iterator[str]:

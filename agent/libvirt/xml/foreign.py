@@ -26,7 +26,7 @@ from agent.libvirt.xml.domain_ties import (
     tie_of_screen,
     ties_of_parts,
 )
-from agent.libvirt.xml.nwfilter import FILTERS
+from agent.libvirt.xml.nwfilter import FILTERS, guarded_address
 from shared.errors import RecordUnreadable
 from shared.messages.foreign_domains import ForeignNic
 from shared.model import DISKS_MAX, BootSpec, DiskSpec, VmSpec
@@ -273,7 +273,8 @@ def _nics(root: etree._Element, resources: NodeResources, ties: list[str]) -> It
         free = _FREE_OF_NICS | {"filterref"} if ours else _FREE_OF_NICS
         if odd := tie_of_children(interface, free):
             ties.append(f"its NIC {mac} has a setting that may not work on other nodes ({odd})")
-        yield ForeignNic(mac=mac, bridge=bridge, network=resources.networks.get(bridge, ""))
+        network, address = resources.networks.get(bridge, ""), guarded_address(interface)
+        yield ForeignNic(mac=mac, bridge=bridge, network=network, address=address)
 
 
 def _tie_of_device(device: etree._Element) -> str:

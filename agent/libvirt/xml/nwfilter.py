@@ -97,6 +97,15 @@ def add_filters(interface: etree._Element, port: Port) -> None:
     etree.SubElement(reference, "parameter", name="IP", value=address)
 
 
+def guarded_address(parent: etree._Element) -> str:
+    """Return the address that ``add_filters`` has given a NIC or its filter; empty for none."""
+    for name in (BY_IPV4, BY_IPV6):
+        parameter = parent.find(f"./filterref[@filter='{name}']/parameter[@name='IP']")
+        if parameter is not None:
+            return str(parameter.get("value", ""))
+    return ""
+
+
 def nic_filter_name(vm_id: str, mac: str) -> str:
     return f"{NIC_PREFIX}{vm_id}-{mac.lower().replace(':', '')}"
 

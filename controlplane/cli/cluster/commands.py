@@ -246,7 +246,7 @@ def _restore_fields(restore: RestoreView) -> list[tuple[str, str]]:
         hint = "novacron vm ls --phase Unknown lists them, vm show gives the reason"
         fields.append(("Unverified", f"{_vms(restore.unproven)} not managed: {hint}"))
     if restore.unrecorded:
-        hint = "novacron node show lists them; they keep running and are not managed"
+        hint = "they keep running, unmanaged; novacron cluster restore-review lists them"
         fields.append(("Unrecorded", f"{_vms(restore.unrecorded)} without a record: {hint}"))
     return fields
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from controlplane.cli.cluster.vm_recovery import print_unrecorded, recover_vms
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
@@ -12,17 +13,37 @@ from sdk.views.cluster import RestoreReview
 
 
 @click.command("restore-review")
+@click.argument("vms", metavar="[VM]...", nargs=-1)
+@click.option("--recover", is_flag=True, help="Recover the VMs that are newer than the backup.")
+@click.option("--dry-run", is_flag=True, help="With --recover: show what would happen.")
 @click.option("--confirm", is_flag=True, help="Let automation stop and delete again.")
 @output_option
 @pass_invocation
-def restore_review(invocation: Invocation, confirm: bool, form: str | None) -> None:
+def restore_review(
+    invocation: Invocation,
+    vms: tuple[str, ...],
+    recover: bool,
+    dry_run: bool,
+    confirm: bool,
+    form: str | None,
+) -> None:
     """Review what automation would stop or delete after a restore.
 
     A restored control plane lacks the decisions that were made after its backup, such as a
     cancelled expiry. So expiry, schedules and retention stop and delete nothing until you have
     repeated these decisions, and confirm.
+
+    The records also lack the VMs that were created after the backup. --recover takes them back from
+    their nodes while they run: all of them, or those given by name or ID.
     """
     output = invocation.output(form)
+    if recover and confirm:
+        raise click.UsageError("first use --recover, then check the review, then use --confirm")
+    if recover:
+        recover_vms(invocation, output, vms, dry_run=dry_run)
+        return
+    if vms or dry_run:
+        raise click.UsageError(f"{'a VM' if vms else '--dry-run'} is only valid with --recover")
     answer = invocation.client.get(f"{BASE}/cluster/restore-review")
     review = answer.decode(RestoreReview)
     if confirm:
@@ -43,9 +64,7 @@ def _print_review(output: Output, review: RestoreReview, *, is_confirmed: bool) 
     if review.awaits_review:
         _print_actions(output, review)
     if review.unrecorded:
-        output.line("\nThe nodes have VMs that the records lack:")
-        rows = tuple((vm.id, vm.node) for vm in review.unrecorded)
-        output.table(Table(("VM", "NODE"), rows))
+        print_unrecorded(output, review.unrecorded)
     if is_confirmed or not review.awaits_review:
         output.line("\nThe restore is confirmed: automation runs as usual.")
     elif review.recovering:

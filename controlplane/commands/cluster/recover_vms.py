@@ -138,6 +138,7 @@ class _Recovery:
             transaction
         )
         self._forget_reports(vm.id)
+        self._await_confirmations(vm)
         vm = transaction.vm(vm.id)
         self._note_outcome(vm, since)
         return RecoveryPlan(vm=vm, obstacles=(), notes=tuple(self._notes))
@@ -326,6 +327,23 @@ class _Recovery:
                 vms=tuple(other for other in node.recovery.vms if other.id != vm_id),
             )
             self._transaction.put(replace(node, recovery=recovery))
+
+    def _await_confirmations(self, vm: Vm) -> None:
+        """Take back confirmations that were given without this VM in the review."""
+        transaction, cluster = self._transaction, self._cluster
+        if cluster.restored is not None and not cluster.restored.awaits_review:
+            restored = replace(cluster.restored, awaits_review=True)
+            transaction.put(replace(cluster, restored=restored))
+            self._notes.append(
+                "automation is on hold again until you confirm (novacron cluster restore-review)"
+            )
+        group = None if vm.member is None else transaction.find(VmGroup, vm.member.group)
+        if group is not None and group.epoch == cluster.epoch:
+            transaction.put(replace(group, epoch=cluster.epoch - 1))
+            self._notes.append(
+                "its VM group deletes no member until you confirm that again (novacron vm-group "
+                f"set {group.name} --confirm)"
+            )
 
     def _note_outcome(self, vm: Vm, since: Savepoint) -> None:
         if vm.deleting:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ipaddress
-
 from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import ensure_default_group, group_named
@@ -13,7 +11,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.vm_allocation import free_address
 from shared.derived.vm_properties import condition, may_have_disks
 from shared.model import NicSpec, Power, Vm
-from shared.parts.attachments import Port, bare_address
+from shared.parts.attachments import Port, bare_address, subnet_of
 from shared.parts.firewall import DEFAULT_GROUP
 from shared.records.networks import Network
 
@@ -54,7 +52,7 @@ class NicRecovery:
         if not (port.bridge or port.nat or port.ovn or port.address):
             return port  # the nodes' configuration has its network
         network = transaction.by_name(Network, port.network, vm.tenant if port.ovn else "")
-        subnet = None if port.address is None else str(ipaddress.ip_interface(port.address).network)
+        subnet = subnet_of(port)
         if network is None:
             option = f" --subnet {subnet}" if subnet else ""
             self._obstacles.append(

@@ -16,7 +16,7 @@ from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED, is_recovering, must_tell
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, has_level
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
 from controlplane.commands.vm.found_disks import follow_guest
 from controlplane.commands.vm.locate_vm import (
     Located,
@@ -306,7 +306,7 @@ class RecordNodeReport(Struct, frozen=True, kw_only=True):
         recovery = NodeRecovery(
             told=cluster.epoch,
             unrecorded=tuple(vm.id for vm in vms),
-            vms=vms if has_level(transaction, REVIEW_LEVEL) else (),
+            vms=vms,
         )
         if recovery != node.recovery:
             transaction.put(replace(node, recovery=recovery, updated_at=transaction.now))

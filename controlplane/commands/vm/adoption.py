@@ -7,6 +7,7 @@ guest starts or stops because of it. A release (`releases.py`) is the reverse.
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from collections.abc import Iterable, Iterator
 
@@ -141,7 +142,8 @@ def plugged(
     )
     ports, ties = list[Port](), list[str]()
     for nic in domain.nics:
-        port = _port(known, nic)
+        own = [port for port in possible_ports(known, nic) if port.address] if domain.vm_id else []
+        port = own[0] if own else _port(known, nic)
         if port is not None:
             ports.append(port)
             if port.nat is not None:
@@ -156,6 +158,33 @@ def plugged(
             "again"
         )
     return tuple(ports), tuple(ties)
+
+
+def possible_ports(networks: Iterable[Network], nic: ForeignNic) -> Iterator[Port]:
+    """Yield a port for each network with a subnet that a NIC of NovaCron's may be in.
+
+    Several VLANs can share a bridge. A NIC whose address is known is in the one that contains it.
+    """
+    for network in networks:
+        is_named = not network.bridge and network.name == nic.network
+        is_on_bridge = bool(network.bridge) and network.bridge == nic.bridge
+        if network.ovn or network.subnet is None or not (is_named or is_on_bridge):
+            continue
+        port = Port(
+            network=network.name,
+            mac=nic.mac,
+            bridge=network.bridge,
+            vlan=network.vlan,
+            nat=nat_of(network),
+        )
+        subnet = ipaddress.ip_network(network.subnet)
+        try:
+            address = ipaddress.ip_address(nic.address)
+        except ValueError:
+            yield port
+        else:
+            if address in subnet:
+                yield replace(port, address=f"{address}/{subnet.prefixlen}")
 
 
 def observe_adopted(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm | None:

@@ -266,6 +266,14 @@ def _address(
             faults.append(FieldError(f"{pointer}/address", *fault))
             return None
         return f"{ipaddress.ip_address(nic.address)}/{subnet.prefixlen}"
+    if not network.ovn and library.unrecorded.with_unknown_address(network.name):
+        message = (
+            f"network {network.name!r} has a guest with an unknown address, which is newer than "
+            "the restored cluster backup: specify a free address, or have an administrator adopt "
+            "that guest (novacron cluster restore-review)"
+        )
+        faults.append(FieldError(pointer, "no_address", message))
+        return None
     if (address := free_address(library, network, in_use)) is not None:
         return address
     message = f"network {network.name!r} has no free address between {network.first} and "

@@ -20,6 +20,7 @@ from controlplane.commands.network.routing import (
     selects,
     vms_behind,
 )
+from controlplane.features.ovn.unrecorded_nics import unrecorded_nics
 from controlplane.features.ovn.wiring import (
     MACHINES,
     Backend,
@@ -76,14 +77,13 @@ def _filters(
     }
     members: dict[tuple[str, str, str], list[str]] = {}
     moved: set[str] = set()
-    for vm in vms:
-        for nic, port in zip(vm.spec.nics, vm.ports, strict=False):
-            if nic.groups and port.ovn is not None and port.ovn.port in ports:
-                for name in nic.groups:
-                    key = vm.tenant, name, scopes[port.ovn.network]
-                    members.setdefault(key, []).append(port.ovn.port)
-                if has_moved(vm):
-                    moved.add(port.ovn.port)
+    for tenant, groups, port, is_moved in _filtered_nics(state, vms):
+        if port.ovn is not None and port.ovn.port in ports:
+            for name in groups:
+                key = tenant, name, scopes[port.ovn.network]
+                members.setdefault(key, []).append(port.ovn.port)
+            if is_moved:
+                moved.add(port.ovn.port)
 
     def scoped(rules: Iterable[FirewallRule], tenant: str, scope: str) -> tuple[FirewallRule, ...]:
         return tuple(
@@ -103,6 +103,19 @@ def _filters(
                 outbound=scoped(() if group is None else group.outbound, tenant, scope),
             ),
         )
+
+
+def _filtered_nics(
+    state: ClusterState, vms: Iterable[Vm]
+) -> Iterator[tuple[str, tuple[str, ...], Port, bool]]:
+    """Yield tenant, groups and port of each NIC with groups, and whether its guest has moved."""
+    for vm in vms:
+        for nic, port in zip(vm.spec.nics, vm.ports, strict=False):
+            if nic.groups:
+                yield vm.tenant, nic.groups, port, has_moved(vm)
+    for unrecorded in unrecorded_nics(state).values():
+        if unrecorded.groups:
+            yield unrecorded.tenant, unrecorded.groups, unrecorded.port, True
 
 
 def _filter_key(group: str, scope: str) -> str:

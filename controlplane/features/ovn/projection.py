@@ -8,18 +8,21 @@ The record alone says where a NIC may be, so that is right again after any crash
 | is bound to a node | that node |
 | migrates, from ``prepare`` until it is known where the guest is | source and destination |
 | is known only from a restored backup | the node that has its guest |
+| is newer than a restored backup | the node that reports its running guest |
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator
+from collections.abc import Container, Iterable, Iterator
 
 from controlplane.commands.resources.ovn_networks import ovn_vm_count
 from controlplane.features.ovn.policy import policy_of
+from controlplane.features.ovn.unrecorded_nics import unrecorded_nics
 from controlplane.features.ovn.wiring import PolicyItem, Switch, SwitchPort, Wiring
 from controlplane.state import ClusterState
 from shared.journals.migration import MigrationStage
 from shared.model import Node, Vm
+from shared.parts.attachments import Port
 from shared.parts.ovn import is_older
 from shared.records.network.routers import Router
 from shared.records.networks import Network
@@ -34,6 +37,12 @@ def wiring_of(state: ClusterState) -> Wiring:
     ports: dict[str, SwitchPort] = {}
     for vm_id in ovn_vm_ids(state):
         ports |= switch_ports_of(state, state.vms[vm_id].record)
+    if unrecorded := unrecorded_nics(state):
+        # A stopped VM of the backup may have the same address, and so the same tunnel key.
+        ports = {k: p for k, p in ports.items() if (p.switch, p.address) not in unrecorded}
+        for nic in unrecorded.values():
+            if is_admitted(state, nic.node):
+                ports |= _switch_ports((nic.port,), (nic.node.name,))
     switches = {network.id: switch_of(network) for network in ovn_networks(state)}
     return Wiring(switches, ports, policy_for(state, ports))
 
@@ -74,8 +83,12 @@ def switch_ports_of(state: ClusterState, vm: Vm) -> dict[str, SwitchPort]:
         nodes = tuple(each.name for each in found if each and is_admitted(state, each))
         if not nodes:
             return {}
+    return _switch_ports(vm.ports, nodes)
+
+
+def _switch_ports(nics: Iterable[Port], nodes: tuple[str, ...]) -> dict[str, SwitchPort]:
     ports = {}
-    for port in vm.ports:
+    for port in nics:
         if port.ovn is not None and port.address is not None:
             address, _, prefix = port.address.partition("/")
             ports[port.ovn.port] = SwitchPort(

@@ -8,25 +8,30 @@ import logging
 from msgspec.structs import replace
 
 from controlplane.commands.cluster.record_copy import summary_of
+from controlplane.commands.vm.adoption import possible_ports
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.record_copies import copy_query, open_copy, origin_of
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import RecordUnreadable, Unavailable
-from shared.messages.queries import Survey
+from shared.messages.foreign_domains import ForeignDomains
+from shared.messages.queries import Query, QueryKind, Survey
 from shared.parts.restores import UnrecordedVm
 from shared.records.cluster import Cluster
+from shared.records.networks import Network
+from shared.runtime.codec import unpack
 
 log = logging.getLogger(__name__)
 
 
 class UnrecordedVms:
-    """Reads each copy once in a term."""
+    """Reads each copy once in a term, and the domain of a VM that has none."""
 
     def __init__(self, term: TermParts) -> None:
         self._term = term
         self._numbers = itertools.count(1)
         # By node, then by VM id and stamp; None for a copy that cannot be decrypted.
         self._read: dict[str, dict[tuple[str, bytes], UnrecordedVm | None]] = {}
+        self._described: dict[str, dict[str, UnrecordedVm]] = {}
 
     async def describe(
         self, cluster: Cluster, node_id: str, survey: Survey
@@ -45,11 +50,26 @@ class UnrecordedVms:
         for key in sorted(stamps.items() - read.keys()):
             read[key] = await self._summary(cluster, node_id, key[0])
         vms = {vm.id: vm for vm in read.values() if vm is not None}
+        without_copy = {d.vm_id for d in survey.domains if d.vm_id not in recorded} - vms.keys()
+        vms |= await self._from_domains(node_id, without_copy)
         for domain in survey.domains:
-            if domain.vm_id not in recorded:
-                vm = vms.get(domain.vm_id) or UnrecordedVm(id=domain.vm_id)
+            if (vm := vms.get(domain.vm_id)) is not None:
                 vms[vm.id] = replace(vm, is_running=domain.power in RUNNING_POWERS)
         return tuple(vms[vm_id] for vm_id in sorted(vms))
+
+    async def _from_domains(self, node_id: str, vm_ids: set[str]) -> dict[str, UnrecordedVm]:
+        known = self._described.get(node_id, {})
+        vms = {vm_id: known.get(vm_id) or UnrecordedVm(id=vm_id) for vm_id in vm_ids}
+        if vm_ids - known.keys():
+            query_id, kind = f"domains-{next(self._numbers)}", QueryKind.FOREIGN_DOMAINS
+            query = Query(id=query_id, kind=kind, vm_id="", domain_name="")
+            answer = unpack(await self._term.sessions.ask(node_id, query), ForeignDomains)
+            networks = [stored.record for stored in self._term.state.all_of(Network)]
+            for domain in (domain for domain in answer.domains if domain.vm_id in vm_ids):
+                ports = (port for nic in domain.nics for port in possible_ports(networks, nic))
+                vms[domain.vm_id] = UnrecordedVm(id=domain.vm_id, ports=tuple(ports))
+        self._described[node_id] = vms
+        return vms
 
     async def _summary(self, cluster: Cluster, node_id: str, vm_id: str) -> UnrecordedVm | None:
         query = copy_query(f"record-copy-{next(self._numbers)}", vm_id)

@@ -148,6 +148,14 @@ def _holds(cluster: ClusterView) -> Iterator[Issue]:
             remedy="novacron cluster restore-review",
             since=cluster.restore.at,
         )
+    if cluster.restore is not None and cluster.restore.unrecorded:
+        yield Issue(
+            code=FindingCode.VMS_UNRECORDED,
+            name="restore",
+            detail="nodes have VMs that are newer than the restored backup, and are not managed",
+            remedy="novacron cluster restore-review --recover",
+            since=cluster.restore.at,
+        )
     if cluster.clock_doubt is not None:
         yield Issue(
             code=FindingCode.CLOCK_IN_DOUBT,

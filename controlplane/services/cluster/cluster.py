@@ -234,7 +234,7 @@ def _restore(state: ClusterState, cluster: Cluster, principal: Principal) -> Res
         waits_for=tuple(sorted(node.name for node in untold))[:NAMES_SHOWN_MAX],
         gone=tuple(sorted(node.name for node in nodes if node.recovery.gone))[:NAMES_SHOWN_MAX],
         unproven=len(state.unproven_vm_ids()),
-        unrecorded=sum(len(node.recovery.unrecorded) for node in nodes),
+        unrecorded=len({vm_id for node in nodes for vm_id in node.recovery.unrecorded}),
         awaits_review=restored.awaits_review,
         expiring=tuple(sorted(expiring))[:NAMES_SHOWN_MAX],
     )

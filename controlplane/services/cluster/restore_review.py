@@ -17,9 +17,9 @@ from controlplane.services.schemas.restore_review import (
     PendingAction,
     RestoreConfirmation,
     RestoreReview,
-    UnrecordedVm,
 )
 from controlplane.services.scope import needs
+from controlplane.services.vm.vm_recovery import unrecorded_vms
 from shared.errors import NotFound
 from shared.model import Vm
 from shared.records.identity import Tenant
@@ -41,7 +41,6 @@ async def get_restore_review(context: Context, principal: Principal) -> RestoreR
     actions = await _pending_actions(context) if restored.awaits_review else []
     actions.sort(key=lambda action: (action.at is not None, action.at))
     shown = (_with_tenant_name(context, action) for action in actions[:ACTIONS_MAX])
-    nodes = sorted((stored.record for stored in state.nodes.values()), key=lambda node: node.name)
     return RestoreReview(
         epoch=cluster.epoch,
         backup_at=restored.backup_at,
@@ -50,11 +49,7 @@ async def get_restore_review(context: Context, principal: Principal) -> RestoreR
         awaits_review=restored.awaits_review,
         actions=tuple(sorted(shown, key=lambda action: (action.tenant, action.vm_name))),
         actions_total=len(actions),
-        unrecorded=tuple(
-            UnrecordedVm(id=vm_id, node=node.name)
-            for node in nodes
-            for vm_id in node.recovery.unrecorded
-        ),
+        unrecorded=tuple(unrecorded_vms(state)),
     )
 
 

@@ -33,11 +33,20 @@ def pending(
     )
 
 
-class UnrecordedVm(Struct, frozen=True, kw_only=True):
-    """A VM that has a domain on a node, and no record."""
+class UnrecordedVmView(Struct, frozen=True, kw_only=True):
+    """A VM that ``nodes`` have and the restored records lack. ``group`` is its VM group.
+
+    Without ``has_copy``, little is known about it, and its domain can only be adopted.
+    """
 
     id: str
-    node: str
+    name: str
+    tenant_name: str
+    nodes: tuple[str, ...]
+    is_running: bool
+    has_copy: bool
+    addresses: tuple[str, ...]
+    group: str
 
 
 class RestoreReview(Struct, frozen=True, kw_only=True):
@@ -55,7 +64,7 @@ class RestoreReview(Struct, frozen=True, kw_only=True):
     awaits_review: bool
     actions: tuple[PendingAction, ...]
     actions_total: int
-    unrecorded: tuple[UnrecordedVm, ...]
+    unrecorded: tuple[UnrecordedVmView, ...]
 
 
 class RestoreConfirmation(Struct, frozen=True, kw_only=True):

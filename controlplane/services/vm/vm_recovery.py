@@ -24,6 +24,7 @@ from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import scratch_transaction
 from controlplane.services.operation_starts import check_capacity
+from controlplane.services.schemas.restore_review import UnrecordedVmView
 from controlplane.services.scope import needs, shown
 from controlplane.state import ClusterState
 from shared.derived.states import vm_phase
@@ -58,22 +59,6 @@ class RecoveryOrder(Struct, frozen=True, kw_only=True):
     """``vms`` are names or ids of VMs without a record; by default all of them."""
 
     vms: Annotated[tuple[Reference, ...], Meta(max_length=1000)] = ()
-
-
-class UnrecordedVmView(Struct, frozen=True, kw_only=True):
-    """A VM that ``nodes`` have and the restored records lack. ``group`` is its VM group.
-
-    Without ``has_copy``, little is known about it, and its domain can only be adopted.
-    """
-
-    id: str
-    name: str
-    tenant_name: str
-    nodes: tuple[str, ...]
-    is_running: bool
-    has_copy: bool
-    addresses: tuple[str, ...]
-    group: str
 
 
 class VmRecoveryView(Struct, frozen=True, kw_only=True):

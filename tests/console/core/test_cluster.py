@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from playwright.sync_api import expect
 
 from shared.parts.expiry import Expiry
-from shared.parts.restores import Restored
+from shared.parts.node_power import as_off
+from shared.parts.restores import NodeRecovery, Restored, UnrecordedVm
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 
@@ -39,6 +40,24 @@ def test_restore_is_reviewed_and_confirmed(cell, open_page):
     page.get_by_role("dialog").get_by_role("button", name="Confirm").click()
     expect(page.get_by_text("The restore is confirmed")).to_be_visible()
     assert not state.cluster().restored.awaits_review
+
+
+def test_recovery_names_what_keeps_a_vm_from_coming_back(cell, open_page):
+    state, now = cell.world.state, cell.world.clock.now()
+    restored = Restored(backup_at=now, at=now, recovering=False, awaits_review=True)
+    late = UnrecordedVm(id="vm-1", name="late", is_running=True, has_copy=True)
+    node = next(stored.record for stored in state.nodes.values())
+    for record in (
+        replace(state.cluster(), restored=restored),
+        replace(node, boot_id=as_off(node.boot_id), recovery=NodeRecovery(vms=(late,))),
+    ):
+        cell.call(state.put, record, state.revision)
+    page = open_page(cell, "/cluster")
+    page.get_by_role("link", name="Review the restore").click()
+    expect(page.get_by_role("row").filter(has_text="late")).to_contain_text("Running")
+    page.get_by_role("button", name="Recover VMs").click()
+    page.get_by_role("dialog").get_by_role("button", name="Recover").click()
+    expect(page.get_by_role("row").filter(has_text="Not recovered")).to_contain_text("is off")
 
 
 def test_a_join_token_comes_with_its_command(cell: ServedWorld, open_page: Open) -> None:

@@ -11,10 +11,13 @@ from controlplane.commands.expiry import ExpiryOrder
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.features.security_groups.schemas import NewSecurityGroup
 from controlplane.features.security_groups.services.groups import create_group
+from controlplane.services.checks.findings import list_findings
+from controlplane.services.cluster.restore_review import confirm_restore
 from controlplane.services.context import Scope
 from controlplane.services.identity.tenants import NewTenant, create_tenant
 from controlplane.services.resources.networks import NETWORKS
 from controlplane.services.schemas.requests import AdoptOrder, CloudInit, MigrateOrder
+from controlplane.services.schemas.restore_review import RestoreConfirmation
 from controlplane.services.vm.adoption import adopt_domain
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disks import NewSnapshot, revert_vm, take_snapshot
@@ -361,5 +364,51 @@ def test_adoption_of_an_own_domain_recovers_it() -> None:
         await bench.call(adopt_domain, node.name, AdoptOrder(domain=vm.id, manage=True))
 
         assert settings_of(bench.vm("db")) == settings_of(vm)
+
+    run(story)
+
+
+@pytest.mark.parametrize("is_guarded", [True, False])
+def test_address_of_a_domain_without_a_copy_is_not_assigned_again(is_guarded: bool) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        dmz = replace(LAN, name="dmz", subnet="10.0.5.0/24", gateway="10.0.5.1", guarded=is_guarded)
+        await bench.call(NETWORKS.create, dmz)
+        await bench.back_up()
+        nics = (NicSpec(network="dmz"),)
+        vm = await bench.create("db", nics=nics)
+        node = bench.node_of(vm)
+        await bench.disaster.strike(bench.backup)
+        node.crash_agent()
+        node.record_copies.files.clear()
+        node.start_agent()
+        await bench.disaster.until_recovered()
+
+        if not is_guarded:
+            with pytest.raises(ValidationFailed, match="guest with an unknown address"):
+                await bench.create("next", nics=nics)
+            return
+        assert (await bench.create("next", nics=nics)).ports[0].address == "10.0.5.3/24"
+        assert (await bench.create("other", nics=ON_LAN)).ports[0].address == "10.0.4.2/24"
+        await bench.call(adopt_domain, node.name, AdoptOrder(domain=vm.id, manage=True))
+        await asyncio.sleep(60)
+        assert not bench.unrecorded()
+        assert (await bench.create("last", nics=nics)).ports[0].address == "10.0.5.4/24"
+
+    run(story)
+
+
+def test_vm_that_is_recovered_after_the_confirmation_expires_only_after_another() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.create("db", {"expiry": ExpiryOrder(for_s=60)})
+        await bench.restore()
+        await bench.call(confirm_restore, RestoreConfirmation())
+        assert "vms_unrecorded" in [item.code for item in (await bench.call(list_findings)).items]
+
+        await bench.recover()
+        await asyncio.sleep(300)
+        assert bench.guests()
+
+        await bench.call(confirm_restore, RestoreConfirmation())
+        await bench.until(lambda: not bench.guests())
 
     run(story)

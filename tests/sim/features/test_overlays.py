@@ -21,6 +21,7 @@ from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.resources.networks import NETWORKS, create_network
 from controlplane.services.schemas.requests import RevokeOrder
 from controlplane.services.vm.nics import add_nic, remove_nic
+from controlplane.services.vm.vm_recovery import RecoveryOrder, recover_vms
 from controlplane.services.vm.vms import act_on_vm
 from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction
@@ -209,6 +210,57 @@ def test_ovn_stays_closed_after_a_restore_until_the_nodes_have_reported() -> Non
             await disaster.until_recovered()
             await bench.settled(TAKEOVER_LIMIT_S)
         assert bench.allowed_nodes("a") == (bench.third.name,)
+
+    run(story)
+
+
+def test_vm_that_is_newer_than_a_restored_backup_stays_connected_and_filtered() -> None:
+    async def story(bench: OverlayBench) -> None:
+        await bench.begin()
+        disaster, deleted = Disaster(bench), bench.vm("a")
+        backup = await disaster.back_up()
+        await disaster.delete("a")
+        await bench.add_vm("a", bench.third)
+        await bench.settled()
+        assert bench.vm("a").ports[0].address == deleted.ports[0].address
+        uuid = bench.vm("a").ports[0].ovn.port
+        async with bench.talking():
+            await disaster.strike(backup)
+            await disaster.until_recovered()
+            await bench.until_served_by_another(None)
+            await asyncio.sleep(60)
+            (serving,) = bench.cluster.ovn.serving()
+            assert [uuid in item.members for item in serving.south.wiring.policy.values()] == [True]
+            assert deleted.ports[0].ovn.port not in serving.south.wiring.ports
+
+            await recover_vms(bench.cluster.context(), ADMIN, RecoveryOrder())
+            await bench.settled()
+        assert bench.allowed_nodes("a") == (bench.third.name,)
+
+    run(story)
+
+
+def test_overlay_network_that_is_created_again_connects_its_newer_vms() -> None:
+    async def story(bench: OverlayBench) -> None:
+        await bench.begin_empty()
+        disaster = Disaster(bench)
+        backup = await disaster.back_up()
+        await create_network(bench.cluster.context(), ADMIN, APP)
+        await bench.add_vm("a", bench.first)
+        await bench.add_vm("b", bench.second)
+        await bench.settled()
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+
+        await create_network(bench.cluster.context(), ADMIN, APP)
+        await bench.add_vm("c", bench.third)
+        await recover_vms(bench.cluster.context(), ADMIN, RecoveryOrder())
+        await bench.settled()
+
+        assert len({bench.vm(name).ports[0].address for name in "abc"}) == 3
+        assert bench.talk("a", "b")
+        assert bench.talk("a", "c")
+        await bench.succeeds(bench.move())
 
     run(story)
 

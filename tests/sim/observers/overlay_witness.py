@@ -125,7 +125,8 @@ class OverlayWitness:
             yield f"OVN has the switches {sorted(wiring.switches)}, not {sorted(keys)}"
         bound = {nic.uuid: nic for nic in self._nics() if nic.vm.status.node is not None}
         for uuid in sorted(wiring.ports.keys() ^ bound.keys()):
-            yield f"OVN {'lacks' if uuid in bound else 'still has'} {self._known[uuid]}"
+            if uuid in bound or not self._reporters(uuid):
+                yield f"OVN {'lacks' if uuid in bound else 'still has'} {self._known[uuid]}"
         for uuid in sorted(wiring.ports.keys() & bound.keys()):
             row, port, vm = wiring.ports[uuid], bound[uuid].port, bound[uuid].vm
             wanted = (port.network_key, port.mac, bare_address(port.address or ""), port.guarded)
@@ -178,10 +179,15 @@ class OverlayWitness:
         """Return whether the records allow a NIC on nodes; none stands for any."""
         vm = self._replay.vms.get(self._known[uuid].vm.id)
         if vm is None or vm.status.unproven is not None:
-            return vm is not None
+            return vm is not None or (bool(nodes) and set(nodes) <= self._reporters(uuid))
         claim = vm.status.migration
         ids = (vm.status.node, *((claim.source, claim.destination) if claim else ()))
         return bool(nodes) and set(nodes) <= {self._replay.names.get(each or "") for each in ids}
+
+    def _reporters(self, uuid: str) -> set[str]:
+        """Return the nodes that have reported a NIC's VM as one without a record."""
+        vm_id = self._known[uuid].vm.id
+        return {n.name for n in self._replay.nodes.values() if vm_id in n.recovery.unrecorded}
 
     def _check_transfer(self, nic: Nic) -> None:
         """Look at the destination's flows in the moment in which a record begins a transfer."""

@@ -6041,7 +6041,7 @@ export interface RestoreReview {
   awaits_review: boolean;
   actions: PendingAction[];
   actions_total: number;
-  unrecorded: UnrecordedVm[];
+  unrecorded: UnrecordedVmView[];
 }
 
 /**
@@ -7204,10 +7204,19 @@ export interface Unanswered {
   since: string;
 }
 
-/** A VM that has a domain on a node, and no record. */
-export interface UnrecordedVm {
+/**
+ * A VM that `nodes` have and the restored records lack. `group` is its VM group. Without
+ * `has_copy`, little is known about it, and its domain can only be adopted.
+ */
+export interface UnrecordedVmView {
   id: string;
-  node: string;
+  name: string;
+  tenant_name: string;
+  nodes: string[];
+  is_running: boolean;
+  has_copy: boolean;
+  addresses: string[];
+  group: string;
 }
 
 /**

@@ -56,6 +56,8 @@ class WiringWriter:
         self._changed: dict[str, set[str]] = {}
         self._being_written: Mapping[str, set[str]] = {}
         self._has_new_networks = self._has_new_policy = False
+        # VMs without a record take the ports of others, so all rows are compared while they exist.
+        self._compares_all = False
         # The first write, and the last one for each VM and router that has changed since.
         self._first = 0
         self._numbers: dict[str, int] = {}
@@ -81,6 +83,10 @@ class WiringWriter:
     def note(self, before: Record | None, after: Record | None) -> None:
         """Note a change of a record for the next write."""
         record = after or before
+        if _unrecorded_part(before) != _unrecorded_part(after):
+            self._compares_all = True
+        elif self._state.unrecorded and not isinstance(record, Node):
+            self._compares_all |= bool(self._state.unrecorded.with_overlay_nics())
         if isinstance(record, (*POLICY_KINDS, Admission)):
             self._has_new_policy = True
         elif isinstance(record, Node) and self._state.count(Router):
@@ -171,6 +177,9 @@ class WiringWriter:
 
     def _change(self) -> Rewiring:
         """Return the difference for the records that have changed since the last call."""
+        if self._compares_all:
+            self._compares_all = self._has_new_networks = self._has_new_policy = False
+            return difference(self._written, wiring_of(self._state))
         present, wanted = Wiring(), Wiring()
         if self._has_new_networks:
             present.switches.update(self._written.switches)
@@ -209,6 +218,11 @@ def wired_part(vm: Record | None) -> object:
     runs = attempt is not None and attempt.state is AttemptState.RUNNING and attempt.generation
     for_policy = vm.spec.nics, has_moved(vm), backend_part(vm)
     return vm.ports, places_of(vm), vm.status.unproven is None, runs, for_policy
+
+
+def _unrecorded_part(node: Record | None) -> object:
+    """Return the part of a node's record that the ports of its VMs without a record depend on."""
+    return (node.recovery.vms, node.lost) if isinstance(node, Node) and node.recovery.vms else None
 
 
 def _routed_part(node: Record | None) -> object:

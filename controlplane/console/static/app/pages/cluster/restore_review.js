@@ -8,6 +8,7 @@ import { Button } from "../../parts/button.js";
 import { listing } from "../../parts/listing.js";
 import { ask } from "../../parts/overlay.js";
 import { Ago, Band, Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
+import { UnrecordedVms } from "./unrecorded_vms.js";
 
 /** @import { RestoreReview as Review } from "../../api" */
 
@@ -28,7 +29,7 @@ export function RestoreReview() {
       ".",
     ),
     review.awaits_review && h(Actions, { key: "actions", review, reload }),
-    review.unrecorded.length > 0 && h(Unrecorded, { key: "unrecorded", review, reload }),
+    h(UnrecordedVms, { key: "unrecorded", review, reload }),
   ];
 }
 
@@ -73,20 +74,5 @@ function Actions({ review, reload }) {
       ],
     }),
     later > 0 && h("p", { class: "quiet" }, `And ${later} later actions.`),
-  );
-}
-
-/** @param {{review: Review, reload: () => void}} props */
-function Unrecorded({ review, reload }) {
-  return h(
-    Card,
-    { title: "VMs that the records lack" },
-    listing({
-      answer: { data: { items: review.unrecorded }, problem: null, reload },
-      label: "VMs without a record",
-      head: ["VM", "Node"],
-      empty: null,
-      row: (vm) => [vm.id, vm.node],
-    }),
   );
 }
