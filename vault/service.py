@@ -38,6 +38,7 @@ from shared.messages.vault import (
     DeleteBackups,
     EndJob,
     FileRead,
+    FileRetention,
     ForgetTarget,
     FoundSeries,
     KeepFile,
@@ -290,6 +291,7 @@ class VaultService:
         known = self._targets.get(asked.target)
         if not known.is_used:
             self._targets.put(replace(known, is_used=True))
+        retention = asked.retention or FileRetention()
         self._ask(
             {
                 "do": "keep_file",
@@ -297,8 +299,12 @@ class VaultService:
                 "kind": asked.kind,
                 "name": asked.name,
                 "data": base64.b64encode(asked.data).decode(),
-                "keep": asked.keep,
-                "min_age_days": self._min_age_days,
+                "rule": {
+                    "keep": 1 if asked.retention else asked.keep,
+                    "days": retention.days,
+                    "first_name": retention.first_name,
+                    "min_age_days": self._min_age_days,
+                },
             },
             KEEP_LIMIT_S,
         )

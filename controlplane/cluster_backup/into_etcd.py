@@ -142,7 +142,10 @@ def _misfits(header: Header, own: Cluster, now: datetime) -> Iterator[FieldError
         )
         yield FieldError("/file", "too_new", message)
     if now < header.made_at:
-        message = f"this machine's clock shows {now:%Y-%m-%d %H:%M:%S}, which is before the backup"
+        message = (
+            f"this machine's clock shows {now:%Y-%m-%d %H:%M:%S}, which is before the backup: set "
+            "the clock or, if the backup's date is wrong, restore another backup"
+        )
         yield FieldError("/clock", "behind", message)
 
 

@@ -96,6 +96,7 @@ class ClusterView(Struct, frozen=True):
     restore: RestoreView | None = None
     clock_doubt: ClockDoubtView | None = None
     backed_up_at: datetime | None = None
+    backup_interval_s: int | None = None
     ovn: OvnService | None = None
     not_switched_off: tuple[HeldNode, ...] = ()
     revision: str = ""

@@ -145,10 +145,21 @@ class DeleteBackups(Struct, frozen=True, kw_only=True, tag="delete"):
     backups: tuple[str, ...]
 
 
+class FileRetention(Struct, frozen=True, kw_only=True):
+    """Retains the newest file, and all from the last ``days`` days on which any was written.
+
+    Files whose names sort before ``first_name`` are neither counted nor deleted.
+    """
+
+    days: int = 0
+    first_name: str = ""
+
+
 class KeepFile(Struct, frozen=True, kw_only=True, tag="keep_file"):
     """Store a small file in a target, encrypted as backups are: a backup of the control plane, or
     the screenshot of a verified guest. Answered with ``Accepted``. The newest ``keep`` of its
     ``kind`` are retained, as are all that are younger than the vault's minimum age.
+    ``retention`` replaces ``keep``, except in a vault of 0.7, which does not know it.
     """
 
     target: str
@@ -156,6 +167,7 @@ class KeepFile(Struct, frozen=True, kw_only=True, tag="keep_file"):
     name: str
     data: bytes
     keep: int = 30
+    retention: FileRetention | None = None
 
 
 class ReadFile(Struct, frozen=True, kw_only=True, tag="read_file"):

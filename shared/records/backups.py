@@ -151,8 +151,10 @@ class BackupTarget(Record, frozen=True, kw_only=True):
     """A place for backups that a vault writes to: a directory of its own, or ``ssh://…``.
 
     Its passphrase is known to the vault alone, and to whoever wrote it down at the creation.
-    ``control_plane_at`` is the time of the control plane's own newest backup there. ``disks`` are
-    the physical disks below its directory, as the vault reports them; None if unknown.
+    ``control_plane_at`` is the time of the control plane's last daily backup there, and
+    ``control_plane_newest_at`` that of any; changes are backed up ``control_plane_interval_s``
+    after that. ``disks`` are the physical disks below its directory, as the vault reports them;
+    None if unknown.
     """
 
     name: Name
@@ -162,6 +164,8 @@ class BackupTarget(Record, frozen=True, kw_only=True):
     free_bytes: int | None = None
     problem: str = ""
     control_plane_at: datetime | None = None
+    control_plane_newest_at: datetime | None = None
+    control_plane_interval_s: int = 0
     disks: tuple[str, ...] | None = None
 
 

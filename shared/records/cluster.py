@@ -30,7 +30,7 @@ from shared.parts.restores import ClockDoubt, Restored
 class Cluster(Record, frozen=True, kw_only=True):
     """The cluster's singleton record. ``epoch`` changes with every restore of etcd.
 
-    ``backed_up_at``: the moment of the last backup that was downloaded whole. ``ovn`` is set while
+    ``backed_up_at``: the moment of the last backup, downloaded or in a target. ``ovn`` is set while
     there are overlay networks. ``node_lost_at``: when a node was last proven off.
     """
 

@@ -35,15 +35,23 @@ class ReadFileOrder(Access):
     name: str
 
 
+class FileRule(TypedDict):
+    """The files of a kind that stay: see ``KeepFile`` and ``FileRetention``."""
+
+    keep: int
+    days: int
+    first_name: str
+    min_age_days: float
+
+
 class KeepFileOrder(Access):
-    """``data`` is in base64. Older files of its kind are deleted, except ``keep``."""
+    """``data`` is in base64."""
 
     do: Literal["keep_file"]
     kind: str
     name: str
     data: str
-    keep: int
-    min_age_days: float
+    rule: FileRule
 
 
 class FreeOrder(Access):

@@ -93,9 +93,7 @@ def _read_record(place: Place, order: RecordOrder) -> Any:
 
 def _keep_file(place: Place, order: KeepFileOrder) -> Any:
     data = base64.b64decode(order["data"])
-    return targets.keep_file(
-        place, order["kind"], order["name"], data, order["keep"], order["min_age_days"]
-    )
+    return targets.keep_file(place, order["kind"], order["name"], data, order["rule"])
 
 
 def _find_leftovers(place: Place, _: Order) -> Any:

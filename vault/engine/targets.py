@@ -20,7 +20,9 @@ from borg.repository import Repository
 
 from vault.engine import archives, unfinished
 from vault.engine.faults import Fault
+from vault.engine.file_retention import surplus
 from vault.engine.free_space import RESERVE
+from vault.engine.order_types import FileRule
 from vault.engine.repositories import (
     DELETED_PREFIX,
     TARGET,
@@ -28,6 +30,7 @@ from vault.engine.repositories import (
     Place,
     commit_deletion,
     committing,
+    compact,
     forget_history,
     no_target,
     reading,
@@ -109,26 +112,29 @@ def register(place: Place, vm: str) -> None:
                 _write(place, opened, f"{_VM}.{vm}", b"")
 
 
-def keep_file(
-    place: Place, kind: str, name: str, data: bytes, keep: int, min_age_days: float
-) -> Mapping[str, Any]:
-    """Keep a file, and delete the oldest of its kind if there are too many that are old enough."""
+def keep_file(place: Place, kind: str, name: str, data: bytes, rule: FileRule) -> Mapping[str, Any]:
+    """Store a file, and delete those of its kind that the rule does not retain."""
+    prefix = f"{_FILE}.{kind}."
     with writing(place, TARGET) as opened:
-        archive = f"{_FILE}.{kind}.{name}"
+        archive = prefix + name
         if archive not in opened.manifest.archives:
             _write(place, opened, archive, data)
         elif archives.content(archives.find(opened, archive), name) != data:
             raise Fault("name_taken", f"{place.url} already has a different file {kind}/{name}")
-        files = opened.manifest.archives.list(sort_by=["ts"])
-        same_kind = [info for info in files if info.name.startswith(f"{_FILE}.{kind}.")]
-        surplus = same_kind[: -max(keep, 1)]
-        limit_s = time.time() - min_age_days * archives.DAY_S
-        old = [info.name for info in surplus if info.ts.timestamp() < limit_s]
+        written_s = {
+            info.name.removeprefix(prefix): info.ts.timestamp()
+            for info in opened.manifest.archives.list(sort_by=["ts"])
+            if info.name.startswith(prefix)
+        }
+        # After the vault's clock was set back, the new file is not the newest.
+        old = [each for each in surplus(written_s, rule, time.time()) if each != name]
         for each in old:
-            found = archives.find(opened, each)
+            found = archives.find(opened, prefix + each)
             found.delete(found.stats)
         if old:
             commit_deletion(place, TARGET, opened)
+    if old:
+        compact(place, TARGET)
     return {"deleted": len(old)}
 
 

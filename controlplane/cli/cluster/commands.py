@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import datetime
+
 import click
 
 from controlplane.cli.cluster.backup import backup
@@ -45,7 +47,9 @@ def status(invocation: Invocation, form: str | None, watch: bool, interval: floa
     def view() -> None:
         answer = _fetch(invocation)
         if not _print_raw(output, answer):
-            output.description(_status_fields(answer.decode(ClusterView)))
+            output.description(
+                _status_fields(answer.decode(ClusterView), invocation.terminal.now())
+            )
 
     show(invocation.terminal, view, watch=watch, interval_s=interval)
 
@@ -170,7 +174,7 @@ def _print_raw(output: Output, answer: Response) -> bool:
     return output.form is not Format.TABLE
 
 
-def _status_fields(seen: ClusterView) -> list[tuple[str, str]]:
+def _status_fields(seen: ClusterView, now: datetime) -> list[tuple[str, str]]:
     leads = NO_LEADER
     if seen.leader is not None and seen.leader.replica:
         leads = f"{seen.leader.replica} ({seen.leader.url}), term {seen.leader.term}"
@@ -190,7 +194,7 @@ def _status_fields(seen: ClusterView) -> list[tuple[str, str]]:
         ("Members", f"{reachable} of {len(members)} reachable"),
         ("Alarms", "\n".join(alarms) or ("none" if reachable else "unknown: no member responds")),
         ("Store", seen.store.detail or out.NOTHING),
-        ("Last backup", out.stamp(seen.backed_up_at)),
+        ("Last backup", _last_backup(seen, now)),
         *_overlay_networks(seen),
         ("Nodes", nodes.replace("silent", "unreachable") or "none"),
         *_not_switched_off(seen),
@@ -198,6 +202,15 @@ def _status_fields(seen: ClusterView) -> list[tuple[str, str]]:
         *(() if seen.restore is None else _restore_fields(seen.restore)),
         *([("Clock", f"{doubt.detail}: automation is on hold")] if doubt else []),
     ]
+
+
+def _last_backup(seen: ClusterView, now: datetime) -> str:
+    if seen.backed_up_at is None:
+        return out.NOTHING
+    text = f"{out.stamp(seen.backed_up_at)} ({out.age(seen.backed_up_at, now)} ago)"
+    if seen.backup_interval_s is None:
+        return text
+    return f"{text}; changes are backed up every {round(seen.backup_interval_s / 60)} min"
 
 
 def _overlay_networks(seen: ClusterView) -> list[tuple[str, str]]:

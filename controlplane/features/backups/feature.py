@@ -54,7 +54,7 @@ def _on_term(setup: TermSetup) -> None:
         BackUpByPlans(term),
         VerifyByPlans(term),
         DeleteSurplusBackups(term),
-        BackUpControlPlane(term, OwnBackup(back_up_control_plane, settings.keys_file)),
+        BackUpControlPlane(term, OwnBackup(back_up_control_plane, settings.keys_file)).run,
     )
 
 

@@ -197,7 +197,10 @@ class SimulatedVault:
             case KeepFile():
                 stored = self.files.setdefault((request.target, request.kind), {})
                 stored[request.name] = request.data
-                for name in list(stored)[: -request.keep]:
+                # A file a day stands in for the real rule, which needs the vault's clock.
+                rule = request.retention
+                names = [name for name in stored if not rule or name >= rule.first_name]
+                for name in names[: -(max(rule.days, 1) if rule else request.keep)]:
                     del stored[name]
             case ReadFile():
                 return self._read_file(request)

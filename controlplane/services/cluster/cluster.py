@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.cluster import RecordStoreRepair, StepDown
 from controlplane.commands.restored import must_tell
 from controlplane.commands.upgrade import FinalizeUpgrade, not_upgraded, why_unfit
+from controlplane.services.cluster.backup_targets import targets_of_plans
 from controlplane.services.context import Context, Leadership, Permission, Principal, Scope
 from controlplane.services.node.fencing import held_nodes
 from controlplane.services.revisions import cluster_revision
@@ -151,10 +152,16 @@ async def show_cluster(context: Context, principal: Principal) -> ClusterView:
         restore=_restore(state, cluster, principal),
         clock_doubt=view_from(ClockDoubtView, doubt, detail=doubt.detail) if doubt else None,
         backed_up_at=cluster.backed_up_at,
+        backup_interval_s=_backup_interval_s(state),
         ovn=cluster.ovn,
         not_switched_off=tuple(islice(held_nodes(state), NAMES_SHOWN_MAX)),
         revision=cluster_revision(state),
     )
+
+
+def _backup_interval_s(state: ClusterState) -> int | None:
+    intervals = (target.control_plane_interval_s for target in targets_of_plans(state))
+    return max(intervals, default=0) or None
 
 
 def _vm_count(state: ClusterState, scope: Scope) -> int:

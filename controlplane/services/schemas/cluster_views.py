@@ -107,8 +107,9 @@ class ClusterView(Struct, frozen=True, kw_only=True):
 
     ``upgrade_pending``: the new features of this release wait until the upgrade is finalized;
     ``upgrade_blockers`` are the replicas and nodes that still run an older one. ``backed_up_at``:
-    the time of the last backup that was downloaded completely. ``ovn`` is null without overlay
-    networks.
+    the time of the control plane's newest backup, downloaded or in a backup target. Changes are
+    backed up to targets every ``backup_interval_s``; it is null until a plan's target has a backup.
+    ``ovn`` is null without overlay networks.
     """
 
     id: str
@@ -127,6 +128,7 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     restore: RestoreView | None
     clock_doubt: ClockDoubtView | None
     backed_up_at: datetime | None
+    backup_interval_s: int | None
     ovn: OvnService | None
     not_switched_off: tuple[HeldNode, ...]
     revision: str

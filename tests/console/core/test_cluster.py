@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime, timedelta
+
 import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
@@ -135,3 +137,10 @@ def test_a_list_or_text_of_the_night_is_changed(
     form.get_by_role("button", name="Save").click()
 
     expect(row.get_by_role("cell").nth(1)).to_have_text(shown)
+
+
+def test_the_age_of_the_last_backup_is_shown(cell: ServedWorld, open_page: Open) -> None:
+    state, at = cell.world.state, datetime.now(UTC) - timedelta(minutes=5)
+    cell.call(state.put, replace(state.cluster(), backed_up_at=at), state.revision)
+    page = open_page(cell, "/cluster?tab=upkeep")
+    expect(page.get_by_text("Last backup:")).to_contain_text("5 min")

@@ -58,6 +58,8 @@ BACKUPS: tuple[Struct, ...] = (
         free_bytes=9,
         problem="it is full",
         control_plane_at=AT,
+        control_plane_newest_at=AT,
+        control_plane_interval_s=720,
         disks=("sda",),
     ),
     backups.BackupPlan(

@@ -1630,8 +1630,9 @@ export interface CloudView {
  * `not_switched_off` are unreachable nodes whose VMs wait for an administrator.
  * `upgrade_pending`: the new features of this release wait until the upgrade is finalized;
  * `upgrade_blockers` are the replicas and nodes that still run an older one. `backed_up_at`: the
- * time of the last backup that was downloaded completely. `ovn` is null without overlay
- * networks.
+ * time of the control plane's newest backup, downloaded or in a backup target. Changes are
+ * backed up to targets every `backup_interval_s`; it is null until a plan's target has a backup.
+ * `ovn` is null without overlay networks.
  */
 export interface ClusterView {
   id: string;
@@ -1650,6 +1651,7 @@ export interface ClusterView {
   restore: RestoreView | null;
   clock_doubt: ClockDoubtView | null;
   backed_up_at: string | null;
+  backup_interval_s: number | null;
   ovn: OvnService | null;
   not_switched_off: HeldNode[];
   revision: string;

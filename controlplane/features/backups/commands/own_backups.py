@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from shared.records.backups import BackupTarget
 
 
@@ -16,11 +17,20 @@ class RecordOwnBackup(Struct, frozen=True, kw_only=True):
 
     target_id: str
     at: datetime
+    is_daily: bool
+    interval_s: int
 
     def decide(self, transaction: Transaction) -> None:
         target, cluster = transaction.find(BackupTarget, self.target_id), transaction.cluster()
         if target is None or cluster is None:
             return
-        transaction.put(replace(target, control_plane_at=self.at))
-        if cluster.backed_up_at is None or cluster.backed_up_at < self.at:
+        if self.is_daily:
+            target = replace(target, control_plane_at=self.at)
+        if has_level(transaction, REVIEW_LEVEL):
+            target = replace(
+                target, control_plane_newest_at=self.at, control_plane_interval_s=self.interval_s
+            )
+        transaction.put(target)
+        # A date in the future is from a wrong clock, and would hide that backups are overdue.
+        if cluster.backed_up_at is None or not self.at <= cluster.backed_up_at <= transaction.now:
             transaction.put(replace(cluster, backed_up_at=self.at))

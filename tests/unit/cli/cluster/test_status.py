@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import json
+from datetime import timedelta
 from typing import Any
 
 import pytest
 
-from tests.worlds.cli.fake_api import Cli, FakeApi
+from tests.worlds.cli.fake_api import NOW, Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli
 from tests.worlds.cli.status import SUMMARY
 
@@ -86,3 +87,13 @@ def test_an_older_replica_is_named_as_the_reason(cli: Cli, api: FakeApi) -> None
     assert cli.run("status") == 1
     assert "runs a release before 0.5" in cli.stderr
     assert "novacron cluster status" in cli.stderr
+
+
+def test_cluster_status_says_how_old_the_last_backup_is(cli: Cli, api: FakeApi) -> None:
+    at = NOW - timedelta(hours=5, minutes=30)
+    cluster = {"id": "cluster-1", "backed_up_at": at.isoformat(), "backup_interval_s": 720}
+    api.on("GET", "cluster", cluster)
+
+    assert cli.run("cluster", "status") == 0
+
+    assert fields(cli)["Last backup"].endswith("(5h ago); changes are backed up every 12 min")

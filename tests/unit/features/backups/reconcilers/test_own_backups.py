@@ -1,102 +1,167 @@
-"""The control plane's own backup in targets: once a day, with the CAs' keys, and where plans go."""
+"""The control plane's own backups in targets: daily, after changes, and what they may displace."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
-from datetime import datetime, timedelta
+from datetime import timedelta
 from pathlib import Path
-from typing import cast
 
 import pytest
 
 from controlplane.cluster_backup.file import BackupFile
-from controlplane.cluster_backup.take import take
-from controlplane.features.backups.reconcilers.own_backups import BackUpControlPlane, OwnBackup
-from controlplane.store.applier import Applier
-from shared.messages.vault import KeepFile
+from controlplane.commands.guard.holds import Hold, HoldCause
+from controlplane.commands.upgrade import REVIEW_LEVEL
+from controlplane.features.backups.reconcilers.own_backups import KEEP_ALL, retention_of
+from shared.messages.vault import FileRetention, VaultRequest
 from shared.records.backups import BackupTarget
-from shared.records.cluster import Cluster
-from shared.runtime.executor import inline
-from tests.worlds.api.world import World
-from tests.worlds.core.term_parts import term_parts
-from tests.worlds.features.backup_world import ScriptedVault, is_away, world_with_vault
+from tests.worlds.api.world import BORN
+from tests.worlds.features.backup_world import is_away
+from tests.worlds.features.own_backups import OwnBackups
 
-SEALED = b"the CAs' keys, encrypted"
-
-
-async def planned() -> tuple[World, ScriptedVault]:
-    """Return a cluster with two targets, of which a plan uses one."""
-    world, vault = world_with_vault()
-    async with world.client() as client:
-        for name in ("used", "unused"):
-            body = {"name": name, "vault": "cellar", "url": f"/backup/{name}"}
-            assert (await client.post("/api/v1/backup-targets", json=body)).status_code == 201
-        body = {"name": "nightly", "targets": ["used"]}
-        assert (await client.post("/api/v1/backup-plans", json=body)).status_code == 201
-    return world, vault
+ENCRYPTED = b"the CAs' keys, encrypted"
+DAILY, RECENT = "control-plane", "control-plane-recent"
+DAY = timedelta(days=1)
 
 
-def keeper(world: World, keys_file: Path | None = None) -> BackUpControlPlane:
-    context = world.context
-
-    def own(cluster: Cluster, at: datetime) -> AsyncGenerator[bytes]:
-        return take(context.store, context.history, cluster, "0.5.0", at)
-
-    source = OwnBackup(own, keys_file)
-    applier = cast(Applier, world)
-    return BackUpControlPlane(
-        term_parts(
-            applier=applier,
-            state=world.state,
-            vaults=context.vaults,
-            clock=world.clock,
-            offload=inline,
-        ),
-        source,
-    )
+@pytest.fixture
+async def it() -> OwnBackups:
+    backups = OwnBackups()
+    await backups.plan("used")
+    backups.elect()
+    return backups
 
 
-def kept(vault: ScriptedVault) -> list[KeepFile]:
-    return [request for _, request in vault.asked if isinstance(request, KeepFile)]
-
-
-async def test_each_used_target_gets_one_a_day_that_can_be_restored(tmp_path: Path) -> None:
-    world, vault = await planned()
-    sealed = tmp_path / "keys.cms"
-    sealed.write_bytes(SEALED)
-    loop = keeper(world, sealed)
-    for _ in range(2):
-        await loop.reconcile()
-    target = world.state.named(BackupTarget, "used")
-    assert target is not None
-    records, keys = kept(vault)
-    assert (records.target, records.kind) == (target.id, "control-plane")
-    assert (keys.target, keys.kind, keys.data) == (target.id, "keys", SEALED)
+async def test_each_used_target_gets_one_a_day_that_can_be_restored(
+    it: OwnBackups, tmp_path: Path
+) -> None:
+    (tmp_path / "keys.cms").write_bytes(ENCRYPTED)
+    it.elect(tmp_path / "keys.cms")
+    await it.run(2)
+    records, keys = it.sent()
+    assert (records.target, records.kind) == (it.target().id, DAILY)
+    assert (keys.target, keys.kind, keys.data) == (it.target().id, "keys", ENCRYPTED)
     file = tmp_path / records.name
     file.write_bytes(records.data)
-    assert BackupFile(file).check().header.made_at == target.control_plane_at
+    assert BackupFile(file).check().header.made_at == it.target().control_plane_at
 
-    world.clock.at += timedelta(days=1)
-    await loop.reconcile()
-    assert len({each.name for each in kept(vault)}) == 4
+    it.change()
+    await it.run(15)
+    it.world.clock.at += DAY - timedelta(minutes=15)
+    await it.run()
+    assert it.kinds() == [DAILY, "keys", RECENT, "keys-recent", DAILY, "keys"]
 
 
-async def test_a_vault_that_is_away_is_tried_again_after_an_hour() -> None:
-    world, vault = await planned()
-    loop = keeper(world)
-    vault.refuses = is_away
-    for _ in range(2):
-        await loop.reconcile()
-    assert len(kept(vault)) == 1
-    world.clock.at += timedelta(hours=1)
-    await loop.reconcile()
-    assert len(kept(vault)) == 2
+async def test_an_idle_cluster_gets_only_the_daily_backup(it: OwnBackups) -> None:
+    await it.run(25 * 60)
+    assert it.kinds() == [DAILY, DAILY]
+
+
+@pytest.mark.parametrize("quiet_min", [0, 5, 11, 12, 40])
+@pytest.mark.parametrize("new_leader", [False, True])
+@pytest.mark.parametrize("level", [REVIEW_LEVEL - 1, REVIEW_LEVEL])
+async def test_a_change_is_backed_up_once_within_13_minutes(
+    it: OwnBackups, quiet_min: int, new_leader: bool, level: int
+) -> None:
+    it.set_cluster(schema_level=level)
+    await it.run(1 + quiet_min)
+    it.change()
+    if new_leader:
+        it.elect()
+    await it.run(13)
+    assert it.kinds() == [DAILY, RECENT]
+    await it.run(60)
+    assert it.kinds() == [DAILY, RECENT]
+    assert (it.target().control_plane_newest_at is not None) == (level == REVIEW_LEVEL)
+
+
+async def test_a_change_during_a_backup_causes_another(it: OwnBackups) -> None:
+    def change_once(_: VaultRequest) -> None:
+        if len(it.sent()) == 1:
+            it.change()
+
+    it.vault.refuses = change_once
+    await it.run(60)
+    assert it.kinds() == [DAILY, RECENT]
+
+
+@pytest.mark.parametrize(("takes_s", "interval_min"), [(0.1, 12), (5, 12), (12, 25), (36, 75)])
+@pytest.mark.parametrize("new_leaders", [False, True])
+async def test_backups_take_at_most_a_hundredth_of_the_leaders_time(
+    it: OwnBackups, takes_s: float, interval_min: int, new_leaders: bool
+) -> None:
+    it.takes_s = takes_s
+    for _ in range(300):
+        it.change()
+        if new_leaders:
+            it.elect()
+        await it.run()
+    passed_s = (it.world.clock.at - BORN).total_seconds()
+    assert (len(it.sent()) - 1) * takes_s <= passed_s / 100
+    assert len(it.sent()) >= 300 // (interval_min + 1)
+    seen = await it.world.call("GET cluster")
+    assert round(seen["backup_interval_s"] / 60) == interval_min
+    assert it.world.state.cluster().backed_up_at == it.target().control_plane_newest_at
+
+
+async def test_a_target_that_fails_is_tried_again_and_the_other_is_not() -> None:
+    it = OwnBackups()
+    await it.plan("used", "away")
+    it.elect()
+    away = it.target("away").id
+    it.vault.refuses = lambda request: is_away(request) if request.target == away else None
+    await it.run(62)
+    assert [each.kind for each in it.sent() if each.target != away] == [DAILY]
+    assert [each.kind for each in it.sent() if each.target == away] == [DAILY, *[RECENT] * 4, DAILY]
+    assert it.target("away").control_plane_newest_at is None
+
+
+async def test_a_wrong_clock_makes_no_daily_backup_and_stops_none_later(it: OwnBackups) -> None:
+    await it.run()
+    it.doubts_clock = True
+    it.world.clock.at += 40 * DAY
+    it.change()
+    await it.run()
+    assert [(each.kind, each.keep) for each in it.sent()[1:]] == [(RECENT, KEEP_ALL)]
+
+    it.doubts_clock = False
+    await it.run()
+    it.world.clock.at -= 38 * DAY
+    it.elect()
+    await it.run()
+    assert it.kinds() == [DAILY, RECENT, DAILY, DAILY]
+    assert it.world.state.cluster().backed_up_at < it.world.clock.at
 
 
 async def test_without_the_file_of_keys_the_records_are_backed_up(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
+    it: OwnBackups, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    world, vault = await planned()
-    await keeper(world, tmp_path / "missing.cms").reconcile()
-    assert [each.kind for each in kept(vault)] == ["control-plane"]
+    it.elect(tmp_path / "missing.cms")
+    await it.run()
+    assert it.kinds() == [DAILY]
     assert "missing.cms" in caplog.text
+
+
+NOW = BORN.replace(year=2027, month=3, day=31, hour=12, minute=0, second=0)
+RESTORED = Hold(HoldCause.RESTORE, NOW - 2 * DAY)
+CLOCK = Hold(HoldCause.CLOCK, NOW)
+
+
+@pytest.mark.parametrize(
+    ("age_days", "holds", "is_daily", "keep", "retention"),
+    [
+        (30, [], True, 30, FileRetention(days=30)),
+        (30, [], False, 1, FileRetention()),
+        (29, [], True, KEEP_ALL, FileRetention(days=30, first_name="20270302T120000")),
+        (29, [], False, KEEP_ALL, FileRetention(first_name="20270302T120000")),
+        (90, [RESTORED], True, KEEP_ALL, FileRetention(days=30, first_name="20270329T120000")),
+        (90, [RESTORED], False, KEEP_ALL, FileRetention(first_name="20270329T120000")),
+        (10, [RESTORED], False, KEEP_ALL, FileRetention(first_name="20270329T120000")),
+        (1, [RESTORED], False, KEEP_ALL, FileRetention(first_name="20270330T120000")),
+        (90, [CLOCK], False, KEEP_ALL, None),
+        (90, [RESTORED, CLOCK], True, KEEP_ALL, None),
+    ],
+)
+def test_what_a_vault_is_told_to_retain(
+    age_days: int, holds: list[Hold], is_daily: bool, keep: int, retention: FileRetention | None
+) -> None:
+    target = BackupTarget(id="t", name="t", created_at=NOW - age_days * DAY, vault="v", url="/b")
+    assert retention_of(target, holds, NOW, is_daily=is_daily) == (keep, retention)

@@ -2,10 +2,11 @@
 
 import { h } from "../../../vendor/ui.js";
 import { BASE, send } from "../../core/api.js";
+import { duration } from "../../core/format.js";
 import { forbidden, may } from "../../core/session.js";
 import { Button } from "../../parts/button.js";
 import { ask } from "../../parts/overlay.js";
-import { Band, Card, Loading, ProblemBand } from "../../parts/page.js";
+import { Ago, Band, Card, Loading, ProblemBand } from "../../parts/page.js";
 import { useCluster } from "./control_plane.js";
 
 export function Maintenance() {
@@ -22,6 +23,15 @@ export function Maintenance() {
         null,
         "Contains the cluster configuration, such as VMs, networks and users, but no disks. " +
           "Store it outside the cluster.",
+      ),
+      h(
+        "p",
+        null,
+        "Last backup: ",
+        cluster.backed_up_at ? h(Ago, { at: cluster.backed_up_at }) : "never",
+        cluster.backup_interval_s
+          ? `. Changes are backed up every ${duration(cluster.backup_interval_s)}.`
+          : ".",
       ),
       h(
         "p",

@@ -1,0 +1,105 @@
+"""The leader's loop stores the control plane's backups in a real vault, of either release."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.cluster_backup.file import BackupFile
+from shared.messages.vault import (
+    Accepted,
+    FileRetention,
+    KeepFile,
+    MakeTarget,
+    TargetMade,
+    VaultRequest,
+)
+from shared.parts.restores import Restored
+from shared.records.backups import Vault
+from tests import previous_release
+from tests.vault import vault_process
+from tests.vault.saving import TARGET
+from tests.vault.vault_process import VaultProcess, running_vault
+from tests.worlds.agent.relay_world import Certificates
+from tests.worlds.features.own_backups import OwnBackups
+
+
+@pytest.fixture
+def place() -> Iterator[Path]:
+    with tempfile.TemporaryDirectory(prefix="ncv") as name:
+        yield Path(name)
+
+
+def borg(place: Path, passphrase: str, *words: str) -> bytes:
+    home = {"HOME": str(place), "PATH": os.defpath, "BORG_PASSPHRASE": passphrase}
+    return subprocess.check_output(("borg", *words), env=home, cwd=place)
+
+
+@pytest.mark.parametrize("is_previous", [False, True], ids=["present", "previous"])
+async def test_recent_backups_displace_no_daily_one_and_none_from_before_a_restore(
+    place: Path, is_previous: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The vault has no minimum age, so it deletes whatever it is allowed to."""
+    if is_previous:
+        monkeypatch.setattr(vault_process, "ROOT", previous_release.unpack(place))
+    it = OwnBackups()
+    await it.plan("used")
+    it.world.clock.at += timedelta(days=31)
+    repository = place / "target" / "novacron"
+    with running_vault(place, Certificates(place)) as vault:
+        make = MakeTarget(target=it.target().id, url=str(repository.parent))
+        passphrase = vault.call(make, TargetMade).passphrase
+
+        async def call(_: Vault, request: VaultRequest, limit_s: float = 0) -> Accepted:
+            return await asyncio.to_thread(vault.call, request, Accepted)
+
+        async def back_up_change() -> str:
+            it.change()
+            await it.run(13)
+            made_at = it.target().control_plane_newest_at
+            return f"file.control-plane-recent.{made_at:%Y%m%dT%H%M%S}.novacron.gz"
+
+        def files() -> list[str]:
+            listed = json.loads(borg(place, passphrase, "list", "--json", str(repository)))
+            return sorted(archive["name"] for archive in listed["archives"])
+
+        it.elect(vaults=call)
+        await it.run()
+        daily = f"file.control-plane.{it.target().control_plane_at:%Y%m%dT%H%M%S}.novacron.gz"
+        await back_up_change()
+        good = await back_up_change()
+        assert files() == [good, daily]
+
+        now = it.world.clock.now()
+        restored = Restored(backup_at=now, at=now, recovering=False, awaits_review=True)
+        it.set_cluster(restored=restored)
+        first, second = await back_up_change(), await back_up_change()
+        assert files() == [good, *[first] * is_previous, second, daily]
+
+        it.set_cluster(restored=replace(restored, awaits_review=False))
+        newest = await back_up_change()
+        assert files() == [newest, daily]
+
+    # As the manual says.
+    borg(place, passphrase, "extract", f"{repository}::{newest}")
+    header = BackupFile(place / newest.split(".", 2)[2]).check().header
+    assert header.made_at == it.target().control_plane_newest_at
+
+
+def test_the_space_of_deleted_files_is_freed(vault: VaultProcess, directory: Path) -> None:
+    size = 2**20
+    for number in range(4):
+        data, rule = os.urandom(size), FileRetention()
+        request = KeepFile(target=TARGET, kind="a", name=f"{number}", data=data, retention=rule)
+        vault.call(request, Accepted)
+    segments = (directory / "backups" / "novacron" / "data").glob("*/*")
+    assert size < sum(segment.stat().st_size for segment in segments) < 2 * size
