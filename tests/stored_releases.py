@@ -12,9 +12,9 @@ from shared.version import release_of
 from tests.source_tree import ROOT
 
 STORED = ROOT / "tests" / "data" / "stored"
-# Stored records name a vault and receivers at these loopback ports, and a leader connects to them.
+# Stored records name a vault, receivers and a member cell at these ports; a leader connects there.
 PEER_ADDRESS = "127.77.0.1"
-VAULT_PORT, RECEIVER_PORT = 14446, 14443
+VAULT_PORT, RECEIVER_PORT, MEMBER_PORT = 14446, 14443, 14444
 
 
 def releases_since(first: str) -> list[str]:

@@ -11,11 +11,13 @@ import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
+from typing import cast
 
 import numpy as np
 
 from agent.kvm.state import store_and_reprobe
 from agent.libvirt.storage.pool_mounts import PoolMounts
+from controlplane.cli.core.client import Client
 from controlplane.cli.core.context import ClientContext, ConfigFile, SavedLogin, save_config
 from controlplane.features.ledger.files import LedgerFolder
 from controlplane.telemetry.cpu_week import WeekFiles
@@ -24,8 +26,9 @@ from controlplane.telemetry.quarter_hours import QuarterTotal, encode_rows, keys
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.virtualization import KVM, KvmCause, KvmFinding
 from shared.runtime.executor import inline
-from standalone.cell import PortNumbers, Record, make_cell
+from standalone.cell import PortNumbers, Record, make_cell, read_record
 from standalone.layout import Layout
+from standalone.local_vault import LocalVault, Progress
 from tests.worlds.core.metrics_history import Recorded
 from tests.worlds.features.ledger_world import LedgerWorld, Replica
 
@@ -33,6 +36,7 @@ QUARTER = QuarterTotal(
     quarter=1_995_600, used_s=1350.0, covered_vcpu_s=3600.0, running_vcpus=4, replicas=("r1",)
 )
 FINDING = KvmFinding(virtualization=KVM, cause=KvmCause.WORKS, detail="a guest booted under KVM")
+VAULT_PROGRESS = Progress(has_joined=True, has_target=True)
 LOGINS = ConfigFile(
     current="work",
     contexts={
@@ -114,9 +118,14 @@ async def _store_node_facts(state_dir: Path) -> None:
 
 
 def _store_standalone(directory: Path) -> None:
-    """Store only the record: the configuration files are written again at each start."""
+    """Store only the records: the configuration files are written again at each start."""
     with tempfile.TemporaryDirectory() as name:
         layout = layout_in(Path(name))
         make_cell(layout, Record(name="n1", address="127.0.0.1", ports=PortNumbers(api=9443)), None)
         directory.mkdir()
         shutil.copy(layout.record_file, directory)
+        local_vault(layout_in(directory))._save(VAULT_PROGRESS)
+
+
+def local_vault(layout: Layout) -> LocalVault:
+    return LocalVault(layout, read_record(layout), cast(Client, None), print)

@@ -19,6 +19,7 @@ from agent.append_log import FileLog
 from agent.inventory import NodeFacts
 from agent.record_copies import CopyFiles
 from agent.session.grpc import Dialler
+from agent.session.session import ReadHardware
 from agent.simulated.consoles import SimulatedConsoles
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
@@ -73,6 +74,7 @@ class WitnessNode(SimulatedNodeState):
         self.boot_id = str(uuid.uuid4())
         self.starts: Counter[str] = Counter()
         self.ends: Counter[str] = Counter()
+        self.read_hardware: ReadHardware | None = None
         self._ran: set[str] = set()
 
     def changed(self, name: str) -> None:
@@ -136,6 +138,7 @@ async def simulated_agent(
             dial=dialler.session,
             rng=rng,
             guests=_guests(node, dialler),
+            read_hardware=node.read_hardware,
         ),
     )
     buffer = SampleBuffer(SAMPLE_PERIOD_S)

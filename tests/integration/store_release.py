@@ -1,7 +1,7 @@
 """Makes the sample of what this release stores: ``python -m tests.integration.store_release DIR``.
 
 A real cluster with two simulated nodes, a real vault, and one object of each kind. It needs root,
-for libvirtd and for the sshd of an import source.
+for libvirtd, Ceph and the sshd of an import source.
 """
 
 from __future__ import annotations
@@ -14,45 +14,51 @@ import tempfile
 import zipfile
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
-import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from msgspec.structs import replace
 
 from agent.simulated.fabric import SimulatedFabric
 from controlplane.services.schemas.views import OperationView
-from controlplane.store import keys
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.history import History
 from controlplane.store.history_filter import EntryFilter, EntryType, Owners
 from shared.messages.vault import Accepted, KeepFile, MakeTarget, OfferDisks, Stage, TargetMade
-from shared.parts.ovn import OvnFacts
+from shared.parts.ovn import OvnFacts, UplinkFacts
 from shared.records.history_entries import AuditRecord
 from shared.runtime.executor import inline
 from shared.version import VERSION
+from tests.contract.disks.node_sample import store_node
 from tests.contract.disks.standby_sample import store_standby
+from tests.integration.feature_samples import records_of, store_every_kind, use_features
 from tests.integration.file_samples import store_files
 from tests.integration.replica_api import BASE, Api, until
 from tests.integration.replica_process import Settings, free_ports
 from tests.integration.simulated_agent import WitnessNode
-from tests.integration.world import SHORT_LEASE, World, new_world
+from tests.integration.world import LONG_LEASE, World, new_world
 from tests.stored_releases import PEER_ADDRESS, RECEIVER_PORT, VAULT_PORT, refusing
 from tests.vault.disks import make_disk, write
 from tests.vault.played_proxmox import PlayedProxmox
 from tests.vault.saving import DISK_MIB, TARGET, VM, order, save
 from tests.vault.source_host import source_host
 from tests.vault.vault_process import START_LIMIT_S, running_vault, start_vault
+from tests.worlds.agent.hardware_files import HardwareFiles, sata
 from tests.worlds.agent.relay_world import Certificates
+from tests.worlds.contract.clouds.moto_site import moto_site
+from tests.worlds.contract.clouds.site import Site
 from tests.worlds.integration.ledger_files import backdate, files_of
+from tests.worlds.integration.terraform import command_of
 from tests.worlds.integration.vault_join import command
 from vault.engine import unfinished
 from vault.source_files import KnownVm, SourceFiles
 
 PASSWORD = "a sample of a password"
 RECEIVER = f"https://{PEER_ADDRESS}:{RECEIVER_PORT}"
+UPLINK = UplinkFacts(name="wan", bridge="br0", mtu=1500)
 LIBRARY = (
     ("/networks", {"name": "lan", "nat": True, "subnet": "10.77.1.0/24"}),
     ("/flavors", {"name": "small", "vcpus": 1, "memory_mib": 64, "root_gib": 1}),
@@ -83,22 +89,15 @@ KNOWN_VM = KnownVm(key="100", decided=(1, 42), stamp="a stamp")
 UNFINISHED = unfinished.Unfinished(url="/srv/backups", vm="vm-2")
 
 
-async def store(directory: Path) -> None:
+async def store(directory: Path, cloud: Site) -> None:
     """Fill a directory with all that a cell of this release has stored."""
-    async with new_world(SHORT_LEASE | replica_settings()) as world:
+    clouds: Settings = {"clouds": {"hosts": [cloud.proxy.host], "allow_http": True}}
+    async with new_world(LONG_LEASE | replica_settings() | clouds) as world:
         await _close_days(world)
-        await _use(world)
+        await _use(world, cloud, directory)
         answer = await world.api.send("GET", f"{BASE}/cluster/backup")
         (directory / "cell.backup").write_bytes(answer.content)
-        client = world.store()
-        records = [
-            (each.key, each.value)
-            async for listing in client.scan(keys.ROOT)
-            for each in listing.items
-            if keys.is_committed(each.key)
-        ]
-        await client.close()
-        (directory / "etcd.msgpack").write_bytes(msgspec.msgpack.encode(records))
+        (directory / "etcd.msgpack").write_bytes(await records_of(world))
         shutil.copytree(world.cell.directory / "agents" / "n1", directory / "agent")
         shutil.copytree(world.cell.files.root, directory / "cell")
         world.replica.terminate()
@@ -106,11 +105,12 @@ async def store(directory: Path) -> None:
             shutil.copytree(world.replica.data_dir / folder, directory / folder)
         (directory / "ovn").mkdir()
         shutil.copy(world.replica.data_dir / "ovn" / "south.db", directory / "ovn")
-        with (
-            closing(sqlite3.connect(world.replica.data_dir / "history.sqlite")) as found,
-            closing(sqlite3.connect(directory / "history.sqlite")) as copy,
-        ):
-            found.backup(copy)  # also what is still in its log
+        for name in ("history.sqlite", "cells.sqlite"):
+            with (
+                closing(sqlite3.connect(world.replica.data_dir / name)) as found,
+                closing(sqlite3.connect(directory / name)) as copy,
+            ):
+                found.backup(copy)  # also what is still in its log
     await _archive(directory)
 
 
@@ -137,7 +137,7 @@ async def _close_days(world: World) -> None:
     await until(are_closed, "closed days of the ledger")
 
 
-async def _use(world: World) -> None:
+async def _use(world: World, cloud: Site, directory: Path) -> None:
     """Leave two VMs, one of them stopped and one with a snapshot, and the history of a third."""
     api = world.api
     public = Ed25519PrivateKey.generate().public_key()
@@ -147,8 +147,11 @@ async def _use(world: World) -> None:
     fabric = SimulatedFabric()
     nodes = WitnessNode("n1", fabric), WitnessNode("n2", fabric)
     for number, node in enumerate(nodes, 1):
-        ovn = OvnFacts(release="23.03.1", address=f"192.0.2.{number}", mtu=1442)
+        ovn = OvnFacts(release="23.03.1", address=f"192.0.2.{number}", mtu=1442, uplinks=(UPLINK,))
         node.facts = replace(node.facts, ovn=ovn)
+    hardware = HardwareFiles(world.cell.directory / "hardware")
+    hardware.disks(sata("SATA1", reallocated=8))
+    nodes[1].read_hardware = partial(asyncio.to_thread, hardware.read)
     async with world.agent(nodes[0]), world.agent(nodes[1]):
         for path, body in LIBRARY:
             await _post(api, path, body)
@@ -173,6 +176,7 @@ async def _use(world: World) -> None:
         with tempfile.TemporaryDirectory(prefix="ncv") as name:
             async with _joined_vault(world, Path(name)):
                 await _import(api, Path(name))
+        await use_features(world, cloud.account, directory)
 
 
 async def _replicate(api: Api) -> None:
@@ -260,10 +264,13 @@ def store_target(directory: Path) -> None:
 def main(folder: Path) -> None:
     with tempfile.TemporaryDirectory() as name:
         directory = Path(name)
-        with refusing(RECEIVER_PORT):
-            asyncio.run(store(directory))
+        command_of("terraform")  # downloads it, which is impossible beside moto
+        with moto_site() as cloud, refusing(RECEIVER_PORT):
+            asyncio.run(store(directory, cloud))
+            store_every_kind(directory / "terraform")
         asyncio.run(store_files(directory))
         asyncio.run(store_standby(directory / "standby"))
+        asyncio.run(store_node(directory))
         store_target(directory)
         with zipfile.ZipFile(folder / f"{VERSION}.zip", "w", zipfile.ZIP_DEFLATED) as archive:
             for path in sorted(directory.rglob("*")):

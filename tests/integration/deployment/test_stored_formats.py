@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
+import base64
 import hashlib
+import json
 import random
+import re
 import shutil
 import sqlite3
 from contextlib import closing
@@ -29,9 +33,7 @@ from controlplane.record_kinds import RESOURCES
 from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.store import keys
 from controlplane.store.audit_archive import AuditArchive
-from controlplane.store.etcd_pool import connect
 from controlplane.store.history import History
-from controlplane.store.port import CommitGuard, Committed, Put
 from controlplane.telemetry.cpu_week import WeekFiles
 from controlplane.telemetry.point_files import PointFolder
 from controlplane.telemetry.quarter_hours import cpus_in, keys_of
@@ -46,26 +48,40 @@ from shared.runtime.codec import unpack
 from shared.runtime.executor import inline
 from shared.runtime.ids import IdSource, new_cell
 from standalone.cell import read_record
+from tests import previous_release
 from tests.contract.store.etcd_process import EtcdCluster
+from tests.integration.feature_samples import DECLARED
 from tests.integration.file_samples import FINDING, LOGINS, QUARTER, layout_in, mounts_in
 from tests.integration.replica_api import BASE, Api, until
 from tests.integration.replica_process import Cell, ReplicaProcess
 from tests.integration.store_release import IMAGE, PASSWORD, replica_settings
 from tests.integration.world import LONG_LEASE
-from tests.stored_releases import RECEIVER_PORT, VAULT_PORT, refusing, releases_since, unpack_stored
+from tests.sim.previous import load
+from tests.stored_releases import (
+    MEMBER_PORT,
+    RECEIVER_PORT,
+    VAULT_PORT,
+    refusing,
+    releases_since,
+    unpack_stored,
+)
+from tests.worlds.cli.terraform import Instance, Run
 from tests.worlds.core.metrics_history import NOON, Recorded
+from tests.worlds.integration.stored_records import fill, items
+from tests.worlds.integration.terraform import environment
 from tests.worlds.shared.released_samples import is_part_of, plain
 
 # By release: the schema level, and the names of the VMs that were there.
-LEVELS = {"0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5}
+LEVELS = {"0.3.0": 2, "0.4.0": 3, "0.5.0": 4, "0.6.0": 5, "0.7.0": 6}
 VMS = {
     "0.3.0": {"web-1", "web-2"},
     "0.4.0": {"web-1", "web-2", "seeded"},
     "0.5.0": {"web-1", "web-2"},
     "0.6.0": {"web-1", "web-2"},
+    "0.7.0": {"web-1", "web-2", "locked", "declared", "workers"},
 }
-# The names of the objects in the archives from 0.6.0 on, by their path in the API.
-NAMES = {
+# The names of each release's objects, by their path in the API.
+_OF_0_6 = {
     "networks": {"lan", "app"},
     "images": {"empty", "tiny"},
     "volumes": {"orders"},
@@ -88,10 +104,26 @@ NAMES = {
     "import-sources": {"old"},
     "imports": {"shop"},
 }
+_OF_0_7 = _OF_0_6 | {
+    "networks": {"lan", "app", "public"},
+    "images": {"empty", "tiny", "shop"},
+    "templates": {"web", "worker"},
+    "security-groups": {"default", "web"},
+    "routers": {"edge"},
+    "floating-ips": {"203.0.113.21"},
+    "load-balancers": {"front"},
+    "vm-groups": {"workers"},
+    "schedules": {"office"},
+    "pools": {"default", "fast"},
+    "cells": {"berlin", "rome"},
+    "clouds": {"amazon"},
+    "admission-rules": {"small"},
+    "event-rules": {"rescue"},
+}
+NAMES = {"0.6.0": _OF_0_6, "0.7.0": _OF_0_7}
+# The stored cluster has none of these kinds; ``tests/data/samples`` has them.
+ONLY_IN_SAMPLES = {"Admission", "Alert", "DeadLetters", "Dismissals", "Guesses", "LogOut"}
 since_0_6 = pytest.mark.parametrize("release", releases_since("0.6.0"))
-
-# etcd takes 128 in one transaction; the mark is one more.
-WRITES_AT_ONCE = 100
 
 
 @pytest.fixture(params=releases_since("0.3.0"))
@@ -104,9 +136,15 @@ def stored(release, tmp_path):
     return unpack_stored(release, tmp_path)
 
 
-def items(stored):
-    kind = list[tuple[str, bytes]]
-    return msgspec.msgpack.decode((stored / "etcd.msgpack").read_bytes(), type=kind)
+def every_item(stored):
+    """Return the records of the cluster, and those of its member cell."""
+    member = stored / "member"
+    return items(stored) + (items(member) + items(member, "invited") if member.exists() else [])
+
+
+def names_of(vms):
+    """Return the names of VMs; that of a group's member ends with random letters."""
+    return {re.sub("^workers-.*", "workers", vm.name) for vm in vms}
 
 
 def vms_of(records):
@@ -120,11 +158,11 @@ def vms_of(records):
 @pytest.mark.etcd
 async def test_a_replica_leads_what_etcd_of_an_older_release_has(stored, release) -> None:
     with (
-        refusing(VAULT_PORT, RECEIVER_PORT),
+        refusing(VAULT_PORT, RECEIVER_PORT, MEMBER_PORT),
         EtcdCluster() as etcd,
         Cell(etcd.endpoints, found=stored / "cell") as cell,
     ):
-        await fill(etcd.endpoints, items(stored))
+        await fill(etcd.endpoints, items(stored), revision_seen(stored))
         replica = ReplicaProcess(cell, "r2", LONG_LEASE | replica_settings())
         replica.data_dir.mkdir()
         shutil.copy(stored / "history.sqlite", replica.data_dir)
@@ -137,13 +175,16 @@ async def test_a_replica_leads_what_etcd_of_an_older_release_has(stored, release
                 level = LEVELS[release]
                 assert cluster.schema_level == level
                 assert cluster.upgrade_pending == (level < SCHEMA_LEVEL)
-                assert {vm.name for vm in await api.vms()} == VMS[release]
+                assert names_of(await api.vms()) == VMS[release]
                 assert {node.name for node in await api.nodes()} == {"n1", "n2"}
                 events = await api.send("GET", f"{BASE}/events", kind="vm.deleted")
                 assert len(events.json()["items"]) == 1
                 await (check_objects if level >= STORAGE_LEVEL else check_library)(api, release)
                 if (stored / "ovn").exists():
                     await check_ovn(replica)
+                if (stored / "terraform").exists():
+                    login = environment(cell.files.ca_file, cell.token, replica.api_url)
+                    await asyncio.to_thread(check_terraform, stored / "terraform", login)
         assert " aside" not in replica.log_text()
         assert "Traceback" not in replica.log_text()
 
@@ -155,12 +196,33 @@ async def check_library(api, release) -> None:
 
 
 async def check_objects(api, release) -> None:
-    for kind, names in NAMES.items():
+    for kind, names in NAMES[release].items():
         found = (await api.send("GET", f"{BASE}/{kind}")).json()
         assert {item["name"] for item in found["items"]} == names, (release, kind)
     # The password's hash is still understood.
     login = await api.send("POST", f"{BASE}/sessions", {"user": "ada", "password": PASSWORD})
     assert login.is_success, login.text
+
+
+def revision_seen(stored) -> int:
+    """Return a revision that is no older than those in Terraform's state."""
+    has_state = (stored / "terraform").exists()
+    return BackupFile(stored / "cell.backup").check().header.revision if has_state else 0
+
+
+def check_terraform(directory, login) -> None:
+    """Check that the provider plans no change for the stored state."""
+    run = Run(login | {"HOME": str(directory), "TF_DATA_DIR": str(directory)})
+    resources = json.loads((directory / "cluster.json").read_text())["resources"]
+    assert len(resources) == len(DECLARED)
+    for resource in resources:
+        kind, (saved,) = resource["type"].removeprefix("novacron_"), resource["instances"]
+        config = {name.removeprefix(f"{kind}_"): value for name, value in DECLARED[kind].items()}
+        instance = Instance(run, kind, **config)
+        instance.state = instance.type.upgraded(json.dumps(saved["attributes"]).encode())
+        instance.private = base64.b64decode(saved["private"])
+        assert instance.is_unchanged(), kind
+    run.provider.cluster.transport.close()
 
 
 async def check_ovn(replica) -> None:
@@ -173,26 +235,6 @@ async def check_ovn(replica) -> None:
     assert "southbound database starts empty" not in replica.log_text()
 
 
-async def fill(endpoints, records) -> None:
-    """Write records into an empty etcd, under a term that is over afterwards."""
-    store = connect(endpoints, None)
-    try:
-        lease = await store.grant_lease(60)
-        held = msgspec.msgpack.encode({"replica": "loader", "incarnation": "1"})
-        term = (await store.campaign(held, lease)).leader.create_revision
-        (mark,) = (Put(key, value) for key, value in records if key == keys.COMMIT_MARKER)
-        others = [Put(key, value) for key, value in records if key.startswith(keys.COMMITTED)]
-        marked_at = 0
-        for start in range(0, len(others), WRITES_AT_ONCE):
-            writes = [mark, *others[start : start + WRITES_AT_ONCE]]
-            done = await store.commit(CommitGuard(term, marked_at), writes)
-            assert isinstance(done, Committed)
-            marked_at = done.revision
-        await store.revoke_lease(lease)
-    finally:
-        await store.close()
-
-
 def test_a_backup_is_read_and_restored_whole(stored, release) -> None:
     backup = BackupFile(stored / "cell.backup")
     summary = backup.check()
@@ -202,7 +244,7 @@ def test_a_backup_is_read_and_restored_whole(stored, release) -> None:
     assert restoration.left_out == ()
     assert (restoration.vms, len(restoration.nodes)) == (len(VMS[release]), 2)
     written = vms_of((put.key, put.value) for put in restoration.puts)
-    assert {vm.name for vm in written} == VMS[release]
+    assert names_of(written) == VMS[release]
     assert sum(map(len, backup.history())) > 20
 
 
@@ -250,7 +292,7 @@ def test_the_archive_of_audit_records_is_whole(stored, release) -> None:
 
 
 def test_no_field_of_a_stored_record_is_lost(stored) -> None:
-    records = [(key, value) for key, value in items(stored) if keys.holds_record(key)]
+    records = [(key, value) for key, value in every_item(stored) if keys.holds_record(key)]
     assert len(records) > 5
     for key, value in records:
         read = unpack(value, keys.record_kind(key))
@@ -258,11 +300,18 @@ def test_no_field_of_a_stored_record_is_lost(stored) -> None:
 
 
 @since_0_6
-def test_the_archive_has_a_record_of_every_resource_kind(stored) -> None:
+def test_the_archive_has_a_record_of_every_resource_kind(stored, release) -> None:
     kinds = {keys.record_kind(key) for key, _ in items(stored) if keys.holds_record(key)}
     words = {f"{RESOURCES[kind]}s" for kind in kinds & RESOURCES.keys()}
-    assert words == {*NAMES, "silences"}
+    assert words == {*NAMES[release], "silences"}
     assert kinds >= {StandbySeries, BackupSeries, LedgerHead, JoinToken, Preferences, Share}
+
+
+def test_the_newest_archive_has_a_record_of_every_kind_that_its_release_knows(tmp_path) -> None:
+    found = every_item(unpack_stored(previous_release.VERSION, tmp_path))
+    stored = {keys.record_kind(key).__name__ for key, _ in found if keys.holds_record(key)}
+    known = load("controlplane.record_kinds")
+    assert {kind.__name__ for kind in (*known.OTHERS, *known.RESOURCES)} - stored <= ONLY_IN_SAMPLES
 
 
 @since_0_6
@@ -320,7 +369,7 @@ async def test_the_week_of_cpu_use_has_its_quarter_hour(stored) -> None:
 @since_0_6
 def test_replica_and_agent_know_the_content_of_an_image(stored) -> None:
     folder = ImageFolder(stored / "images")
-    (image_id,) = folder.ids()
+    (image_id,) = (each for each in folder.ids() if folder.read(each, 0, 256) == IMAGE[:256])
     assert folder.read(image_id, 0, 2 * len(IMAGE)) == IMAGE
     assert folder.digests(image_id) == hashlib.sha256(IMAGE).digest()
     (state,) = DownloadStateFiles(stored / "agent" / "images").read()

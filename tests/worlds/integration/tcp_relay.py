@@ -16,8 +16,12 @@ class TcpRelay:
     """
 
     def __init__(
-        self, target_port: int, tls: tuple[ssl.SSLContext, ssl.SSLContext] | None = None
+        self,
+        target_port: int,
+        tls: tuple[ssl.SSLContext, ssl.SSLContext] | None = None,
+        at: tuple[str, int] = ("127.0.0.1", 0),
     ) -> None:
+        self._at = at
         self._server_tls, self._client_tls = tls or (None, None)
         self._trap: tuple[bytes, bool, asyncio.Event] | None = None
         self.delay_s = 0.0
@@ -30,10 +34,8 @@ class TcpRelay:
         self.restore()
 
     async def __aenter__(self) -> TcpRelay:
-        self._server = await asyncio.start_server(
-            self._accept, "127.0.0.1", 0, ssl=self._server_tls
-        )
-        self.url = f"https://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+        self._server = await asyncio.start_server(self._accept, *self._at, ssl=self._server_tls)
+        self.url = f"https://{self._at[0]}:{self._server.sockets[0].getsockname()[1]}"
         return self
 
     async def __aexit__(self, *_: object) -> None:
