@@ -28,7 +28,7 @@ from shared.records.vm_groups import VmGroup
 from shared.records.vm_schedules import VmSchedule
 from shared.records.webhooks import Backlog, DeadLetters, Positions
 
-IGNORED_KINDS: frozenset[type[Record]] = frozenset(
+IGNORED_KINDS: frozenset[type] = frozenset(
     # What a request changes is in other records.
     {Operation, IdempotencyRecord}
     # People log in again.
