@@ -118,9 +118,7 @@ async def simulated_agent(
     log = FileLog(state_dir / "fence")
     driver = SimulatedDriver(node, clock, SlowCalls())
     dialler = Dialler(tls, rng)
-    images = ImagePorts(
-        driver.images, DownloadStateFiles(state_dir / "images"), dialler.image, disk, rng
-    )
+    downloads = DownloadStateFiles(state_dir / "images")
     agent = Agent(
         _facts(node),
         tuple(replicas),
@@ -129,7 +127,7 @@ async def simulated_agent(
             relays=SimulatedRelays(node.fabric, node.address),
             log=log,
             offload=disk,
-            images=images,
+            images=ImagePorts(driver.images, downloads, dialler.image, disk, rng),
             disks=driver.disks,
             restores=driver.restores,
             standbys=driver.standbys,
