@@ -15,7 +15,7 @@ from tests.lab.guests.guest_image import QUICK_BOOT
 from tests.lab.layout import NODE_CONFIG_DIR, NODE_STATE_DIR
 from tests.lab.link import wait_until
 from tests.lab.nodes import POOLS, LightNode
-from tests.lab.novacron import Novacron
+from tests.lab.novacron import NOVACRON, Novacron
 from tests.lab.observers.audit import virsh
 
 pytestmark = pytest.mark.lab
@@ -70,6 +70,10 @@ def test_a_restored_node_runs_no_vm_until_the_original_is_confirmed_off(tmp_path
         await_refusal(spare)
         assert (runs_on(original), runs_on(spare)) == (True, False)
         assert f"{spare.address} used this node's certificate" in novacron("node", "show", "n1")
+        doctor = subprocess.run(
+            (*NOVACRON, "doctor"), env=novacron.environ, capture_output=True, text=True, check=False
+        )
+        assert "node n1: another machine uses its certificate" in doctor.stdout
         wait_until(
             lambda: "node_duplicate" in novacron("alert", "ls", "-o", "json"),
             "the alert",

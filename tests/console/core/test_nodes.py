@@ -6,6 +6,7 @@ from playwright.sync_api import Page, expect
 
 from controlplane.commands.node.drains import RequestDrain
 from controlplane.commands.node.node_off import ConfirmOff
+from controlplane.commands.node.replacement import RecordOtherMachine
 from controlplane.power.agents import AGENTS
 from controlplane.sagas.drain import DRAINING
 from shared.model import Node
@@ -163,6 +164,28 @@ def test_a_node_that_is_off_is_found_by_its_state(cell: ServedWorld, open_page: 
 
     expect(_names(page)).to_have_text(["n3"])
     assert page.url.endswith("/nodes?q=state%3Aoff")
+
+
+def test_another_machine_with_a_nodes_certificate_is_shown(
+    cell: ServedWorld, open_page: Open
+) -> None:
+    cell.apply(
+        RecordOtherMachine(
+            name="n3",
+            address="192.0.2.99",
+            boot_id="boot of a copy",
+            identity=None,
+            running_guests=2,
+            concurrent=False,
+        )
+    )
+    page = open_page(cell, "/nodes/n3")
+    band = page.get_by_text("It runs 2 VMs, which may now run twice.")
+    expect(band).to_contain_text("192.0.2.99")
+
+    page.get_by_role("button", name="Confirm old machine off").click()
+
+    expect(page.get_by_role("dialog").get_by_role("textbox")).to_be_visible()
 
 
 def _names(page: Page) -> object:

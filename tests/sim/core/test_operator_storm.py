@@ -257,7 +257,7 @@ BUGS = {
     "a boot ID proves an end": (
         another_machine,
         0,
-        [(admission, "check_replacement", nothing), (nodes, "check_replacement", nothing)],
+        [(module, "check_replacement", lambda *_: None) for module in (admission, nodes)],
     ),
 }
 

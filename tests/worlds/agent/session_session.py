@@ -10,6 +10,7 @@ from contextlib import asynccontextmanager
 from agent.app import Agent, AgentPorts, GuestPorts
 from agent.append_log import MemoryLog
 from agent.inventory import NodeFacts
+from agent.session.machine import ReadIdentity
 from agent.simulated.consoles import SimulatedConsoles
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.fabric import SimulatedRelays
@@ -33,7 +34,8 @@ FIRST = Term(1, 1)
 class Site:
     """One agent and the replicas it dials; the test takes their ends of the streams."""
 
-    def __init__(self) -> None:
+    def __init__(self, read_identity: ReadIdentity | None = None) -> None:
+        """With ``read_identity``, the agent also has the port for standbys."""
         self.state = SimulatedNodeState(simulated_facts())
         self.driver = SimulatedDriver(self.state, StillClock())
         self.dialled: list[str] = []
@@ -66,6 +68,8 @@ class Site:
             exports=SimulatedExports(self.state.fabric, self.state.address),
             dial=self._dial,
             rng=random.Random(1),
+            read_identity=read_identity,
+            standbys=self.driver.standbys if read_identity else None,
             guests=GuestPorts(
                 consoles=SimulatedConsoles(self.state),
                 agents=SimulatedGuestAgents(self.state),
@@ -122,8 +126,8 @@ class Site:
 
 
 @asynccontextmanager
-async def site() -> AsyncIterator[Site]:
-    made = Site()
+async def site(read_identity: ReadIdentity | None = None) -> AsyncIterator[Site]:
+    made = Site(read_identity)
     try:
         yield made
         assert not made.running.done(), "nothing that a peer does ends the agent"

@@ -6,11 +6,13 @@ import pytest
 
 from agent.append_log import MemoryLog
 from agent.fence import BOOTS_MAX, Fence
+from agent.hypervisor.standbys import CAPTURE_PREFIX
 from agent.session.machine import MachineHistory
 from shared.errors import HypervisorUnavailable
 from shared.model import Term
 from shared.parts.machines import MachineIdentity
 from shared.runtime.executor import inline
+from tests.worlds.agent.session_session import site
 
 OWN = MachineIdentity(firmware_uuid="1", macs=("a",))
 SPARE = MachineIdentity(firmware_uuid="2", macs=("b",))
@@ -76,6 +78,22 @@ async def test_a_failed_read_does_not_erase_the_identity_of_a_boot():
         await history.evidence()
     for _ in range(2):
         assert (await history.evidence())[0].identity == OWN
+
+
+@pytest.mark.virtual_clock
+async def test_an_agent_deletes_its_nodes_temporary_files_only_after_a_session():
+    async def read():
+        return SPARE
+
+    async with site(read) as it:
+        volumes, capture = it.state.pools["default"], f"{CAPTURE_PREFIX}n1@vm-1.root.1.qcow2"
+        volumes[capture] = 1
+        await asyncio.sleep(60)
+        assert capture in volumes
+        _, hello = await it.welcome()
+        await asyncio.sleep(1)
+        assert capture not in volumes
+        assert hello.machine.identity == SPARE
 
 
 async def test_a_new_boot_is_accepted_only_by_a_session():
