@@ -25,6 +25,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     One of ``midnights_every`` seeds closes a day of the ledger, while replicas' disks fail.
     In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
     One of ``ceph_every`` has a Ceph pool, with VMs from images that get deleted.
+    In one of ``copies_every``, copies of nodes boot on spare machines.
     Without ``markers``, shared pools are not verified, and nodes report each change of free space;
     the seeds of most planted bugs depend on that.
     ``webhooks`` get the events, also days after all else has come to rest.
@@ -50,6 +51,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     restarts: int = 3
     next_sizes_every: int = 0
     ceph_every: int = 0
+    copies_every: int = 0
     markers: bool = False
     webhooks: bool = False
     tpms: bool = False
@@ -77,5 +79,6 @@ EVERYTHING = SimulationSettings(
     midnights_every=3,
     next_sizes_every=2,
     ceph_every=7,
+    copies_every=3,
     markers=True,
 )

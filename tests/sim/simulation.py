@@ -354,6 +354,9 @@ class _Run:
                 tasks.create_task(self._automation.run(self._settings.duration_s))
             if self._base_images is not None:
                 tasks.create_task(self._base_images.run(self._settings.duration_s))
+            every = self._settings.copies_every
+            if every > 0 and (self._seed - 1) % every == 0 and self._faults is not None:
+                tasks.create_task(self._faults.copy_nodes(self._settings.duration_s))
             if self._has_midnight:
                 tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
             every = self._settings.next_sizes_every

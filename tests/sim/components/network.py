@@ -88,6 +88,8 @@ class Network:
         self._cuts: dict[Link, asyncio.Event] = {}
         self._slow: dict[Link, tuple[float, float]] = {}
         self._streams: list[tuple[Stream, Stream]] = []
+        # The names in the certificates of hosts that use another host's.
+        self.certificates: dict[str, str] = {}
 
     # What the cluster does.
 
@@ -242,7 +244,7 @@ class Network:
 
     async def _serve(self, listener: _Listener, method: str, stream: Stream, host: str) -> None:
         try:
-            await listener.serve(method, stream, host)
+            await listener.serve(method, stream, self.certificates.get(host, host))
         finally:
             await stream.close()
 

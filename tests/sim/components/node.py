@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from agent.app import Agent, AgentPorts, GuestPorts
 from agent.append_log import MemoryLog
+from agent.fence import Boot, Fence
 from agent.inventory import NodeFacts
 from agent.record_copies import MemoryCopies
 from agent.relay.reach import REACH_LIMIT_S
@@ -23,12 +24,14 @@ from agent.storage.image_state import MemoryDownloadStates
 from agent.telemetry.sample_buffer import SampleBuffer
 from agent.telemetry.sampler import Sampler
 from agent.telemetry.uploader import SampleUploader, TelemetryChannel
+from controlplane.features.ovn.simulated import OvnTimes, SimulatedOvn
 from shared.journals.fencing import Reached
 from shared.messages.consoles import CONSOLE_METHOD
 from shared.messages.protocol import SESSION_METHOD
 from shared.messages.samples import Sample
 from shared.messages.telemetry import TELEMETRY_METHOD
 from shared.model import ObservedPower
+from shared.parts.machines import MachineIdentity
 from shared.records.images import IMAGE_METHOD, ImageRequest
 from shared.runtime.executor import inline
 from shared.version import VERSION
@@ -62,17 +65,24 @@ class SimNode:
     """``is_previous``: its next agent is of the previous release.
 
     ``slow_log_s``: how long a write to the agent's log takes, at least and at most. ``is_gone``:
-    its power never comes back. ``labels`` are those of its next agent."""
+    its power never comes back. ``labels`` are those of its next agent. A copy has the
+    certificate of ``node_name``, and neither reaches other nodes nor shares their storage."""
 
-    def __init__(self, cluster: SimCluster, name: str, replicas: tuple[str, ...]) -> None:
+    def __init__(
+        self, cluster: SimCluster, name: str, replicas: tuple[str, ...], copy_of: str = ""
+    ) -> None:
         self._cluster = cluster
         self._rng = cluster.part()
         self._replicas = replicas
         self._boots = 0
         self._started = 0
         self.name = name
-        self.state = SimulatedNodeState(cluster.facts(), cluster.fabric, name)
-        self.ovn = NodeOvn(cluster.ovn, self.state)
+        self.node_name = copy_of or name
+        self.hardware = MachineIdentity(firmware_uuid=f"uuid-{name}", macs=(f"mac-{name}",))
+        self._copies = 0
+        self.state = SimulatedNodeState(cluster.facts(), None if copy_of else cluster.fabric, name)
+        ovn = SimulatedOvn(lambda _one, _other: False, OvnTimes()) if copy_of else cluster.ovn
+        self.ovn = NodeOvn(ovn, self.state)
         if cluster.settings.ovn:
             self.ovn.install()
         self.log = MemoryLog()
@@ -139,6 +149,27 @@ class SimNode:
         self.libvirtd = self._boot()
         self.start_agent()
 
+    def copy(self, hardware: MachineIdentity) -> SimNode:
+        """Return a spare machine with the agent's state and the volumes of this moment."""
+        self._copies += 1
+        copy = SimNode(self._cluster, f"{self.name}-copy-{self._copies}", self._replicas, self.name)
+        self._cluster.network.certificates[copy.name] = self.name
+        copy.hardware, copy.labels = hardware, self.labels
+        copy.log.rewrite(self.log.read())
+        for pool, volumes in self.state.pools.items():
+            copy.state.pools[pool] = dict(volumes)
+        copy.state.storage.over.update(self.state.storage.over)
+        return copy
+
+    def spare_hardware(self, rng: random.Random) -> MachineIdentity:
+        """Return another machine's identity, which may share a part of this one's, or be empty."""
+        uuid = rng.choice(("uuid-spare", self.hardware.firmware_uuid, ""))
+        macs = rng.choice((("mac-spare",), self.hardware.macs if uuid == "uuid-spare" else ()))
+        return MachineIdentity(firmware_uuid=uuid, macs=macs)
+
+    def recorded_boots(self) -> tuple[Boot, ...]:
+        return Fence(self.log, inline).boots
+
     def found(self) -> Found:
         """Return the node's actual state."""
         shared = sorted({SHARED_POOL, *self.state.storage.ceph_pools})
@@ -204,7 +235,7 @@ class SimNode:
         cluster = self._cluster
         hypervisor, relays, log = given
         facts = NodeFacts(
-            name=self.name,
+            name=self.node_name,
             address=self.name,
             relay_address=self.name,
             labels=self.labels,
@@ -215,6 +246,9 @@ class SimNode:
 
         async def dial(address: str) -> LeaderChannel:
             return await cluster.network.dial(address, SESSION_METHOD)
+
+        async def read_identity() -> MachineIdentity:
+            return self.hardware
 
         ports = AgentPorts(
             hypervisor=hypervisor,
@@ -236,6 +270,7 @@ class SimNode:
             reach=self._reach,
             clock=cluster.clock_of(self.name),
             record_copies=self.record_copies,
+            read_identity=read_identity,
             backups=(
                 ProcessBackups(LibvirtdCalls(process, self.libvirtd))
                 if cluster.settings.backups

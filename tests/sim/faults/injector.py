@@ -14,6 +14,7 @@ from typing import Any
 
 from tests.sim.aim import Aim
 from tests.sim.cluster import SimCluster
+from tests.sim.faults.copies import copy_nodes
 from tests.sim.faults.kinds import ALL_PAIRS
 from tests.sim.faults.scene import Fault, Scene
 from tests.sim.observers.replay import Replay
@@ -43,7 +44,8 @@ class Faults:
     ) -> None:
         self._kinds = kinds
         self._scene = Scene(cluster, replay, rng)
-        self.happened = self._scene.happened
+        # Its own source, so that copies do not change which other faults come.
+        self._copies_scene = Scene(cluster, replay, random.Random(f"copies {seed}"))
         self._replay = replay
         self._rng = rng
         self._aim = aim
@@ -75,6 +77,14 @@ class Faults:
                 fault = self._rng.choice(self._kinds)
                 self.note(fault.__name__)
                 under_way.create_task(fault(self._scene))
+
+    async def copy_nodes(self, duration_s: float) -> None:
+        """Boot copies of nodes beside the other faults."""
+        await copy_nodes(self._copies_scene, duration_s, self.note)
+
+    def happened(self) -> None:
+        self._scene.happened()
+        self._copies_scene.happened()
 
     async def _strike_at(
         self, place: int, spawn: Callable[[Coroutine[Any, Any, None]], object]

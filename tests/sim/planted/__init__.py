@@ -54,6 +54,7 @@ from tests.sim.planted import (
     tpm_states,
 )
 from tests.sim.planted.ceph_images import base_image_is_deleted_under_a_disk
+from tests.sim.planted.copies import firmware_uuid_is_enough
 from tests.sim.planted.stopped_moves import copies_are_not_flushed, old_files_go_before_the_commit
 from tests.sim.settings import RESTORES_CYCLE, SimulationSettings
 from tests.sim.simulation import simulate
@@ -136,6 +137,7 @@ STANDBYS = replace(
 RESTARTS = SimulationSettings(
     operations=4, faults=0, losses=LossSettings(count=0), teams=NO_TEAMS, backups=False, restarts=12
 )
+COPIES = replace(NO_LOSSES, copies_every=1, operations=20, faults=0, duration_s=200.0)
 CROWDED = replace(NO_LOSSES, crowded=True, faults=0, duration_s=200.0)
 REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=20.0)
 TPMS = replace(
@@ -195,6 +197,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(control_plane.commits_without_the_term, records.written_by_the_leader, first=25),
     PlantedBug(control_plane.commits_without_the_mark, records.history_is_dense, first=11),
     PlantedBug(control_plane.silence_is_death, guests.single_runner),
+    PlantedBug(firmware_uuid_is_enough, guests.single_runner, among=COPIES),
     PlantedBug(control_plane.starts_without_room, records.within_capacity, among=CROWDED),
     PlantedBug(control_plane.refused_change_uses_a_number, records.history_is_dense, first=1),
     PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=64),
