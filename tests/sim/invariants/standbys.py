@@ -71,5 +71,7 @@ def missing_minutes_are_kept(before: Replay, event: SimEvent) -> Iterator[str]:
         if volume.salvage is None or volume.deleting or volume.vm is not None:
             continue
         is_there = event.shared or before.names.get(volume.node or "") == event.node
-        if is_there and event.volume in (*volume.salvage.tops[:1], *volume.files):
+        # The node may still carry out a change of disks that was pending at the start.
+        tops = [top for top in volume.salvage.tops if top not in before.discarded]
+        if is_there and event.volume in (*tops[:1], *volume.files):
             yield f"{event.volume} was removed from {event.node}, and is in volume {volume.name}"

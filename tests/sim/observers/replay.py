@@ -102,6 +102,8 @@ class Replay:
         # The boots that were said to be over, and the attempts that a lie has left running.
         self.proofs: dict[tuple[str, str], None] = {}
         self.disowned: dict[Attempts, None] = {}
+        # The files that a change of disks has given up.
+        self.discarded: set[str] = set()
         # From a loss of etcd's data until a restore has let go of the leader key.
         self.restoring = False
         self._earlier: dict[Right, None] = {}
@@ -289,6 +291,7 @@ class Replay:
 
     def _note_rights(self, vm: Vm) -> None:
         """Remember what this record entitles its node to do, now or later."""
+        self.discarded.update(file.name for file in vm.disks.discarded)
         attempt = vm.status.attempt
         if attempt is not None:
             self.permits.setdefault((vm.id, attempt.generation), (attempt.node, attempt.boot_id))
