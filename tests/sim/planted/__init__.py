@@ -197,7 +197,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(control_plane.commits_without_the_term, records.written_by_the_leader, first=25),
     PlantedBug(control_plane.commits_without_the_mark, records.history_is_dense, first=11),
     PlantedBug(control_plane.silence_is_death, guests.single_runner),
-    PlantedBug(firmware_uuid_is_enough, guests.single_runner, among=COPIES),
+    PlantedBug(firmware_uuid_is_enough, guests.single_runner, first=3, among=COPIES),
     PlantedBug(control_plane.starts_without_room, records.within_capacity, among=CROWDED),
     PlantedBug(control_plane.refused_change_uses_a_number, records.history_is_dense, first=1),
     PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=64),
