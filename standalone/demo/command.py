@@ -103,7 +103,7 @@ def run(terminal: Terminal, environ: Mapping[str, str], port: int) -> None:
             setup = sample_setup(clock, port, password)
             setup.adapters[TraceExport] = replace(traces, is_paused=lambda: not is_ready)
             async with contextlib.AsyncExitStack() as member:
-                setup = with_member_cell(setup, clock, member)
+                setup = with_member_cell(setup, clock, member, password)
                 await serve_cluster(setup, stop_on_signal(), ready)
 
         with asyncio.Runner(loop_factory=partial(SkippingLoop, clock)) as runner:

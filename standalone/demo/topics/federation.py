@@ -1,13 +1,19 @@
-"""Joins a second, small cell to the sample cluster, with which it shares one tenant."""
+"""Joins a second, small cell to the sample cluster, with which it shares one tenant.
+
+The cell is in the state that follows a restore of its control plane, and awaits the review.
+"""
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import timedelta
 
 from msgspec.structs import replace
 
+from controlplane.commands.transaction import Transaction
+from shared.parts.restores import Restored
 from standalone.demo.builder import Builder
 from standalone.demo.clock import DemoClock
 from standalone.demo.topics.tenants import ANALYTICS
@@ -16,20 +22,23 @@ from standalone.simulated import ClusterSetup, SimulatedCluster, serve_cluster
 from standalone.simulated_node import SimulatedNode
 
 HUB, MEMBER = "berlin", "rome"
+AUDITOR = "auditor"
 VMS = ("etl-rome-1", "etl-rome-2")
 
 
-def with_member_cell(setup: ClusterSetup, clock: DemoClock, stack: AsyncExitStack) -> ClusterSetup:
+def with_member_cell(
+    setup: ClusterSetup, clock: DemoClock, stack: AsyncExitStack, password: str
+) -> ClusterSetup:
     """Return a setup that starts the member once its own history is complete.
 
-    The member runs until ``stack`` is closed.
+    The member runs until ``stack`` is closed. ``password`` is for a user who sees all of it.
     """
 
     async def populate(hub: SimulatedCluster) -> None:
         if setup.populate is not None:
             await setup.populate(hub)
         member = await stack.enter_async_context(_running_member(clock))
-        await _join(Builder(hub, clock, Usage()), Builder(member, clock, Usage()))
+        await _join(Builder(hub, clock, Usage()), Builder(member, clock, Usage()), password)
 
     return replace(setup, populate=populate)
 
@@ -54,13 +63,26 @@ async def _running_member(clock: DemoClock) -> AsyncIterator[SimulatedCluster]:
         await serving
 
 
-async def _join(hub: Builder, member: Builder) -> None:
+class _MarkRestored:
+    def decide(self, transaction: Transaction) -> None:
+        cluster, now = transaction.cluster(), transaction.now
+        assert cluster is not None, "it has VMs"
+        backup_at = now - timedelta(minutes=12)
+        restored = Restored(backup_at=backup_at, at=now, recovering=False, awaits_review=True)
+        transaction.put(replace(cluster, restored=restored))
+
+
+async def _join(hub: Builder, member: Builder, password: str) -> None:
     await member.post("/tenants", name=ANALYTICS)
     spec = {"vcpus": 1, "memory_mib": 1024, "boot": {"kernel": "tiny-kernel"}}
     await member.post("/templates", name="tiny", spec=spec)
     for name in VMS:
         await member.post("/vms", ANALYTICS, name=name, template="tiny")
+    await member.request("PATCH", f"/vms/{VMS[-1]}", {"expiry": {"for_s": 86400}}, ANALYTICS)
+    await member.cluster.control_plane.context().execute(_MarkRestored())
     offer = await member.post("/federation/join-tokens", same=[ANALYTICS])
     labels = {"region": "south"}
     await hub.post("/cells", name=MEMBER, hub_name=HUB, token=offer["token"], labels=labels)
     await hub.request("PATCH", f"/tenants/{ANALYTICS}", {"cells": [MEMBER]})
+    await hub.post("/users", name=AUDITOR, description="Reviews the restore", password=password)
+    await hub.post(f"/users/{AUDITOR}/actions/grant", role="viewer", cell=MEMBER)

@@ -73,6 +73,7 @@ def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
         login = demo.api.post("sessions", json={"user": user, "password": password}).json()
         demo.api.headers["Authorization"] = f"Bearer {login['access_token']}"
         check_federation(demo)
+        check_restore_review(demo, password)
 
     assert load_config(config_path(demo.environ)) == ConfigFile()
     assert [path.name for path in tmp_path.iterdir()] == [".config"]
@@ -84,6 +85,16 @@ def check_federation(demo: Demo) -> None:
         assert time.monotonic() < deadline_s, f"the member sees only the VMs of {cells}"
         cells = {vm["cell"] for vm in demo.api.get("federation/vms").json()["items"]}
         time.sleep(0.1)
+
+
+def check_restore_review(demo, password):
+    login = demo.api.post("sessions", json={"user": "auditor", "password": password}).json()
+    headers = {"Authorization": f"Bearer {login['access_token']}", "X-Novacron-Cell": "rome"}
+    deadline_s = time.monotonic() + 60
+    while (review := demo.api.get("cluster/restore-review", headers=headers)).is_error:
+        assert time.monotonic() < deadline_s, review.text
+        time.sleep(0.1)
+    assert [action["action"] for action in review.json()["actions"]] == ["shut down", "delete"]
 
 
 def check_health(demo: Demo) -> None:
