@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from agent.hypervisor.disk_plan import chain_of
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Caution, Hypervisor, MigrationEnd
+from agent.hypervisor.unrecorded_files import unrecorded_files
 from shared.derived.vm_properties import (
     all_files,
     arrives_paused,
@@ -100,11 +101,13 @@ async def delete_copies(
     """Delete this end's files of the copied disks, backing files too.
 
     With ``disks`` also those that only the files' own headers name: the record of a VM that has
-    moved as one file has no others.
+    moved as one file has no others. Files whose record a cluster restore has lost stay.
     """
     here = await files_here(hypervisor, desired, order)
     files = [PoolFile(pool=pool, name=name) for pool, name in here]
     if disks is not None and not desired.adopted:
+        retained = await unrecorded_files(disks, desired, files)
+        files = [file for file in files if file not in retained]
         # The lowest first: after an interruption the others still lead to what is left.
         files = list(dict.fromkeys([*await _inherited_files(disks, files), *files]))
     # Files of a VM of our own would be in its way when it comes back.

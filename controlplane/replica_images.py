@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 
 from msgspec import Struct
 
+from controlplane.commands.restored import may_lack_record
 from controlplane.encryption import Encryptor
 from controlplane.images.contents import ImageContents
 from controlplane.images.files import ImageFiles
@@ -24,7 +25,6 @@ from controlplane.telemetry.progress import ProgressBoard, ProgressFrame
 from shared.records.images import Image
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
-from shared.runtime.ids import created_at_of
 
 
 class ReplicaImagePorts(Struct, frozen=True):
@@ -124,5 +124,4 @@ class ReplicaImages:
             return False
         if not 0 < self._dependencies.copied_seq() <= state.last_seq:
             return False
-        restored = cluster.restored
-        return restored is None or not restored.backup_at < created_at_of(image_id) < restored.at
+        return not may_lack_record(cluster, image_id)

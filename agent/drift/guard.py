@@ -26,8 +26,16 @@ from agent.drift.differences import (
 from agent.drift.moves import as_adopted, changes_since_adoption, resized_disks
 from agent.fence import Fence
 from agent.hypervisor.definitions import Definition, Definitions, ForeignFile
-from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk, chain_of, new_files, wanted_disks
-from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.disk_plan import (
+    PoolVolumes,
+    WantedDisk,
+    chain_of,
+    new_files,
+    newer_file,
+    wanted_disks,
+)
+from agent.hypervisor.disks import GuestDisks, read_pools
+from agent.hypervisor.unrecorded_files import was_restored
 from shared.derived.vm_properties import change_of_file, disk_of_file, names_volume, ports_of
 from shared.errors import (
     DiskElsewhere,
@@ -91,6 +99,25 @@ class DriftGuard:
         """
         wanted, seen = await self._check(desired)
         return await self._merged(desired, wanted, seen.persistent)
+
+    async def lost_overlays(self, desired: Desired) -> tuple[tuple[str, ...], ...]:
+        """Return the chains of a stopped VM's disks that have blank overlays beyond the record.
+
+        These are from snapshots after the cluster's backup, which a start would overwrite.
+        """
+        if desired.disks_change or not was_restored(desired):
+            return ()
+        found, pools = [], await read_pools(self._disks, desired)
+        for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks):
+            longer = disk
+            while (newer := newer_file((longer,), pools, ())) and newer.name not in longer.files:
+                if not await self._disks.is_blank(newer.pool, newer.name):
+                    longer = disk  # ``check_newest`` leaves that decision to a person
+                    break
+                longer = replace(longer, files=(*longer.files, newer.name))
+            if longer != disk:
+                found.append(longer.files)
+        return tuple(found)
 
     async def unconfirmed_disks(self, desired: Desired) -> tuple[WantedDisk, ...]:
         """Return the disks for which no definition confirms that the guest wrote to the last file.
@@ -203,7 +230,12 @@ class DriftGuard:
                 if name not in new_names and not await self._disks.is_blank(disk.pool, name):
                     found.append(disk.files[:count])
                     break
-        return (*found, *_newer_files(desired, wanted, persistent))
+        pools = {disk_of_file(disk.files[-1]): disk.pool for disk in wanted}
+        for files in _newer_files(desired, wanted, persistent):
+            # A definition need not name backing files.
+            content = await self._disks.content(pools[disk_of_file(files[-1])], files)
+            found.append((*chain_of(files[0], content)[:-1], *files))
+        return tuple(found)
 
     async def _check_undefined(
         self, desired: Desired, wanted: tuple[WantedDisk, ...], directories: Mapping[str, str]

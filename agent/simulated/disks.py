@@ -26,6 +26,7 @@ from agent.simulated.guest import FOREIGN_SPEC, SimulatedDomain, active, check_g
 from agent.simulated.images import Call
 from agent.simulated.storage import SimulatedStorage
 from shared.derived.ceph_images import image_of_volume
+from shared.derived.vm_properties import change_of_file
 from shared.errors import (
     DiskLocked,
     DiskMissing,
@@ -325,7 +326,13 @@ class SimulatedDisks:
         return await self._call("may_exist", path, read)
 
     async def is_blank(self, pool: str, volume: str) -> bool:
-        return await self._call("is_blank", volume, lambda: (pool, volume) in self._storage.blank)
+        def read() -> bool:
+            storage, key = self._storage, (pool, volume)
+            is_first = volume in storage.pool(pool) and not change_of_file(volume)
+            is_empty = is_first and key not in storage.over and not storage.content(*key).blocks
+            return is_empty or key in storage.blank
+
+        return await self._call("is_blank", volume, read)
 
     async def create_overlay(self, disk: WantedDisk) -> None:
         def create() -> None:

@@ -31,6 +31,7 @@ from agent.hypervisor.disk_plan import (
 )
 from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.port import Caution, Hypervisor
+from agent.hypervisor.unrecorded_files import used_volumes
 from agent.pools.markers import PoolMarkers
 from agent.storage.disk_following import DiskFollowing
 from agent.storage.disk_obstacles import merged_by_others
@@ -199,10 +200,12 @@ class DiskChanges:
         holds_files = runs and bool(held_files(desired.disks))
         if holds_files and await self.is_merging(desired):
             return False
+        used = await used_volumes(self._disks, desired)
+        discarded = tuple(file for file in desired.disks.discarded if file not in used)
         try:
             # Raises if a discarded file cannot be deleted. This check comes first: once the guest
             # writes to a new file, the change can no longer be refused.
-            next_deletion(desired.disks.discarded, await read_pools(self._disks, desired))
+            next_deletion(discarded, await read_pools(self._disks, desired))
             change = self._steps.change_running if runs else self._steps.change_stopped
             if not await change(desired):
                 return False
@@ -215,7 +218,7 @@ class DiskChanges:
                 raise HypervisorUnavailable(f"its disks will be checked again: {error}") from error
             self._end(desired, problem_of(error))
             return True
-        retained_files = await self._delete(desired, desired.disks.discarded)
+        retained_files = await self._delete(desired, discarded)
         if not desired.disks_final:
             await self._fence.ask_for_disks(desired.vm_id, ())
         self._end(desired, None, await self._retained_gib(desired), retained_files)

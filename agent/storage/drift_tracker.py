@@ -140,7 +140,7 @@ class DriftTracker:
         known_files = self._fence.facts(desired.vm_id).foreign_files
         self._elsewhere.pop(desired.vm_id, None)
         self._elsewhere[desired.vm_id] = await self._guard.check_start(desired, known_files)
-        files = await self._guard.merged(desired)
+        files = await self._guard.merged(desired) or await self._guard.lost_overlays(desired)
         return Drift(differences=known.differences, files=files)
 
     async def check_running(self, desired: Desired) -> None:

@@ -43,6 +43,8 @@ from shared.runtime.codec import pack, unpack
 
 # A release that only knows lower levels would ignore the recovery, and start VMs too early.
 RESTORED_LEVEL_MIN = 2
+# Each takes 30 bytes of the cluster's record; restores are rare.
+EARLIER_GAPS_MAX = 32
 
 BY = "novacron cluster restore"
 
@@ -208,12 +210,18 @@ class _RestorationBuilder:
         for name in new:
             node = self._unknown_node(name)
             self._puts.append(Put(keys.record_key(node), pack(node)))
+        before = self._cluster.restored
         cluster = replace(
             self._cluster,
             epoch=self._epoch,
             # Not this release's level: some agents may not have been upgraded yet.
             schema_level=max(self._cluster.schema_level, RESTORED_LEVEL_MIN),
-            restored=Restored(backup_at=self._header.made_at, at=self._now, awaits_review=True),
+            restored=Restored(
+                backup_at=self._header.made_at,
+                at=self._now,
+                awaits_review=True,
+                earlier=() if before is None else before.gaps[-EARLIER_GAPS_MAX:],
+            ),
             clock_doubt=None,
         )
         audit, *others = self._history(cluster)

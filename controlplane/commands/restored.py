@@ -8,6 +8,8 @@ from shared.errors import StateConflict
 from shared.messages.protocol import VmReport
 from shared.model import Node, Vm
 from shared.records.cluster import Cluster
+from shared.records.standbys import StandbySeries
+from shared.runtime.ids import created_at_of
 
 # Type of a VM's condition; False: the restore left something unknown.
 RECOVERED = "Recovered"
@@ -30,6 +32,20 @@ def must_tell(cluster: Cluster | None, node: Node) -> bool:
     if cluster is None or cluster.restored is None:
         return False
     return node.recovery.told != cluster.epoch
+
+
+def may_lack_record(cluster: Cluster | None, object_id: str) -> bool:
+    """Return whether a restore has lost an object's record, so that its absence is no deletion."""
+    gaps = () if cluster is None or cluster.restored is None else cluster.restored.gaps
+    return any(backup_at < created_at_of(object_id) < at for backup_at, at in gaps)
+
+
+def may_lack_copies(cluster: Cluster | None, series: StandbySeries) -> bool:
+    """Return whether a series' node may have newer copies than its record, which was restored."""
+    if cluster is None or cluster.restored is None:
+        return False
+    newest_at = series.copies[-1].at if series.copies else series.created_at
+    return newest_at <= max(cluster.restored.backup_at, cluster.restored.at)
 
 
 def check_recovered(transaction: Transaction, vm: Vm) -> None:

@@ -14,7 +14,8 @@ from .. import inputs
 from ..calls import Resource, WriteOptions
 from ..views.certificate import CertificateView
 from ..views.cluster import ClusterView, RestoreReview, SettingsView
-from ..views.vm_recovery import RecoveryView
+from ..views.resource import VolumeView
+from ..views.vm_recovery import RecoveryView, UnrecordedFiles
 
 
 class ClusterResource(Resource):
@@ -98,6 +99,40 @@ class ClusterResource(Resource):
         ``GET /api/v1/cluster/restore-review``
         """
         return self._calls.send("GET", "/api/v1/cluster/restore-review").decode(RestoreReview)
+
+    def get_restore_review_files(self, *, node: str | None = None) -> UnrecordedFiles:
+        """List the files that nodes retain although the restored records lack them.
+
+        ``node``: only the pools of this node.
+
+        ``GET /api/v1/cluster/restore-review/files``
+        """
+        return self._calls.send(
+            "GET", "/api/v1/cluster/restore-review/files", {"node": node}
+        ).decode(UnrecordedFiles)
+
+    def recover_volume(
+        self,
+        *,
+        id: str,
+        name: str,
+        node: str | UnsetType | None = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> VolumeView:
+        """Recover a volume that is newer than the restored backup, from its files.
+
+        ``name`` is for a volume without a record, which goes to the request's tenant. ``node``
+        has the files; it is needed only if several nodes have some, or in a large cluster.
+
+        ``POST /api/v1/cluster/actions/recover-volume``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/cluster/actions/recover-volume",
+            None,
+            {"id": id, "name": name, "node": node},
+            **options,
+        ).decode(VolumeView)
 
     def confirm_restore(
         self, *, epoch: int | UnsetType | None = UNSET, **options: Unpack[WriteOptions]

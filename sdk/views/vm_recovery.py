@@ -22,3 +22,19 @@ class VmRecoveryView(Struct, frozen=True):
 class RecoveryView(Struct, frozen=True):
     items: tuple[VmRecoveryView, ...] = ()
     remaining: tuple[str, ...] = ()
+
+
+class UnrecordedFile(Struct, frozen=True):
+    kind: str = ""
+    owner: str = ""
+    vm_name: str = ""
+    pool: str = ""
+    node: str = ""
+    name: str = ""
+    used_bytes: int = 0
+
+
+class UnrecordedFiles(Struct, frozen=True):
+    items: tuple[UnrecordedFile, ...] = ()
+    total: int = 0
+    unchecked: tuple[str, ...] = ()

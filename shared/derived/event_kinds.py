@@ -157,7 +157,7 @@ AUDIT_ACTIONS = _kinds(
         undismiss_recommendation""",
     "vm_group: change create delete rollback scale",
     """volume:
-        create delete dismiss_recommendation protect restore undismiss_recommendation
+        create delete dismiss_recommendation protect recover restore undismiss_recommendation
         unprotect""",
     "webhook: create delete replay rotate_secret test",
 )

@@ -26,13 +26,20 @@ class Restored(Struct, frozen=True, kw_only=True, gc=False):
 
     ``recovering``: until every node has reported its domains, nothing is started, bound or moved.
     ``awaits_review``: automation stops and deletes nothing until a person confirms. It is written
-    at every schema level, since release 0.7 behaves the same with and without it.
+    at every schema level, since release 0.7 behaves the same with and without it. So is
+    ``earlier``: the ``gaps`` that the backup itself had from earlier restores.
     """
 
     backup_at: datetime
     at: datetime
     recovering: bool = True
     awaits_review: bool = False
+    earlier: tuple[tuple[datetime, datetime], ...] = ()
+
+    @property
+    def gaps(self) -> tuple[tuple[datetime, datetime], ...]:
+        """The periods whose records were lost: each from a backup to its restore."""
+        return (*self.earlier, (self.backup_at, self.at))
 
 
 class ClockDoubt(Struct, frozen=True, kw_only=True, gc=False):

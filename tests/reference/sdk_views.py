@@ -48,7 +48,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "node": ("NodeView", "NodeRow", "AdmissionView", "JoinTokenView", "NewJoinTokenView"),
     "node_hardware": ("NodeHardwareView",),
     "cluster": ("ClusterView", "FindingList", "RestoreReview", "SettingsView"),
-    "vm_recovery": ("RecoveryView",),
+    "vm_recovery": ("RecoveryView", "UnrecordedFiles"),
     "certificate": ("CertificateView",),
     "capacity": ("CapacityView", "FitView", "SummaryView"),
     "forecast": ("ForecastsView",),

@@ -15,6 +15,7 @@ from controlplane.services.cluster import (
     summary,
     usage,
 )
+from controlplane.services.pools import unrecorded_files
 from controlplane.services.schemas.requests import DryRunQuery
 from controlplane.services.vm import vm_recovery
 from controlplane.telemetry.exposition import CONTENT_TYPE
@@ -73,6 +74,16 @@ ROUTES: tuple[Route, ...] = (
         "/cluster/restore-review",
         restore_review.get_restore_review,
         "List what automation will stop or delete once the last restore is confirmed",
+    ),
+    get(
+        "/cluster/restore-review/files",
+        unrecorded_files.list_unrecorded_files,
+        "List the files that nodes retain although the restored records lack them",
+    ),
+    post(
+        "/cluster/actions/recover-volume",
+        unrecorded_files.recover_volume,
+        "Recover a volume that is newer than the restored backup, from its files",
     ),
     post(
         "/cluster/actions/confirm-restore",

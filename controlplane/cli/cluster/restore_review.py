@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from controlplane.cli.cluster.unrecorded_files import show_files
 from controlplane.cli.cluster.vm_recovery import print_unrecorded, recover_vms
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE
@@ -16,6 +17,8 @@ from sdk.views.cluster import RestoreReview
 @click.argument("vms", metavar="[VM]...", nargs=-1)
 @click.option("--recover", is_flag=True, help="Recover the VMs that are newer than the backup.")
 @click.option("--dry-run", is_flag=True, help="With --recover: show what would happen.")
+@click.option("--files", is_flag=True, help="List only the files that the records lack.")
+@click.option("--node", metavar="NODE", help="With --files: only in the pools of this node.")
 @click.option("--confirm", is_flag=True, help="Let automation stop and delete again.")
 @output_option
 @pass_invocation
@@ -24,6 +27,8 @@ def restore_review(
     vms: tuple[str, ...],
     recover: bool,
     dry_run: bool,
+    files: bool,
+    node: str | None,
     confirm: bool,
     form: str | None,
 ) -> None:
@@ -39,6 +44,13 @@ def restore_review(
     output = invocation.output(form)
     if recover and confirm:
         raise click.UsageError("first use --recover, then check the review, then use --confirm")
+    if files and (recover or confirm or vms or dry_run):
+        raise click.UsageError("--files only lists files: it can be combined with --node alone")
+    if files:
+        show_files(invocation, output, node)
+        return
+    if node is not None:
+        raise click.UsageError("--node is only valid with --files")
     if recover:
         recover_vms(invocation, output, vms, dry_run=dry_run)
         return
@@ -54,10 +66,12 @@ def restore_review(
     elif output.form is Format.NAME:
         output.names(list(dict.fromkeys(action.vm_name for action in review.actions)))
     else:
-        _print_review(output, review, is_confirmed=confirm)
+        _print_review(invocation, output, review, is_confirmed=confirm)
 
 
-def _print_review(output: Output, review: RestoreReview, *, is_confirmed: bool) -> None:
+def _print_review(
+    invocation: Invocation, output: Output, review: RestoreReview, *, is_confirmed: bool
+) -> None:
     output.description(
         [("Restored", out.stamp(review.restored_at)), ("Backup from", out.stamp(review.backup_at))]
     )
@@ -65,6 +79,8 @@ def _print_review(output: Output, review: RestoreReview, *, is_confirmed: bool) 
         _print_actions(output, review)
     if review.unrecorded:
         print_unrecorded(output, review.unrecorded)
+    if not is_confirmed:
+        show_files(invocation, output)
     if is_confirmed or not review.awaits_review:
         output.line("\nThe restore is confirmed: automation runs as usual.")
     elif review.recovering:

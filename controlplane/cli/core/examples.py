@@ -131,6 +131,9 @@ EXAMPLES = {
         "Pull a container image": "web oci://registry.example.net/shop/web:1.4",
     },
     "volume create": {"Create a volume in the pool fast": "orders --size 100GiB --pool fast"},
+    "volume recover": {
+        "Recover a volume after a restore": "volume-06b4qk06sdlhfe3ilar275u6a6.qcow2 orders"
+    },
     "volume attach": {"Attach a volume to a VM": "orders db-1"},
     "network create": {
         "Use VLAN 20 on the nodes' bridge br0": "prod --bridge br0 --vlan 20",

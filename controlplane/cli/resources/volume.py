@@ -8,7 +8,7 @@ from datetime import datetime
 import click
 
 from controlplane.cli.core import output as out
-from controlplane.cli.core.client import Response, path_of
+from controlplane.cli.core.client import BASE, Response, path_of
 from controlplane.cli.core.invocation import (
     Invocation,
     output_option,
@@ -49,6 +49,25 @@ def create_volume(
     if pool is not None:
         body["pool"] = pool
     answer = invocation.client.post(path_of("volumes"), body)
+    show_created(invocation.output(form), answer, VolumeView, _size)
+
+
+@volume.command("recover")
+@click.argument("file", metavar="FILE")
+@click.argument("name", metavar="VOLUME")
+@click.option("--node", metavar="NODE", help="The node with its files, if several have some.")
+@output_option
+@pass_invocation
+def recover_volume(
+    invocation: Invocation, file: str, name: str, node: str | None, form: str | None
+) -> None:
+    """Recover a volume that is newer than a restored cluster backup.
+
+    FILE is one of its files in `novacron cluster restore-review`, or its ID. The volume comes back
+    detached, with its newest data. It keeps its name and tenant if it still has a record.
+    """
+    body = {"id": file.removesuffix(".qcow2").partition("+")[0], "name": name, "node": node}
+    answer = invocation.client.post(f"{BASE}/cluster/actions/recover-volume", body)
     show_created(invocation.output(form), answer, VolumeView, _size)
 
 

@@ -17,7 +17,7 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED, is_recovering, must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
-from controlplane.commands.vm.found_disks import follow_guest
+from controlplane.commands.vm.found_disks import follow_guest, without_past_discards
 from controlplane.commands.vm.locate_vm import (
     Located,
     ReleasedDomain,
@@ -186,6 +186,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         power: Power,
         caveat: str = "",
     ) -> None:
+        vm = without_past_discards(vm, place.seen.generation)
         vm = with_found_firmware(transaction, vm, place.seen.sighting)
         seen, before = place.seen, vm.status
         attempt = Attempt(

@@ -5,12 +5,17 @@ The backup does not contain the snapshots and volumes created after it; the gues
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 from msgspec.structs import replace
 
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk
 from shared.derived.vm_properties import (
+    all_files,
+    attempt_generation,
+    change_of_file,
     disk_of_file,
     files_of,
     first_file,
@@ -19,7 +24,8 @@ from shared.derived.vm_properties import (
     switches_pool,
 )
 from shared.model import DiskSpec, Vm
-from shared.parts.attachments import DiskFiles
+from shared.parts.attachments import DiskFiles, VmSnapshot
+from shared.parts.restores import NUMBERS_PER_S
 from shared.records.volumes import Volume
 
 # The files of each disk; the guest writes to the last.
@@ -28,12 +34,52 @@ Found = tuple[tuple[str, ...], ...]
 
 def follow_guest(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     """Return a VM with the disks in its record that its guest uses."""
+    known = {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
     vm = _with_files(transaction, _in_pools_of_copies(transaction, vm, found), found)
     for files in found:
         volume = transaction.find(Volume, disk_of_file(files[-1])) if files else None
         if volume is not None and all(disk.volume != volume.id for disk in vm.spec.disks):
+            known.update(volume.files)
             vm = _with_volume(transaction, vm, volume, files)
-    return vm
+    return _with_snapshots(transaction, vm, known)
+
+
+def without_past_discards(vm: Vm, generation: int) -> Vm:
+    """Return a restored VM that deletes no files for a change after which a guest has started.
+
+    If that change was made, they are gone. If it was rolled back, they have the guest's data.
+    """
+    if generation <= attempt_generation(vm) or vm.disks.lazy or vm.disks.move is not None:
+        return vm
+    return replace(vm, disks=replace(vm.disks, discarded=()))
+
+
+def _with_snapshots(transaction: Transaction, vm: Vm, known: set[str]) -> Vm:
+    """Record a snapshot below each overlay that a restore has lost, so that no merge destroys it.
+
+    All overlays of one snapshot have the number of its change.
+    """
+    cluster = transaction.cluster()
+    if cluster is None or cluster.restored is None:
+        return vm
+    tops = {chain.files[-1] for snapshot in vm.disks.snapshots for chain in snapshot.files}
+    by_change: dict[int, list[DiskFiles]] = {}
+    for chain in vm.disks.files:
+        for count, (lower, overlay) in enumerate(pairwise(chain.files), start=1):
+            change = change_of_file(overlay)
+            is_lost = overlay not in known and change < cluster.epoch * NUMBERS_PER_S
+            if is_lost and lower not in tops and disk_of_file(lower) == disk_of_file(overlay):
+                by_change.setdefault(change, []).append(replace(chain, files=chain.files[:count]))
+    recovered = (
+        VmSnapshot(
+            id=transaction.new_id("snapshot"),
+            name=f"recovered-{change}",
+            created_at=transaction.now,
+            files=tuple(chains),
+        )
+        for change, chains in sorted(by_change.items())
+    )
+    return replace(vm, disks=replace(vm.disks, snapshots=(*vm.disks.snapshots, *recovered)))
 
 
 def _in_pools_of_copies(transaction: Transaction, vm: Vm, found: Found) -> Vm:

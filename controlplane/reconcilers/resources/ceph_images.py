@@ -1,9 +1,9 @@
 """Deletes the base images of deleted images from Ceph pools, and abandoned uploads.
 
-A base image stays while its image has a record. After that no VM can be created from it, and ids
-are never reused, so even the delayed order of a deposed leader is safe. Salvaged volumes and VMs
-that were adopted after a restore do not name their image: their qcow2 headers protect it, which
-the node reads again right before it deletes.
+A base image stays while its image has a record, or a restore may have lost that. After that no VM
+can be created from it, and ids are never reused, so even the delayed order of a deposed leader is
+safe. Salvaged volumes and VMs that were adopted after a restore do not name their image: their
+qcow2 headers protect it, which the node reads again right before it deletes.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from collections.abc import Iterator
 
 from msgspec import Struct
 
-from controlplane.commands.restored import is_recovering, must_tell
+from controlplane.commands.restored import is_recovering, may_lack_record, must_tell
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from shared.derived.ceph_images import base_volume, image_of_volume
@@ -109,7 +109,8 @@ def unused_volumes(state: ClusterState, listing: PoolListing) -> Iterator[str]:
             continue
         vms = [state.vms[vm_id].record for vm_id in state.vm_ids_of_image(image_id)]
         if name == base_volume(image_id):
-            if image_id not in state.images and not vms:
+            is_deleted = image_id not in state.images
+            if is_deleted and not vms and not may_lack_record(state.cluster(), image_id):
                 yield name
         elif all(vm.status.has_run or vm.status.node is None for vm in vms):
             yield name

@@ -42,7 +42,7 @@ async def get_contents(context: Context, principal: Principal, reference: str) -
     state = context.state
     pool = find_pool(context, principal, reference)
     nodes = pool_nodes(pool, all_nodes(state))
-    listings, unchecked = await _list_files(context, pool, nodes)
+    listings, unchecked = await list_files(context, pool, nodes)
     # A record exists before its files do, so records are read last: a new disk is no orphan.
     vms = [stored.record for stored in state.all_of(Vm)]
     volumes = [stored.record for stored in state.all_of(Volume)]
@@ -66,7 +66,7 @@ async def get_contents(context: Context, principal: Principal, reference: str) -
     )
 
 
-async def _list_files(
+async def list_files(
     context: Context, pool: Pool, nodes: Sequence[Node]
 ) -> tuple[Listings, list[str]]:
     """Return the files that nodes list, and what could not be listed."""
@@ -75,7 +75,7 @@ async def _list_files(
     listings: Listings = []
     unchecked = [] if nodes else ["no node has the pool"]
 
-    async def list_files(owner: Node | None, candidates: Sequence[Node]) -> None:
+    async def ask(owner: Node | None, candidates: Sequence[Node]) -> None:
         place = "shared storage" if owner is None else owner.name
         # Other nodes may see an empty mount point, or another pool's files.
         ready = [node for node in candidates if node_state(pool, node)[0] == "ready"]
@@ -92,8 +92,8 @@ async def _list_files(
     local = [node for node in nodes if not pool.shared and pool.name not in node.shared_pools]
     if skipped := [node.name for node in local[LISTINGS_MAX:]]:
         unchecked.append(f"{named('nodes', skipped)}: at most {LISTINGS_MAX} nodes are asked")
-    queries = [list_files(node, [node]) for node in local[:LISTINGS_MAX]]
-    await asyncio.gather(*queries, *([list_files(None, sharing)] if sharing else []))
+    queries = [ask(node, [node]) for node in local[:LISTINGS_MAX]]
+    await asyncio.gather(*queries, *([ask(None, sharing)] if sharing else []))
     return listings, unchecked
 
 

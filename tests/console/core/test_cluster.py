@@ -8,6 +8,8 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
+from controlplane.services.pools import unrecorded_files
+from shared.messages.pools import ListedVolume, PoolListing
 from shared.parts.expiry import Expiry
 from shared.parts.node_power import as_off
 from shared.parts.restores import NodeRecovery, Restored, UnrecordedVm
@@ -60,6 +62,27 @@ def test_recovery_names_what_keeps_a_vm_from_coming_back(cell, open_page):
     page.get_by_role("button", name="Recover VMs").click()
     page.get_by_role("dialog").get_by_role("button", name="Recover").click()
     expect(page.get_by_role("row").filter(has_text="Not recovered")).to_contain_text("is off")
+
+
+def test_a_retained_volume_is_listed_and_recovered(cell, open_page, monkeypatch):
+    state, now = cell.world.state, cell.world.clock.now()
+    cell.call(
+        state.put,
+        replace(state.cluster(), restored=Restored(backup_at=now, at=now, recovering=False)),
+        state.revision,
+    )
+    volume_id = f"volume-{'0' * 26}"
+    file = ListedVolume(name=f"{volume_id}.qcow2", size_bytes=2**31, used_bytes=2**30)
+
+    async def list_files(context, pool, nodes):
+        return [(nodes[0], PoolListing(volumes=(file,)))] if pool.name == "default" else [], []
+
+    monkeypatch.setattr(unrecorded_files, "list_files", list_files)
+    page = open_page(cell, "/cluster?tab=restore")
+    page.get_by_role("row").filter(has_text=file.name).get_by_role("button").click()
+    page.get_by_role("dialog").get_by_role("button", name="Recover").click()
+    expect(page.get_by_text("None were found.")).to_be_visible()
+    assert state.volumes[volume_id].record.size_gib == 2
 
 
 def test_a_join_token_comes_with_its_command(cell: ServedWorld, open_page: Open) -> None:

@@ -10,6 +10,9 @@ from msgspec.structs import replace
 from controlplane.commands.resources.images import DeleteImage
 from controlplane.commands.resources.volumes import DeleteVolume, ProtectVolume
 from controlplane.reconcilers.resources import ceph_images
+from controlplane.services.cluster.restore_review import confirm_restore
+from controlplane.services.pools.unrecorded_files import UnrecordedFilesQuery, list_unrecorded_files
+from controlplane.services.schemas.restore_review import RestoreConfirmation
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from shared.derived.ceph_images import base_volume, image_of_volume
 from shared.errors import InUse, StateConflict
@@ -106,7 +109,7 @@ def test_salvaged_volume_keeps_the_base_image_of_a_deleted_image() -> None:
 
 
 @pytest.mark.parametrize("unrecorded", [False, True])
-def test_nothing_is_deleted_after_a_restore_while_records_may_be_missing(unrecorded: bool) -> None:
+def test_base_image_of_a_newer_image_outlives_restores(unrecorded: bool) -> None:
     async def story(bench: StandbyBench) -> None:
         await delete_image(bench, await begin(bench))
         disaster = Disaster(bench)
@@ -121,7 +124,16 @@ def test_nothing_is_deleted_after_a_restore_while_records_may_be_missing(unrecor
 
         await bench.until(lambda: not disaster.recovering() or not base_images(bench))
         assert not disaster.recovering()
-        assert await after_sweeps(bench) == ([base] if unrecorded else [])
+        await confirm_restore(bench.cluster.context(), ADMIN, RestoreConfirmation())
+        assert await after_sweeps(bench) == [base]
+        query = UnrecordedFilesQuery()
+        listed = await list_unrecorded_files(bench.cluster.context(), ADMIN, query)
+        assert [file.name for file in listed.items] == [base]
+
+        await disaster.strike(await disaster.back_up())
+        await disaster.until_recovered()
+        await confirm_restore(bench.cluster.context(), ADMIN, RestoreConfirmation())
+        assert await after_sweeps(bench) == [base]
 
     run(story, nodes=2)
 

@@ -354,6 +354,7 @@ RULES: dict[str, Needs] = {
     "POST /admissions/{name}/actions/revoke": CHANGE_CELL,
     "GET /cluster": SEE_CELL,
     "GET /cluster/restore-review": SEE_CELL,
+    "GET /cluster/restore-review/files": SEE_CELL,
     "GET /cluster/settings": SEE_CELL,
     "PATCH /cluster/settings": RULE_CELL,
     "GET /cluster/certificate": SEE_CELL,
@@ -365,6 +366,7 @@ RULES: dict[str, Needs] = {
     "POST /cluster/actions/confirm-restore": RULE_CELL,
     "POST /cluster/actions/step-down": RULE_CELL,
     "POST /cluster/actions/recover-vms": RULE_CELL,
+    "POST /cluster/actions/recover-volume": RULE_CELL,
     "POST /cluster/actions/repair-store": RULE_CELL,
     "GET /shares/{kind}/{name}": SEE_CELL,
     "PUT /shares/{kind}/{name}": RULE_CELL,
@@ -404,6 +406,7 @@ RULES_AT_ROOT: dict[str, Needs] = {
 # The bodies of requests that need one.
 BODIES: dict[str, dict[str, Any]] = {
     "POST /vms": new_vm("new"),
+    "POST /cluster/actions/recover-volume": {"id": f"volume-{'0' * 26}", "name": "new"},
     "POST /placement-plans": new_vm("new"),
     "POST /federation/vms": new_vm("new"),
     "POST /capacity/fit": {"spec": {"vcpus": 1, "memory_mib": 64}},

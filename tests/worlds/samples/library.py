@@ -545,7 +545,9 @@ CLUSTER = Cluster(
     epoch=2,
     schema_level=1,
     created_at=AT,
-    restored=Restored(backup_at=AT, at=AT, recovering=False, awaits_review=True),
+    restored=Restored(
+        backup_at=AT, at=AT, recovering=False, awaits_review=True, earlier=((AT, AT),)
+    ),
     clock_doubt=ClockDoubt(since=AT, ahead_s=-300, witnesses=3),
     cpu=CpuSettings(model="x86-64-v3"),
     event_rules=EventRuleSettings(cordoned_max=2),

@@ -137,6 +137,8 @@ export interface Answers {
   "GET /cluster/settings": SettingsView;
   "PATCH /cluster/settings": SettingsView;
   "GET /cluster/restore-review": RestoreReview;
+  "GET /cluster/restore-review/files": UnrecordedFiles;
+  "POST /cluster/actions/recover-volume": VolumeView;
   "POST /cluster/actions/confirm-restore": RestoreReview;
   "POST /cluster/actions/finalize-upgrade": ClusterView;
   "POST /cluster/actions/recover-vms": RecoveryView;
@@ -422,6 +424,7 @@ export interface Bodies {
   "POST /pools": NewPoolInput;
   "PATCH /pools/{}": PoolPatchInput;
   "PATCH /cluster/settings": SettingsPatchInput;
+  "POST /cluster/actions/recover-volume": VolumeRecoveryInput;
   "POST /cluster/actions/confirm-restore": RestoreConfirmationInput;
   "POST /cluster/actions/recover-vms": RecoveryOrderInput;
   "POST /capacity/fit": FitOrderInput;
@@ -7207,6 +7210,27 @@ export interface Unanswered {
 }
 
 /**
+ * `owner` is the id of the VM, volume, standby series or image that the file was made for.
+ * `vm_name` is empty unless the records have its VM, and `node` in a shared pool.
+ */
+export interface UnrecordedFile {
+  kind: "base_image" | "disk" | "standby_copy" | "volume";
+  owner: string;
+  vm_name: string;
+  pool: string;
+  node: string;
+  name: string;
+  used_bytes: number;
+}
+
+/** The largest of `total` files. `unchecked` says what could not be listed. */
+export interface UnrecordedFiles {
+  items: UnrecordedFile[];
+  total: number;
+  unchecked: string[];
+}
+
+/**
  * A VM that `nodes` have and the restored records lack. `group` is its VM group. Without
  * `has_copy`, little is known about it, and its domain can only be adopted.
  */
@@ -7803,6 +7827,16 @@ export interface VolumeList {
 
 export interface VolumePatchInput {
   protected: boolean;
+}
+
+/**
+ * `name` is for a volume without a record, which goes to the request's tenant. `node` has the
+ * files; it is needed only if several nodes have some, or in a large cluster.
+ */
+export interface VolumeRecoveryInput {
+  id: string;
+  name: string;
+  node?: string | null;
 }
 
 /**

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.quotas import check_quotas
+from controlplane.commands.restored import may_lack_copies
 from controlplane.commands.standby_series import delete_series, put_series, retire
 from controlplane.commands.tpm import save_firmware
 from controlplane.commands.transaction import Author, Transaction
@@ -52,7 +53,7 @@ class PlaceSeries(Struct, frozen=True, kw_only=True):
         if before is not None and not before.node:
             series = replace(before, problem="")
         elif before is not None:
-            keeps = bool(before.copies)
+            keeps = bool(before.copies) or may_lack_copies(transaction.cluster(), before)
             put_series(transaction, replace(before, superseded=keeps, deleting=not keeps))
         put_series(transaction, replace(series, node=self.node_id, disks=self.disks))
         check_quotas(transaction, since)

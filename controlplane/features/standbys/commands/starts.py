@@ -20,6 +20,7 @@ from controlplane.commands.conditions import without_condition
 from controlplane.commands.generation_ids import with_new_generation_id
 from controlplane.commands.node.node_off import bound_elsewhere, check_rebind
 from controlplane.commands.operations import free_volumes, put_vm
+from controlplane.commands.restored import may_lack_copies
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.standby_series import delete_series, put_series, retire
 from controlplane.commands.tpm import replace_firmware, saved_firmware, tpm_of
@@ -302,7 +303,11 @@ def _with_disks(
         # The old node deletes the copies of that move by their names, if it returns.
         vm = replace(vm, disks=replace(vm.disks, change=max(vm.disks.change, vm.disks.move.change)))
     number = vm.disks.change + 1
-    state = DiskState(change=number, rewound=number, discarded=(*confirmed.other_files, *detached))
+    # After a restore of the cluster, the other files may be newer copies.
+    others = (
+        () if may_lack_copies(transaction.cluster(), confirmed.series) else confirmed.other_files
+    )
+    state = DiskState(change=number, rewound=number, discarded=(*others, *detached))
     state = with_new_overlays(vm, state, below)
     for disk, made_of in zip(disks, state.files, strict=True):
         volume = None if disk.volume is None else transaction.find(Volume, disk.volume)

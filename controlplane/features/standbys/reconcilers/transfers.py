@@ -13,7 +13,7 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
-from controlplane.commands.restored import is_recovering
+from controlplane.commands.restored import is_recovering, may_lack_copies
 from controlplane.commands.vm.backup_claims import reason_to_wait
 from controlplane.features.standbys.commands.series import ForgetSeries, NoteProblem
 from controlplane.features.standbys.reconcilers.transfer import (
@@ -219,6 +219,8 @@ class TransferCopies:
         node = None if vm is None else self._term.state.find(Node, vm.status.node or "")
         if vm is None or starts_from_copy(self._term.state, vm.id):
             return False
+        if may_lack_copies(self._term.state.cluster(), series):
+            return False  # the copies that the record lacks stay until a newer one is recorded
         return vm.status.unproven is None and not (node and node.is_off)
 
     async def _tidy(self, series_id: str) -> None:

@@ -8,6 +8,7 @@ import { Button } from "../../parts/button.js";
 import { listing } from "../../parts/listing.js";
 import { ask } from "../../parts/overlay.js";
 import { Ago, Band, Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
+import { UnrecordedFiles } from "./unrecorded_files.js";
 import { UnrecordedVms } from "./unrecorded_vms.js";
 
 /** @import { RestoreReview as Review } from "../../api" */
@@ -30,6 +31,7 @@ export function RestoreReview() {
     ),
     review.awaits_review && h(Actions, { key: "actions", review, reload }),
     h(UnrecordedVms, { key: "unrecorded", review, reload }),
+    h(UnrecordedFiles, { key: "files" }),
   ];
 }
 
