@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes
 from agent.hypervisor.disks import TOO_SMALL
+from agent.hypervisor.unrecorded_files import was_restored
 from shared.derived.vm_properties import written_files
 from shared.errors import HypervisorError
 from shared.messages.protocol import Desired
@@ -72,10 +73,18 @@ def check_jobs(attached: tuple[AttachedDisk, ...]) -> None:
             )
 
 
-def before_clone(desired: Desired) -> Desired | None:
-    """Return a VM without the overlays of a clone's snapshot; None if it has no such snapshot."""
+def before_snapshot(desired: Desired) -> Desired | None:
+    """Return a VM without the overlays of a new snapshot, if these could hide a newer file.
+
+    That matters for a clone, and for a record that a restore of the cluster may have outdated.
+    """
     state = desired.disks
-    if not state.snapshots or not state.snapshots[-1].temporary:
+    if not state.snapshots:
+        return None
+    is_taken = state.rewound != state.change and state.snapshots[-1].files == tuple(
+        replace(chain, files=chain.files[:-1]) for chain in state.files
+    )
+    if not (state.snapshots[-1].temporary or (is_taken and was_restored(desired))):
         return None
     overlays = written_files(desired.vm_id, desired.spec, state)
     before = replace(state, files=state.snapshots[-1].files, discarded=overlays)

@@ -36,7 +36,7 @@ from agent.hypervisor.disk_plan import (
 from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.port import Hypervisor
 from agent.pools.markers import PoolMarkers
-from agent.storage.disk_obstacles import before_clone, check_jobs, merged_by_others
+from agent.storage.disk_obstacles import before_snapshot, check_jobs, merged_by_others
 from agent.storage.drift_tracker import DriftTracker
 from agent.storage.image_cache import ImageCopies
 from agent.storage.interrupted_merges import ChainRepairs
@@ -145,7 +145,7 @@ class DiskSteps:
                     raise DiskElsewhere(merged_by_others(files))
             match step:
                 case CreateOverlay(disk):
-                    if before := before_clone(desired):  # the overlay would hide a newer file
+                    if before := before_snapshot(desired):  # the overlay may hide a newer file
                         await self._drift.check_newest(before)
                     await self._disks.create_overlay(disk)
                 case Resize(disk):

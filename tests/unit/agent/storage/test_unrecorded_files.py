@@ -11,10 +11,10 @@ from shared.derived.vm_properties import volume_name
 from shared.journals.migration import MigrationStage
 from shared.messages.protocol import Intent, MigrationOrder, MigrationRole
 from shared.model import DiskSpec, ObservedPower, Term
-from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
 from shared.parts.restores import NUMBERS_PER_S
 from tests.worlds.agent.agent_world import VM, Node, node
-from tests.worlds.core.world import desired, spec
+from tests.worlds.core.world import BORN, desired, spec
 
 pytestmark = pytest.mark.virtual_clock
 
@@ -101,3 +101,17 @@ async def test_a_start_waits_until_the_record_has_the_snapshots_of_the_stopped_v
         assert (report.disk_files, report.permit_used) == (((A, B, C),), False)
         await it.wants(revision=11, disks=recorded(A, B, C), **start)
         assert it.power() is ObservedPower.RUNNING
+
+
+async def test_a_snapshot_does_not_hide_a_newer_file_of_a_vm_without_a_domain() -> None:
+    async with node() as it:
+        put(it, {A: "", B: A})
+        it.state.storage.write(PoolFile(pool="default", name=B), 1, 1)
+        await it.fence.accept_term(RESTORED)
+        saved = VmSnapshot(id="s", name="s", created_at=BORN, files=recorded(A).files)
+        disks = recorded(A, NEW, change=FLOOR + 1, snapshots=(saved,))
+        stopped: dict[str, Any] = {"intent": Intent.STOP, "permitted": False, "spec": SPEC}
+        report = await it.wants(term=RESTORED, disks=disks, disks_change=True, **stopped)
+        assert report.disk_fault is not None
+        assert B in report.disk_fault.detail
+        assert NEW not in await it.driver.volumes("default")

@@ -82,8 +82,8 @@ async def test_a_role_allows_what_the_rules_say(user: str, by: str) -> None:
             answer = await send(client, route, names)
             rule, status = rule_of(route), answer.status_code
             if may(user, rule):
-                # This cluster is no hub, so it has no cell to find.
-                is_missing = status == 404 and needs_hub(route)
+                # This cluster is no hub, so it has no cell to find; nor was it ever restored.
+                is_missing = status == 404 and (needs_hub(route) or "never restored" in answer.text)
                 is_right = rule is OPEN or is_missing or status not in (401, 403, 404, 500)
             else:
                 is_right = status == 403 and not here.reached
