@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 
 import pytest
+from msgspec import to_builtins
 
 from controlplane.services.vm.vm_recovery import RecoveryView, VmRecoveryView
 from shared.model import VmPhase
@@ -25,8 +26,8 @@ WEB = result("web", obstacles=("its network 'dmz' is missing",))
 
 
 def test_recovery_continues_with_the_remaining_vms_and_fails_for_obstacles(cli, api):
-    first = RecoveryView(items=(DB,), remaining=("vm-web",))
-    api.on("POST", PATH, first, RecoveryView(items=(WEB,)))
+    first = to_builtins(RecoveryView(items=(DB,), remaining=("vm-web",)))
+    api.on("POST", PATH, first, to_builtins(RecoveryView(items=(WEB,))))
 
     assert cli.run(*COMMAND) == 1
 
@@ -41,7 +42,7 @@ def test_recovery_continues_with_the_remaining_vms_and_fails_for_obstacles(cli, 
 
 
 def test_dry_run_asks_for_a_plan_of_the_named_vms(cli, api):
-    api.on("POST", PATH, RecoveryView(items=(DB,)))
+    api.on("POST", PATH, to_builtins(RecoveryView(items=(DB,))))
 
     assert cli.run(*COMMAND, "--dry-run", "db", "-o", "json") == 0
 
