@@ -1,6 +1,6 @@
 """Defines the encrypted copies of VM records that nodes store for a restore of the control plane.
 
-A node can neither read nor change a copy: see docs/decisions/0084-record-copies.md.
+A node can neither read nor change a copy: see docs/decisions/0085-record-copies.md.
 """
 
 from __future__ import annotations
