@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol
 
-from shared.errors import NotFound, RecordUnreadable, Unavailable
+from shared.errors import RecordUnreadable
 from shared.messages.queries import Query
 from shared.messages.record_copies import SealedCopy
 from shared.runtime import durable_files
@@ -99,15 +99,16 @@ class NodeCopies:
         self._due.set()
 
     async def answer(self, query: Query) -> bytes:
-        """Return a VM's packed copy. Raises NotFound, Unavailable."""
+        """Return a VM's packed copy; empty without one, so that the others are still read."""
         if query.vm_id not in self.stamps:
-            raise NotFound(f"this node has no record copy of {query.vm_id}")
+            return b""
         if query.vm_id in self._unwritten:
             return pack(self._unwritten[query.vm_id])
         try:
             return await self._offload(partial(self._store.read, query.vm_id))
         except OSError as error:
-            raise Unavailable(f"cannot read the record copy of {query.vm_id}: {error}") from error
+            log.warning("cannot read the record copy of %s: %s", query.vm_id, error)
+            return b""
 
     async def run(self) -> None:
         """Write the changes until cancelled."""

@@ -33,7 +33,7 @@ from controlplane.sessions.session import AgentChannel, AgentSession
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
 from shared.derived.states import RUNNING_POWERS
-from shared.derived.vm_properties import filtered_nics, nodes_of
+from shared.derived.vm_properties import nodes_of
 from shared.errors import (
     Conflict,
     Disconnected,
@@ -494,8 +494,7 @@ class AgentSessions:
                 self.mark(vm)
         if isinstance(group := after or before, SecurityGroup):
             for vm_id in self._state.vm_ids_in_group(group.tenant, group.name):
-                if filtered_nics(member := self._state.vms[vm_id].record):
-                    self.mark(member)
+                self.mark(self._state.vms[vm_id].record)
 
     def _mark_after_report(self, before: Node, after: Node) -> None:
         """Update a node's record copies once it has reported its VMs after a restore."""

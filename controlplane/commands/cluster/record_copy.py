@@ -7,13 +7,15 @@ from collections.abc import Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.network.nic_groups import group_named
 from controlplane.commands.reservations import tenant_name
 from controlplane.state import ClusterState
-from shared.derived.vm_properties import images_of, is_watched, ports_of
+from shared.derived.vm_properties import group_names, images_of, is_watched, ports_of
 from shared.model import AttemptState, Node, ObservedPower, Vm
 from shared.parts.restores import UnrecordedVm
 from shared.records.cloud_init import SealedSeed
 from shared.records.images import Image
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.vm_groups import GroupVersion, VmGroup
 from shared.records.volumes import Volume
@@ -23,14 +25,16 @@ from shared.text.units import KIB
 # and all records of a VM must fit into one commit of 128 writes and 1.5 MiB.
 FIRMWARE_BYTES_MAX = 256 * KIB
 FIRMWARE_COUNT_MAX = 48
+# Security groups whose rules are copied; each takes up to 10 kB.
+GROUPS_MAX = 16
 
 
 class RecordCopy(Struct, frozen=True, kw_only=True):
     """A VM's record with those that only it uses, and its images.
 
     ``node`` and ``tenant`` are names, since both may be created again with other ids. ``version``
-    is that of its VM group. Of two copies, the one with the greater ``as_of`` (epoch and revision)
-    is newer.
+    is that of its VM group. It and the ``security_groups`` are only compared with the restored
+    ones. Of two copies, the one with the greater ``as_of`` (epoch and revision) is newer.
     """
 
     vm: Vm
@@ -42,6 +46,7 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
     firmware: tuple[SavedFirmware, ...] = ()
     images: tuple[Image, ...] = ()
     version: GroupVersion | None = None
+    security_groups: tuple[SecurityGroup, ...] = ()
     as_of: tuple[int, int] = (0, 0)
 
 
@@ -56,6 +61,7 @@ def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
     seed_ids = dict.fromkeys((vm.seed, None if vm.next_image is None else vm.next_image.seed))
     seeds = (state.find(SealedSeed, seed_id) for seed_id in seed_ids if seed_id)
     images = (state.find(Image, image_id) for image_id in images_of(vm))
+    groups = (group_named(state, vm.tenant, name) for name in dict.fromkeys(group_names(vm)))
     tpm = state.find(TpmState, vm.id)
     return RecordCopy(
         vm=_without_observations(vm),
@@ -67,6 +73,7 @@ def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
         firmware=tuple(_saved_firmware(state, vm, tpm)),
         images=tuple(replace(i, replicas=(), updated_at=i.created_at) for i in images if i),
         version=_version_of(state, vm),
+        security_groups=tuple(filter(None, groups))[:GROUPS_MAX],
     )
 
 

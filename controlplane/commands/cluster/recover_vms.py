@@ -123,7 +123,8 @@ class _Recovery:
         self._check_tenant_and_domain(vm)
         self._check_pools(vm)
         nics = NicRecovery(transaction, order.by, self._obstacles, self._notes)
-        vm = self._with_import(self._in_its_group(nics.connected(vm)))
+        vm = nics.connected(vm, self._copy.security_groups)
+        vm = self._with_import(self._in_its_group(vm))
         self._put_volumes(vm)
         if self._obstacles:
             return RecoveryPlan(vm=vm, obstacles=tuple(dict.fromkeys(self._obstacles)))

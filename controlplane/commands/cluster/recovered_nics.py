@@ -9,10 +9,11 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.vm_allocation import free_address
-from shared.derived.vm_properties import condition, may_have_disks
-from shared.model import NicSpec, Power, Vm
+from shared.derived.vm_properties import condition, group_names, may_have_disks
+from shared.model import Power, Vm
 from shared.parts.attachments import Port, bare_address, subnet_of
-from shared.parts.firewall import DEFAULT_GROUP
+from shared.parts.firewall import DEFAULT_GROUP, FirewallRule
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
 
 
@@ -27,23 +28,31 @@ class NicRecovery:
         self._obstacles = obstacles
         self._notes = notes
 
-    def connected(self, vm: Vm) -> Vm:
-        """Return the VM with the present ids of its overlay networks."""
+    def connected(self, vm: Vm, groups: tuple[SecurityGroup, ...]) -> Vm:
+        """Return the VM with the present ids of its overlay networks; it had ``groups``."""
         if vm.deleting:
             return replace(vm, spec=replace(vm.spec, nics=()), ports=())
-        for nic in vm.spec.nics:
-            self._check_groups(vm, nic)
+        own = {group.name: group for group in groups}
+        for name in dict.fromkeys(group_names(vm)):
+            self._check_group(vm.tenant, name, own.get(name))
         return replace(vm, ports=tuple(self._port(vm, port) for port in vm.ports))
 
-    def _check_groups(self, vm: Vm, nic: NicSpec) -> None:
-        for name in nic.groups:
-            if name == DEFAULT_GROUP:
-                ensure_default_group(self._transaction, vm.tenant, self._by)
-            elif group_named(self._transaction, vm.tenant, name) is None:
-                self._obstacles.append(
-                    f"its security group {name!r} is missing: create it again with its rules "
-                    f"(novacron security-group create {name})"
-                )
+    def _check_group(self, tenant: str, name: str, own: SecurityGroup | None) -> None:
+        """Compare a restored security group with the VM's ``own``, from before the restore."""
+        if name == DEFAULT_GROUP:
+            ensure_default_group(self._transaction, tenant, self._by)
+        group = group_named(self._transaction, tenant, name)
+        if group is None:
+            options = "" if own is None else _options_of(own)
+            self._obstacles.append(
+                f"its security group {name!r} is missing: create it again (novacron "
+                f"security-group create {name}{options})"
+            )
+        elif own is not None and _rules_of(own) != _rules_of(group):
+            self._notes.append(
+                f"security group {name!r} has other rules than before the restore, which "
+                f"were{_options_of(own)}"
+            )
 
     def _port(self, vm: Vm, port: Port) -> Port:
         transaction = self._transaction
@@ -107,3 +116,13 @@ def _remove_nic(holder: Vm) -> str:
     return (
         f"VM {holder.name!r} ({holder.id}): delete that VM, or remove its NIC (novacron vm nic rm)"
     )
+
+
+def _rules_of(group: SecurityGroup) -> tuple[set[FirewallRule], set[FirewallRule]]:
+    return set(group.inbound), set(group.outbound)
+
+
+def _options_of(group: SecurityGroup) -> str:
+    inbound = (f" --allow {rule}" for rule in group.inbound)
+    outbound = (f" --allow-out {rule}" for rule in group.outbound or ("none",))
+    return "".join((*inbound, *outbound))

@@ -12,9 +12,10 @@ from controlplane.commands.vm.adoption import possible_ports
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.record_copies import copy_query, open_copy, origin_of
 from shared.derived.states import RUNNING_POWERS
-from shared.errors import RecordUnreadable, Unavailable
+from shared.errors import NovacronError, RecordUnreadable, Unavailable
 from shared.messages.foreign_domains import ForeignDomains
 from shared.messages.queries import Query, QueryKind, Survey
+from shared.parts.attachments import Port
 from shared.parts.restores import UnrecordedVm
 from shared.records.cluster import Cluster
 from shared.records.networks import Network
@@ -24,12 +25,12 @@ log = logging.getLogger(__name__)
 
 
 class UnrecordedVms:
-    """Reads each copy once in a term, and the domain of a VM that has none."""
+    """Reads each readable copy once in a term, and the domain of a VM that has none."""
 
     def __init__(self, term: TermParts) -> None:
         self._term = term
         self._numbers = itertools.count(1)
-        # By node, then by VM id and stamp; None for a copy that cannot be decrypted.
+        # By node, then by VM id and stamp; None for a copy that could not be read.
         self._read: dict[str, dict[tuple[str, bytes], UnrecordedVm | None]] = {}
         self._described: dict[str, dict[str, UnrecordedVm]] = {}
 
@@ -47,8 +48,8 @@ class UnrecordedVms:
         read = self._read.setdefault(node_id, {})
         for key in read.keys() - stamps.items():
             del read[key]
-        for key in sorted(stamps.items() - read.keys()):
-            read[key] = await self._summary(cluster, node_id, key[0])
+        for key in sorted(stamps.items()):
+            read[key] = read.get(key) or await self._summary(cluster, node_id, key[0])
         vms = {vm.id: vm for vm in read.values() if vm is not None}
         without_copy = {d.vm_id for d in survey.domains if d.vm_id not in recorded} - vms.keys()
         vms |= await self._from_domains(node_id, without_copy)
@@ -60,11 +61,18 @@ class UnrecordedVms:
     async def _from_domains(self, node_id: str, vm_ids: set[str]) -> dict[str, UnrecordedVm]:
         known = self._described.get(node_id, {})
         vms = {vm_id: known.get(vm_id) or UnrecordedVm(id=vm_id) for vm_id in vm_ids}
-        if vm_ids - known.keys():
+        if unread := vm_ids - known.keys():
+            networks = [stored.record for stored in self._term.state.all_of(Network)]
             query_id, kind = f"domains-{next(self._numbers)}", QueryKind.FOREIGN_DOMAINS
             query = Query(id=query_id, kind=kind, vm_id="", domain_name="")
-            answer = unpack(await self._term.sessions.ask(node_id, query), ForeignDomains)
-            networks = [stored.record for stored in self._term.state.all_of(Network)]
+            try:
+                answer = unpack(await self._term.sessions.ask(node_id, query), ForeignDomains)
+            except NovacronError as error:
+                # As for a pool that hangs. Until the next try, these may have any address.
+                log.warning("cannot read the NICs of %s: %s", ", ".join(sorted(unread)), error)
+                names = sorted(n.name for n in networks if n.subnet and not n.ovn)
+                anywhere = tuple(Port(network=name, mac="") for name in names)
+                return vms | {vm_id: UnrecordedVm(id=vm_id, ports=anywhere) for vm_id in unread}
             for domain in (domain for domain in answer.domains if domain.vm_id in vm_ids):
                 ports = (port for nic in domain.nics for port in possible_ports(networks, nic))
                 vms[domain.vm_id] = UnrecordedVm(id=domain.vm_id, ports=tuple(ports))

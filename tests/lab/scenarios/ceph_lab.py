@@ -13,6 +13,7 @@ from pathlib import Path
 
 from shared.derived.ceph_images import image_of_volume
 from shared.text.units import MIB
+from tests.contract.agent_guest import download_agent_guest
 from tests.lab.ceph import ADDRESS, POOL, USER, Ceph, shared_ceph
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.guests.numbered_blocks import NumberedBlocks
@@ -112,6 +113,7 @@ class CephLab(CliCluster):
 
 @contextlib.contextmanager
 def ceph_lab(nodes: int = 2) -> Iterator[CephLab]:
+    download_agent_guest()
     with contextlib.ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         starting = stack.enter_context(ThreadPoolExecutor()).submit(shared_ceph)

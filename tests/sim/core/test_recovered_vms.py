@@ -220,6 +220,7 @@ def test_missing_objects_are_named_and_can_be_created_again() -> None:
         (refused,) = await bench.recover()
         missing = [obstacle.partition(" is missing")[0] for obstacle in refused.obstacles]
         assert missing == ["its tenant 'shop'", "its security group 'web'", "its network 'dmz'"]
+        assert "create web --allow tcp:80 --allow-out any)" in refused.obstacles[1]
         assert not refused.recovered
         assert not bench.state.vms
         await create_tenant_and_network(bench, Quota(memory_mib=128))

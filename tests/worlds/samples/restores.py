@@ -10,11 +10,13 @@ from shared.messages.record_copies import RecordCopies, SealedCopy
 from shared.parts.restores import UnrecordedVm
 from shared.records.cloud_init import SealedSeed
 from shared.records.images import Image
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.volumes import Volume
 from tests.worlds.samples.history import VM_ID
 from tests.worlds.samples.images import IMAGES
 from tests.worlds.samples.library import LIBRARY
+from tests.worlds.samples.routers import ROUTING
 from tests.worlds.samples.tpm import TPM_RECORDS
 from tests.worlds.samples.vm import PORT, TERM, VM
 from tests.worlds.samples.vm_groups import VM_GROUP
@@ -48,7 +50,7 @@ UNRECORDED = UnrecordedVm(
     volumes=("volume-1",),
     group_name="web",
 )
-_RECORDS = {type(record): record for record in (*IMAGES, *LIBRARY, *TPM_RECORDS)}
+_RECORDS = {type(record): record for record in (*IMAGES, *LIBRARY, *ROUTING, *TPM_RECORDS)}
 RECORD_COPIES = (
     RecordCopies(
         term=TERM, copies=(SealedCopy(vm_id=VM_ID, stamp=b"stamp", key_id="key-1", data=b"sealed"),)
@@ -63,6 +65,7 @@ RECORD_COPIES = (
         firmware=(_RECORDS[SavedFirmware],),
         images=(_RECORDS[Image],),
         version=VM_GROUP.current,
+        security_groups=(_RECORDS[SecurityGroup],),
         as_of=(2, 918842),
     ),
 )
