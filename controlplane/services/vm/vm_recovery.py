@@ -144,7 +144,7 @@ async def _recover(
             if commits and not plan.obstacles:
                 await context.execute(Conditional(command=command))
             items.append(_with_plan(item, plan))
-        except (Conflict, NotFound) as error:
+        except (Conflict, NotFound, RecordUnreadable) as error:
             items.append(replace(item, obstacles=(str(error),)))
     return RecoveryView(items=tuple(items), remaining=tuple(vm.id for vm in chosen[len(items) :]))
 

@@ -16,13 +16,15 @@ from controlplane.services.cluster.restore_review import confirm_restore
 from controlplane.services.context import Scope
 from controlplane.services.identity.tenants import NewTenant, create_tenant
 from controlplane.services.resources.networks import NETWORKS
-from controlplane.services.schemas.requests import AdoptOrder, CloudInit, MigrateOrder
+from controlplane.services.schemas.requests import AdoptOrder, CloudInit, MigrateOrder, VmOrder
 from controlplane.services.schemas.restore_review import RestoreConfirmation
+from controlplane.services.spec.vm_defaults import whole_vm
 from controlplane.services.vm.adoption import adopt_domain
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disks import NewSnapshot, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
-from controlplane.services.vm.vms import act_on_vm, change_vm, delete_vm
+from controlplane.services.vm.vm_recovery import RecoveryOrder, recover_vms
+from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm, delete_vm
 from controlplane.services.vm.volumes import (
     AttachOrder,
     NewVolume,
@@ -33,18 +35,23 @@ from controlplane.services.vm.volumes import (
 from shared.derived.states import VmAction
 from shared.errors import StateConflict, ValidationFailed
 from shared.model import NicSpec, Vm, VmPhase
+from shared.parts.containers import ContainerPatch
 from shared.parts.hardware import HardwareSpec
 from shared.parts.quota_limits import Quota
 from shared.parts.restores import NUMBERS_PER_S
+from shared.parts.spec_parts import DiskSource, NewDisk
 from shared.records.cloud_init import SealedSeed, owner_of
 from shared.records.images import Image, ImageState
+from shared.records.spec_patch import SpecParts
 from shared.records.volumes import Volume
 from tests.sim.bench import ADMIN
-from tests.sim.components.images import add_image, from_image
+from tests.sim.components.ceph import CEPH_POOL, add_ceph_pool
+from tests.sim.components.images import add_container_image, add_image, from_image
 from tests.sim.observers.events import DeleteAsked
 from tests.sim.recovery_bench import LAN, RecoveryBench, run
 from tests.worlds.sim.node_loss import SHARED, confirm, lose
 
+ENV = {"TOKEN": "secret"}
 ON_LAN = (NicSpec(network="lan"),)
 
 
@@ -413,3 +420,35 @@ def test_vm_that_is_recovered_after_the_confirmation_expires_only_after_another(
         await bench.until(lambda: not bench.guests())
 
     run(story)
+
+
+def test_container_in_a_newer_ceph_pool_is_recovered_through_a_follower() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await add_ceph_pool(bench.cluster)
+        for name in ("v1", "v2"):
+            await add_container_image(bench.cluster, name)
+        root = NewDisk(name="root", size_gib=1, pool=CEPH_POOL, source=DiskSource(image="v1"))
+        spec = SpecParts(memory_mib=256, vcpus=1, disks=(root,), container=ContainerPatch(env=ENV))
+        await bench.call(
+            create_vm, whole_vm(bench.state, "default", VmOrder(name="c", spec=spec)).new
+        )
+        await bench.call(change_vm, "c", VmPatch(next_image="v2"))
+        before, guests = bench.vm("c"), bench.guests()
+
+        await bench.restore()
+        assert f"pool {CEPH_POOL!r} is missing" in (await bench.recover())[0].obstacles[0]
+        await add_ceph_pool(bench.cluster)
+        await asyncio.sleep(5)
+        replicas = (replica.control_plane for replica in bench.cluster.replicas.values())
+        follower = next(replica for replica in replicas if replica is not bench.cluster.leading())
+        await recover_vms(follower.context(), ADMIN, RecoveryOrder())
+        await asyncio.sleep(60)
+
+        assert (settings_of(bench.vm("c")), bench.guests()) == (settings_of(before), guests)
+        await bench.call(migrate_vm, "c", MigrateOrder())
+        await bench.call(act_on_vm, "c", VmAction.STOP)
+        await bench.call(act_on_vm, "c", VmAction.START)
+        assert bench.vm("c").origins[0].image == before.next_image.id
+        assert b"env=TOKEN=secret" in bench.node_of(bench.vm("c")).state.seeds[before.id]
+
+    run(story, replicas=3)
