@@ -110,7 +110,6 @@ def _without_observations(vm: Vm) -> Vm:
         fault=None,
         migration=None,
         leftovers=(),
-        logs_on=(),
         kept_gib={},
         locked_since=None,
         backup=status.backup if status.backup and status.backup.restores else None,

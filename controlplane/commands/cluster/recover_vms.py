@@ -159,8 +159,12 @@ class _Recovery:
                     f"start it if you are sure (novacron vm start {vm.name})"
                 )
         node_id, attempt = holder if owner is None else owner.id, vm.status.attempt
+        # Nodes that joined after the backup have other ids now.
         status = replace(
-            vm.status, node=node_id, attempt=attempt and replace(attempt, node=node_id)
+            vm.status,
+            node=node_id,
+            attempt=attempt and replace(attempt, node=node_id),
+            logs_on=tuple(other for other in vm.status.logs_on if transaction.find(Node, other)),
         )
         return restored_vm(replace(vm, status=status), self._floor, transaction.now)
 

@@ -101,6 +101,7 @@ def test_vm_comes_back_whole_without_a_restart() -> None:
         assert settings_of(bench.vm("db")) == settings_of(before)
         assert bench.vm("db").status.generation >= bench.state.cluster().epoch * NUMBERS_PER_S
         assert bench.vm("db").status.fault is None
+        assert bench.vm("db").status.logs_on == before.status.logs_on != ()
         assert bench.guests() == guests
         assert (bench.unrecorded(), await bench.recover(), await bench.recover(vm.id)) == (
             [],
@@ -439,9 +440,10 @@ def test_container_in_a_newer_ceph_pool_is_recovered_through_a_follower() -> Non
         assert f"pool {CEPH_POOL!r} is missing" in (await bench.recover())[0].obstacles[0]
         await add_ceph_pool(bench.cluster)
         await asyncio.sleep(5)
-        replicas = (replica.control_plane for replica in bench.cluster.replicas.values())
-        follower = next(replica for replica in replicas if replica is not bench.cluster.leading())
-        await recover_vms(follower.context(), ADMIN, RecoveryOrder())
+        replicas, leader = bench.cluster.replicas.values(), bench.cluster.leading()
+        follower = next(replica for replica in replicas if replica.control_plane is not leader)
+        request = recover_vms(follower.control_plane.context(), ADMIN, RecoveryOrder())
+        await follower.process.spawn(request, "request")
         await asyncio.sleep(60)
 
         assert (settings_of(bench.vm("c")), bench.guests()) == (settings_of(before), guests)

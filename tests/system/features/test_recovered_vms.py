@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import chain
 from typing import Any
 
 import pytest
@@ -11,7 +12,7 @@ from tests.lab.faults import disaster
 from tests.lab.faults.fault_injection import qemu_pid
 from tests.lab.guests.tpm_guest import read_secret, store_secret
 from tests.lab.layout import GUEST_BRIDGE, GUEST_SUBNET, NODE_STATE_DIR
-from tests.lab.observers.audit import differences
+from tests.lab.observers.audit import virsh
 from tests.lab.observers.leaks import files_revealing
 from tests.lab.scenarios.ceph_lab import IMAGE, RBD, CephLab, ceph_lab
 from tests.lab.scenarios.cli_cluster import GUEST_OPTIONS, wait_for
@@ -107,6 +108,7 @@ def test_newer_vms_are_recovered_and_then_migrate_and_are_backed_up() -> None:
         for command in ("stop local", "snapshot revert local before --yes", "start local"):
             cluster.novacron(f"vm {command}")
         assert cluster.checksum("local") == cluster.image_checksum
-        assert differences(cluster.lab, cluster.api) == []
+        domains = [virsh(node, "list", "--all", "--name").split() for node in cluster.lab.nodes]
+        assert sorted(chain(*domains)) == sorted(vm.id for vm in cluster.api.vms())
         records = [node.inside(NODE_STATE_DIR) for node in cluster.lab.nodes]
         assert files_revealing(records, [USER_DATA]) == []
