@@ -15,6 +15,7 @@ from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.lost_nodes import ClearLostNode
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.transaction import Command, Savepoint, Transaction
+from controlplane.commands.vm.attempts import PermitStart
 from controlplane.commands.vm.reports import ObserveVm, ObserveVms
 from shared.errors import AutomationOnHold
 from shared.journals.standby_starts import StandbyJournal
@@ -59,6 +60,12 @@ def _starts_from_copy(case: Case) -> bool:
     if saga is None or not isinstance(saga.saga, StandbyJournal):
         return False
     return case.kind not in (EffectKind.DELETE_VM, EffectKind.DELETE_BACKUP)
+
+
+def _starts_next_image(case: Case) -> bool:
+    vm = case.effect.record
+    is_start = isinstance(case.command, PermitStart) and isinstance(vm, Vm) and vm.next_image
+    return bool(is_start) and case.kind in (EffectKind.DELETE_DISK, EffectKind.DELETE_SNAPSHOT)
 
 
 def _follows_report(case: Case) -> bool:
@@ -123,6 +130,10 @@ EXEMPTIONS = (
         "A VM that has moved or restarted elsewhere must not run twice, so its old domain goes.",
     ),
     Exemption(_starts_from_copy, "An HA restart from a standby copy retains the old disks."),
+    Exemption(
+        _starts_next_image,
+        "A container VM must start, and the root disk that its next image replaces holds no data.",
+    ),
     Exemption(_follows_report, "A node's report records what has already happened there."),
     Exemption(
         _is_temporary,

@@ -12,6 +12,7 @@ from controlplane.commands.guard.holds import Hold, HoldCause
 from controlplane.commands.node.lost_nodes import ClearLostNode
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.vm.attempts import PermitStart
 from controlplane.commands.vm.reports import ObserveVms
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.features.vm_groups.commands.groups import NoteProblem
@@ -23,6 +24,7 @@ from shared.journals.standby_starts import StandbyJournal
 from shared.model import Attempt, AttemptState, DiskSpec, Node, Operation, Power, Vm, VmStatus
 from shared.parts.attachments import DiskState, VmSnapshot
 from shared.parts.cloud_instance import CloudInstance
+from shared.parts.containers import NextImage
 from shared.parts.expiry import Expiry
 from shared.parts.guest_requests import GuestRequest, RequestKind
 from shared.parts.membership import Membership
@@ -34,7 +36,7 @@ from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.vm_groups import VmGroup
 from shared.records.vm_schedules import VmSchedule
 from shared.records.volumes import Volume
-from tests.worlds.core.world import BORN, LEADER, CoreWorld, spec
+from tests.worlds.core.world import BORN, LEADER, CoreWorld, no_check, spec
 from tests.worlds.samples.library import LIBRARY
 from tests.worlds.samples.records import SAMPLES
 
@@ -201,6 +203,11 @@ EXEMPT = {
         with_snapshot(),
         VM,
         saga=operation("vm.standby_start", saga=StandbyJournal(series="s", copy="c")),
+    ),
+    "next container image": Change(
+        a_vm(next_image=NextImage(id="image-2", name="v2")),
+        a_vm(disks=DiskState(change=1, rewound=1)),
+        command=PermitStart(vm_id="vm-1", by=LEADER, check=no_check),
     ),
     "refused snapshot": Change(
         with_snapshot(), VM, command=ObserveVms(node_id="node-1", reports=(), by=LEADER)
