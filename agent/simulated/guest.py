@@ -23,8 +23,8 @@ from shared.firmware.selftest_guest import READY
 from shared.journals.migration import EndState
 from shared.journals.selftests import TEST_DISK
 from shared.messages.samples import Sample
-from shared.model import ObservedPower, Port, VmSpec
-from shared.parts.attachments import PoolFile
+from shared.model import ObservedPower, VmSpec
+from shared.parts.attachments import PoolFile, Port
 from shared.parts.containers import INIT_PREFIX, STARTING
 from shared.parts.inventory import ForeignLoad
 from shared.parts.spec_parts import IoLimits, Watchdog
@@ -130,7 +130,6 @@ class SimulatedDomain:
         # Until when QEMU writes its disks into files for a standby.
         self.captured_until: float | None = None
         self.nics: tuple[DefinedNic, ...] = ()
-        self.ports: tuple[Port, ...] = ()
         # The MACs of the NICs that refer to a filter of their own.
         self.filtered: set[str] = set()
         self.cdroms = [] if spec is None else [cdrom.pinned for cdrom in spec.cdroms]

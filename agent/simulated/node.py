@@ -225,7 +225,6 @@ class SimulatedNodeState:
         domain.is_job, domain.ports = definition.is_job, definition.ports
         domain.filtered = {firewall.mac for firewall in definition.firewalls}
         domain.virtualization = self.facts.virtualization
-        domain.ports = definition.ports
         domain.nics = tuple(
             DefinedNic(
                 mac=port.mac.lower(),
