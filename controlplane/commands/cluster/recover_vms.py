@@ -244,7 +244,8 @@ class _Recovery:
             holder = transaction.find(Vm, known.vm or "") if known else None
             if known is not None and holder is not None:
                 # A volume has one writer, so a running guest proves that the other has let it go.
-                if disks_change(holder) or not (self._runs or _is_stopped(holder)):
+                is_newer = known.updated_at <= volume.updated_at and _is_stopped(holder)
+                if disks_change(holder) or not (self._runs or is_newer):
                     self._obstacles.append(
                         f"its volume {known.name!r} is attached to VM {holder.name!r}: detach it "
                         f"(novacron volume detach {known.name})"

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import pytest
 from msgspec.structs import replace
 
@@ -92,14 +94,21 @@ def test_vm_is_never_stopped_and_starts_only_if_no_node_can_have_newer_data(runs
 
 
 @pytest.mark.parametrize(
-    ("runs", "other_runs", "is_taken"),
-    [(True, True, True), (False, False, True), (False, True, False)],
+    ("runs", "other", "is_taken"),
+    [
+        (True, "runs", True),
+        (False, "is stopped", True),
+        (False, "runs", False),
+        (False, "has attached it later", False),
+    ],
 )
-def test_volume_is_taken_from_a_vm_of_the_backup_unless_that_may_use_it(runs, other_runs, is_taken):
+def test_volume_is_taken_from_a_vm_of_the_backup_unless_that_may_use_it(runs, other, is_taken):
     world = Restore()
     world.attach_volume(world.vm_id)
     order = world.lose_record(runs=runs)
-    if not other_runs:
+    if other == "has attached it later":
+        world.now += timedelta(seconds=1)
+    if other != "runs":
         world.act(world.other_id, VmAction.STOP)
         world.report(world.other_id, ObservedPower.STOPPED)
     world.attach_volume(world.other_id)
