@@ -5,8 +5,6 @@ Then the playbook `site` takes it over. One guest runs throughout, and its backu
 
 from __future__ import annotations
 
-import sysconfig
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -26,14 +24,13 @@ OLD = previous_release.VERSION
 # A boot sector that halts the CPU.
 HALT = bytes.fromhex("f4ebfd").ljust(510, b"\0") + b"\x55\xaa"
 NEW_AGENT = f"/opt/novacron/{VERSION}/up/bin/novacron-agent"
-# The previous release uses the package's libraries, and one that only it needs.
+# The previous release uses the package's libraries.
 INSTALL_OLD = f"""\
 set -e
 dpkg --install /root/*.deb
 python3 -m venv /opt/novacron/venv
 /opt/novacron/venv/bin/pip install --no-index --no-deps /root/*.whl
 cd /opt/novacron/venv/lib/*/site-packages
-tar -xf /root/cysystemd.tar
 echo /opt/novacron/{VERSION}/up/lib/*/site-packages >libraries.pth
 /opt/novacron/venv/bin/novacron up --install --address "$address"
 rm -r /opt/novacron/venv
@@ -69,9 +66,10 @@ def test_upgrade_rollback_and_takeover_keep_guest_and_backup(tmp_path: Path) -> 
         site.novacron("backup run web")
         backup = site.novacron("backup ls -o name").strip()
 
-        assert "runs no vault" in node.run("novacron up --rollback", LIMIT_S)
+        node.run("novacron up --rollback", LIMIT_S)
         assert versions(site) == {OLD}
-        node.run("! systemctl is-active novacron-vault")
+        node.run("systemctl is-active novacron-vault")
+        assert site.novacron("backup ls -o name").strip() == backup
 
         # An upgrade also repairs a replica that does not start.
         node.run(f"chmod -x /opt/novacron/{OLD}/up/bin/novacron-controlplane")
@@ -93,12 +91,9 @@ def test_upgrade_rollback_and_takeover_keep_guest_and_backup(tmp_path: Path) -> 
 
 def installation_files(directory: Path) -> tuple[Path, ...]:
     put_archives(directory)
-    with tarfile.open(directory / "cysystemd.tar", "w") as archive:
-        for path in Path(sysconfig.get_path("purelib")).glob("cysystemd*"):
-            archive.add(path, path.name)
     wheel = build_whole(directory, previous_release.unpack(directory))
     (directory / "disk.raw").write_bytes(HALT.ljust(1024**2, b"\0"))
-    return put_package(directory), wheel, directory / "cysystemd.tar", directory / "disk.raw"
+    return put_package(directory), wheel, directory / "disk.raw"
 
 
 def refusal(node: FullNode, option: str) -> str:
