@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from shared.derived.vm_properties import change_of_file
 from tests.machines.cluster import BACKUP_TARGET, TWO_DISKS, Cluster, files_of
 from tests.machines.emulator import M1, M2, wait_for
 
@@ -35,6 +36,25 @@ def test_files_of_deleted_snapshots_are_merged(cluster: Cluster) -> None:
     wait_for(lambda: len(files_of(guest)) <= 2 * 2, "the merges of the stopped VM")
     cluster.novacron("vm start db")
     assert cluster.guest("db").checksums() == checksums[2]
+
+
+def test_interrupted_merge_is_repaired_before_a_start(cluster: Cluster) -> None:
+    guest = cluster.create_guest("db", M2, TWO_DISKS)
+    for number in range(2):
+        checksums = guest.write(number)
+        cluster.novacron(f"vm snapshot take db s{number}")
+    cluster.novacron("vm stop db")
+    # The header that a QEMU leaves if it dies as a merge ends.
+    for disk in ("root", "data"):
+        names = sorted((name for name in files_of(guest) if f"-{disk}" in name), key=change_of_file)
+        lower, _, overlay = (f"/var/lib/libvirt/images/{name}" for name in names)
+        M2.run(f"qemu-img rebase -u -F qcow2 -b {lower} {overlay}")
+    cluster.novacron("vm start db")
+    assert cluster.guest("db").checksums() == checksums
+
+    cluster.novacron("vm snapshot rm db s0 --yes")
+    wait_for(lambda: len(files_of(guest)) < 2 * 3, "the first disk's merge")
+    assert cluster.guest("db").checksums() == checksums
 
 
 def test_disk_moves_to_nfs_while_its_guest_writes(cluster: Cluster) -> None:

@@ -76,6 +76,9 @@ async def die_as_the_merge_ends(there: real.LibvirtNode) -> dict[int, int]:
             await disks.switch_to_overlays(VM, 1, overlay, quiesced=False)
         LibvirtAccess(process).write(VM, "vda", number, number)
         expected[number] = number
+    # As after a start on these files, the definition names only the last one.
+    top = PoolFile(pool="default", name=D)
+    await disks.redefine(VM, (top,), top)
     with process.killing_qemu_at_flush(VM, C):
         await disks.merge(VM, 1, Merge("vda", B, A))
         await until_crashed(driver, VM)

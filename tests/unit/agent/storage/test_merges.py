@@ -334,3 +334,15 @@ def test_only_a_file_that_still_hides_the_merge_is_skipped(
         sizes_bytes=dict.fromkeys((A, *below), 1), allocated_bytes={}, below=below
     )
     assert [found.name for found in skipped_files("default", (A, B, C, D), volumes)] == expected
+
+
+async def test_guest_starts_while_its_record_still_names_a_merged_and_deleted_file() -> None:
+    async with node() as it:
+        data, disks = await run_on(it, B, C), recorded(A, B, C)
+        await it.wants(revision=11, disks=disks, **RUNS)
+        assert B not in await it.driver.volumes("default")
+        it.state.guest_crashes(VM)
+        await it.start_agent()
+        report = await it.wants(revision=12, generation=2, disks=disks, **RUNS)
+        assert (report.power, report.merged_files) == (ObservedPower.RUNNING, (file(B),))
+        assert it.state.storage.read(file(C)) == data
