@@ -142,6 +142,13 @@ def with_valid_expiry(transaction: Transaction, vm: Vm) -> Vm:
     return vm
 
 
+def without_restart(vm: Vm) -> Vm:
+    """Return a VM that stays as a power request leaves it, even if its expiry is undone."""
+    if vm.expiry is None or not vm.expiry.was_running:
+        return vm
+    return replace(vm, expiry=replace(vm.expiry, was_running=False))
+
+
 def is_retained(vm: Vm) -> bool:
     """Return whether an expired VM is in the state in which its retention runs."""
     return not vm.protected and vm.adoption is None and vm_phase(vm) is VmPhase.STOPPED

@@ -110,13 +110,15 @@ def _completes_request(case: Case) -> bool:
 
 def _is_confirmed_group(case: Case) -> bool:
     vm, cluster = case.effect.record, case.transaction.cluster()
-    if case.hold.cause is not HoldCause.RESTORE or feature_of(case.command) != "vm_groups":
+    if feature_of(case.command) != "vm_groups":
         return False
     if isinstance(vm, StandbySeries):
         return True  # The copies of a member go with it.
     member = vm.member if isinstance(vm, Vm) else None
     group = None if member is None else case.transaction.find(VmGroup, member.group)
-    return group is not None and cluster is not None and group.epoch == cluster.epoch
+    if group is None or cluster is None or group.epoch != cluster.epoch:
+        return False
+    return case.hold.cause is HoldCause.RESTORE or group.deleting
 
 
 def _begins_run(case: Case) -> bool:
@@ -153,7 +155,7 @@ EXEMPTIONS = (
     ),
     Exemption(
         _is_confirmed_group,
-        "A person has created or confirmed the VM group since the restore.",
+        "A person has created or confirmed the VM group since the restore, or deletes it.",
     ),
     Exemption(_begins_run, "Schedules still start VMs and take snapshots; each step is checked."),
 )

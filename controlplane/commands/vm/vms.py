@@ -13,7 +13,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.container_checks import root_image, unmounted_volumes
-from controlplane.commands.expiry import ExpiryOrder, check_expiry_level, new_expiry
+from controlplane.commands.expiry import (
+    ExpiryOrder,
+    check_expiry_level,
+    new_expiry,
+    without_restart,
+)
 from controlplane.commands.generation_ids import first_generation_id
 from controlplane.commands.member_health import after_power_request
 from controlplane.commands.network.nic_groups import with_default_group
@@ -184,7 +189,7 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
 
     def decide(self, transaction: Transaction) -> str:
         before = transaction.vm(self.vm_id)
-        vm = with_power_request(transaction, before)
+        vm = without_restart(with_power_request(transaction, before))
         if _POWERS.get(self.action) is Power.STOPPED and is_off_by_schedule(transaction, before):
             return self._keep_off(transaction, vm)
         check_action(self.action, vm)

@@ -14,7 +14,6 @@ import logging
 from bisect import bisect_left, bisect_right
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import datetime
-from itertools import islice
 
 from controlplane.commands.guard.holds import Hold, HoldCause, NoteClockDoubt
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
@@ -49,7 +48,11 @@ class ClockJudge:
         self._clock = clock
         self._began_s = self._jumped_s = clock.boottime_s()
         self._last = self._origin(clock.now())
-        self._trusted = self._last - (0 if known is None else known.ahead_s)
+        # A date before the doubt began is that of a clock that was put back while nobody led.
+        is_doubted = known is not None and known.since <= clock.now()
+        self._trusted = self._last - (known.ahead_s if known and is_doubted else 0)
+        # The origin that was trusted until a jump has settled; a return to it is a correction.
+        self._earlier = self._trusted
         self._witnesses: Sequence[float] = ()
         self._is_waiting = True
         self._since: datetime | None = None
@@ -70,12 +73,14 @@ class ClockJudge:
             self._jumped_s, self._since = now_s, None
         self._last = own
         has_settled = not self._witnesses and now_s - self._jumped_s >= SETTLE_S
-        if has_settled or not self._is_contradicted(own):
+        if not (is_contradicted := self._is_contradicted(own)) or has_settled:
+            if is_contradicted:
+                self._earlier = self._trusted
             self._trusted, self._since = own, None
             return None
         if self._witnesses:
             # If they all disconnect now, their time counts for another SETTLE_S.
-            self._trusted = self._witnesses[len(self._witnesses) // 2]
+            self._trusted = self._earlier = self._witnesses[len(self._witnesses) // 2]
             self._jumped_s = now_s
         self._since = self._since or now
         ahead_s = round(own - self._trusted)
@@ -85,7 +90,7 @@ class ClockJudge:
         return now.timestamp() - self._clock.boottime_s()
 
     def _is_contradicted(self, own: float) -> bool:
-        others = self._witnesses or (self._trusted,)
+        others = self._witnesses or sorted((self._earlier, self._trusted))
         agreeing = bisect_right(others, own + TOLERANCE_S) - bisect_left(others, own - TOLERANCE_S)
         return 2 * agreeing < len(others)
 
@@ -107,18 +112,25 @@ class WatchClocks:
 
     async def reconcile(self) -> None:
         nodes = (stored.record for stored in self._term.state.nodes.values())
-        others = (n.id for n in nodes if n.state is NodeState.READY and n.boot_id != self._boot_id)
-        node_ids = list(islice(others, WITNESSES_MAX))
-        await self._publish(self._judge.observe(await self._origins(node_ids), len(node_ids)))
+        node_ids, expected = list[str](), 0
+        # After a power failure, no node is online yet, and all are about to be.
+        for node in (node for node in nodes if node.boot_id != self._boot_id and not node.is_off):
+            expected = min(expected + 1, WITNESSES_MAX)
+            if node.state is NodeState.READY:
+                node_ids.append(node.id)
+            if len(node_ids) == WITNESSES_MAX:
+                break
+        await self._publish(self._judge.observe(await self._origins(node_ids), expected))
 
     async def _origins(self, node_ids: list[str]) -> list[float]:
         sessions, clock = self._term.sessions, self._term.clock
         dates = {node_id: sessions.date_s(node_id) for node_id in node_ids}
         origins = [date_s - clock.boottime_s() for date_s in dates.values() if date_s is not None]
-        if origins or has_level(self._term.state, REVIEW_LEVEL):
-            return origins
-        latest = await self._latest([node_id for node_id in node_ids if sessions.greeted(node_id)])
-        return [rates.at - clock.boottime_s() for rates in latest.values()]
+        older = [n for n, date_s in dates.items() if date_s is None and sessions.greeted(n)]
+        if older and not has_level(self._term.state, REVIEW_LEVEL):
+            latest = await self._latest(older)
+            origins += (rates.at - clock.boottime_s() for rates in latest.values())
+        return origins
 
     async def _publish(self, doubt: ClockDoubt | None) -> None:
         now_s, cluster = self._term.clock.boottime_s(), self._term.state.cluster()

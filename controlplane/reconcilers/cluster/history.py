@@ -11,6 +11,7 @@ from datetime import timedelta
 
 from controlplane.commands.cluster.cluster import TRIM_MAX, TrimHistory
 from controlplane.commands.guard.holds import restore_hold
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from controlplane.store.history import FORGET_MAX, History
@@ -146,5 +147,6 @@ class ForgetHistory:
         while await self._history.forget(before, below=below) == FORGET_MAX:
             pass
         # Somebody may have raised the setting after the backup that was restored.
-        if cluster is not None and restore_hold(cluster) is None:
+        # Until the upgrade is finalized, the leader cannot publish a doubt about its clock.
+        if cluster and restore_hold(cluster) is None and has_level(self._state, REVIEW_LEVEL):
             await self._history.expire_archive(now - timedelta(days=cluster.audit.keep_days))

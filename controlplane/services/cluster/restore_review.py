@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
@@ -17,6 +17,7 @@ from controlplane.services.schemas.restore_review import (
     PendingAction,
     RestoreConfirmation,
     RestoreReview,
+    pending_for_cluster,
 )
 from controlplane.services.scope import needs
 from controlplane.services.vm.vm_recovery import unrecorded_vms
@@ -70,7 +71,7 @@ async def confirm_restore(
 
 async def _pending_actions(context: Context) -> list[PendingAction]:
     now, actions = context.clock.now(), list[PendingAction]()
-    for source in (_unused_tpm_states, *context.ports[Extensions].pending):
+    for source in (_old_audit_records, _unused_tpm_states, *context.ports[Extensions].pending):
         for action in source(context, now):
             is_due = action.at is not None and action.at <= now
             actions.append(replace(action, at=None) if is_due else action)
@@ -78,6 +79,13 @@ async def _pending_actions(context: Context) -> list[PendingAction]:
                 await asyncio.sleep(0)
         await asyncio.sleep(0)
     return actions
+
+
+def _old_audit_records(context: Context, now: datetime) -> Iterator[PendingAction]:
+    cluster = context.state.cluster()
+    if cluster and now - cluster.created_at > timedelta(days=cluster.audit.keep_days):
+        action = f"delete audit records that are older than {cluster.audit.keep_days} days"
+        yield pending_for_cluster(action, "raise the cluster setting audit.keep_days")
 
 
 def _unused_tpm_states(context: Context, now: datetime) -> Iterator[PendingAction]:

@@ -14,6 +14,7 @@ class PendingAction(Struct, frozen=True, kw_only=True):
 
     ``action`` is in words. ``at`` is null if it is due already. ``by`` is its author, as operations
     name it. ``remedy`` says how to prevent it. The VM may have been deleted, and have left backups.
+    ``vm`` is empty for the control plane's own data.
     """
 
     vm: str
@@ -23,6 +24,12 @@ class PendingAction(Struct, frozen=True, kw_only=True):
     at: datetime | None = None
     by: str
     remedy: str = ""
+
+
+def pending_for_cluster(action: str, remedy: str) -> PendingAction:
+    return PendingAction(
+        vm="", vm_name="(control plane)", tenant="", action=action, by="leader", remedy=remedy
+    )
 
 
 def pending(

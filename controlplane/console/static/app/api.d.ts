@@ -5151,7 +5151,8 @@ export interface PeakView {
 /**
  * Something that automation stops or deletes unless it is on hold. `action` is in words. `at` is
  * null if it is due already. `by` is its author, as operations name it. `remedy` says how to
- * prevent it. The VM may have been deleted, and have left backups.
+ * prevent it. The VM may have been deleted, and have left backups. `vm` is empty for the control
+ * plane's own data.
  */
 export interface PendingAction {
   vm: string;

@@ -8,12 +8,15 @@ from datetime import datetime
 from controlplane.features.backups.retention import surplus
 from controlplane.services.context import Context
 from controlplane.services.issue import counted, minute
-from controlplane.services.schemas.restore_review import PendingAction, pending
+from controlplane.services.schemas.restore_review import PendingAction, pending, pending_for_cluster
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget
 
 
 def pending_actions(context: Context, now: datetime) -> Iterator[PendingAction]:
     state = context.state
+    if any(stored.record.control_plane_at for stored in state.all_of(BackupTarget)):
+        action = "resume the pruning of its backups from before the restore, also of newer ones"
+        yield pending_for_cluster(action, "extract those that you may still need")
     plans = {stored.record.id: stored.record for stored in state.all_of(BackupPlan)}
     for series in [stored.record for stored in state.all_of(BackupSeries)]:
         ids, target = surplus(series, plans, now), state.find(BackupTarget, series.target)

@@ -258,3 +258,14 @@ async def test_early_expiry_is_undone_unless_the_clock_is_before_the_vm(
     else:
         cell.apply(undo)
         assert (cell.record.spec.power, cell.expiry) == (power, Expiry(until=until))
+
+
+async def test_vm_that_its_owner_stops_while_it_expires_is_not_started_again(cell):
+    await cell.running(for_s=3600)
+    cell.clock.at += timedelta(hours=1)
+    cell.apply(ExpireVm(vm_id=cell.id, seen=cell.expiry))
+    await cell.send("POST", f"{VM}/actions/stop", {})
+    cell.report_off()
+    cell.clock.at -= timedelta(minutes=30)
+    cell.apply(UndoExpiry(vm_id=cell.id, seen=cell.expiry))
+    assert cell.record.spec.power is Power.STOPPED

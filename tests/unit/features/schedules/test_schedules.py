@@ -12,6 +12,7 @@ from controlplane.commands.vm.attempts import PermitStart
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.schedules import reconcilers
+from controlplane.features.schedules.commands.schedules import BeginRun
 from controlplane.features.schedules.reconcilers import RunSchedules
 from controlplane.features.vm_groups.commands.groups import CreateVmGroup
 from controlplane.features.vm_groups.peaks import Peak
@@ -24,6 +25,7 @@ from shared.parts.restores import Restored
 from shared.parts.spec_parts import HaSpec
 from shared.records.cluster import Cluster
 from shared.records.vm_groups import Scaling, VmGroup
+from shared.records.vm_schedules import VmSchedule
 from tests.worlds.api.world import SYSTEM
 from tests.worlds.cli.fake_api import served
 from tests.worlds.cli.fixtures import cell
@@ -310,6 +312,11 @@ def test_review_lists_the_next_shutdown_and_the_confirmation_ends_it(office):
     )
     assert "shut down" in row
     assert "schedule office" in row
+    office.world.clock.at += timedelta(hours=8)
+    office.world.apply(
+        BeginRun(schedule_id=office.world.state.named(VmSchedule, "office", "default").id)
+    )
+    assert "at once" in office.does("cluster restore-review")
     assert "on hold until reviewed" in office.does("cluster status")
     assert "is confirmed" in office.does("cluster restore-review --confirm")
     assert json.loads(office.does("cluster restore-review -o json"))["actions"] == []

@@ -111,7 +111,7 @@ AROUND = (
     Node(id="node-1", name="n9", state_since=OLD, **DATES),
     Standby(id="standby-1", name="all", **DATES),
     BackupTarget(id="target-1", name="main", created_at=OLD, vault="v", url="/b"),
-    replace(sample(VmGroup), id="group-1", epoch=2),
+    replace(sample(VmGroup), id="group-1", epoch=2, deleting=False),
 )
 
 
@@ -221,6 +221,12 @@ EXEMPT = {
     "index of a removed target": Change(backups(OLD, target="gone"), None),
     "copies of a removed standby": Change(copies("a", standby="gone"), None),
     "copies on a removed node": Change(copies("a", node="gone"), None),
+    "member of a deleted group": Change(
+        MEMBER,
+        replace(MEMBER, deleting=True),
+        (replace(AROUND[-1], deleting=True),),
+        command=GROUP_STEP,
+    ),
     "VM of a lost node": Change(VM, GONE, command=ClearLostNode(node_id="node-1", by=LEADER)),
 }
 ONLY_AFTER_A_RESTORE = {

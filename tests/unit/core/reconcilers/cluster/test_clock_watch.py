@@ -1,12 +1,22 @@
 """Tests when the leader doubts its clock."""
 
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
-from controlplane.reconcilers.cluster.clock_watch import SETTLE_S, WITNESS_WAIT_S, ClockJudge
+from controlplane.commands.node.nodes import SetNodeState
+from controlplane.reconcilers.cluster.clock_watch import (
+    SETTLE_S,
+    WITNESS_WAIT_S,
+    ClockJudge,
+    WatchClocks,
+)
+from shared.model import NodeState
 from shared.parts.restores import ClockDoubt
-from tests.worlds.core.world import BORN
+from shared.records.cluster import Cluster
+from tests.worlds.core.term_parts import term_parts
+from tests.worlds.core.world import BORN, LEADER, CoreWorld
 
 TRUE = BORN.timestamp()
 
@@ -115,3 +125,44 @@ def test_restarted_replica_of_a_lone_machine_continues_its_doubt():
     assert machine.poll().ahead_s == 900
     machine.off_s = 0
     assert machine.poll() is None
+
+
+def test_replica_trusts_a_clock_that_was_put_back_while_it_was_down():
+    known = ClockDoubt(since=BORN + timedelta(seconds=900), ahead_s=900)
+    assert Machine(0, known).poll() is None
+
+
+def test_lone_machine_trusts_a_return_to_its_earlier_time_after_the_hour():
+    machine = Machine()
+    machine.off_s = 900
+    machine.poll()
+    assert machine.poll(after_s=SETTLE_S) is None
+    machine.off_s = 0
+    assert machine.poll() is None
+
+
+@pytest.mark.parametrize(
+    ("heartbeats", "telemetry", "state", "holds"),
+    [
+        ((0, None, None), (900, 900), NodeState.READY, True),
+        ((900, None, None), (0, 0), NodeState.READY, False),
+        ((None, None, None), (), NodeState.SILENT, True),
+    ],
+)
+async def test_older_agents_and_nodes_that_are_yet_to_connect_count(
+    heartbeats, telemetry, state, holds
+):
+    world, machine = CoreWorld(), Machine()
+    world.state.put(Cluster(id="c", cell="abc123", created_at=BORN, schema_level=6), 1)
+    node_ids = [world.node_id, world.join("n2"), world.join("n3")]
+    for node_id in node_ids:
+        world.apply(SetNodeState(node_id=node_id, state=state, by=LEADER))
+    dates = {n: TRUE + off for n, off in zip(node_ids, heartbeats, strict=True) if off is not None}
+
+    async def latest(asked):
+        return {n: SimpleNamespace(at=TRUE + off) for n, off in zip(asked, telemetry, strict=True)}
+
+    sessions = SimpleNamespace(date_s=dates.get, greeted=lambda _: True)
+    term = term_parts(state=world.state, sessions=sessions, clock=machine)
+    await WatchClocks(term, machine.judge, latest, "leader's boot").reconcile()
+    assert machine.holds is holds
