@@ -8,10 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.expiry import ExpiryOrder
+from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.features.security_groups.schemas import NewSecurityGroup
 from controlplane.features.security_groups.services.groups import create_group
 from controlplane.services.checks.findings import list_findings
+from controlplane.services.cluster.cluster import finalize_upgrade
 from controlplane.services.cluster.restore_review import confirm_restore
 from controlplane.services.context import Scope
 from controlplane.services.identity.tenants import NewTenant, create_tenant
@@ -33,7 +35,7 @@ from controlplane.services.vm.volumes import (
     detach_volume,
 )
 from shared.derived.states import VmAction
-from shared.errors import StateConflict, ValidationFailed
+from shared.errors import StateConflict, UpgradeUnfinished, ValidationFailed
 from shared.model import NicSpec, Vm, VmPhase
 from shared.parts.containers import ContainerPatch
 from shared.parts.hardware import HardwareSpec
@@ -454,3 +456,24 @@ def test_container_in_a_newer_ceph_pool_is_recovered_through_a_follower() -> Non
         assert b"env=TOKEN=secret" in bench.node_of(bench.vm("c")).state.seeds[before.id]
 
     run(story, replicas=3)
+
+
+def test_vm_from_before_an_upgrade_gets_a_copy_and_is_recovered_once_that_is_finalized() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        vm = await bench.create("db", nics=ON_LAN)
+        node = bench.node_of(vm)
+        # As an agent of the previous release leaves its node.
+        node.crash_agent()
+        node.record_copies.files.clear()
+        node.start_agent()
+
+        await bench.restore()
+        assert (await bench.create("next", nics=ON_LAN)).ports[0].address == "10.0.4.3/24"
+        with pytest.raises(UpgradeUnfinished):
+            await bench.recover()
+        await bench.call(finalize_upgrade)
+        await bench.recover()
+
+        assert settings_of(bench.vm("db")) == settings_of(vm)
+
+    run(story, schema_level=REVIEW_LEVEL - 1)
