@@ -148,9 +148,8 @@ class _Recovery:
         """Return the VM as a backup would have it. It starts only if no node can have it unseen."""
         transaction, holder = self._transaction, self._order.holder
         owner = transaction.node_by_name(self._copy.node)
-        if owner is None or owner.id not in self._order.reported_by:
-            owner = None
-        is_certain = owner and not any(must_tell(self._cluster, n) for n in transaction.nodes())
+        is_certain = owner is not None and owner.id in self._order.reported_by
+        is_certain &= not any(must_tell(self._cluster, node) for node in transaction.nodes())
         if not is_certain and vm.spec.power is not Power.STOPPED:
             vm = replace(vm, spec=replace(vm.spec, power=Power.STOPPED))
             if not self._runs:

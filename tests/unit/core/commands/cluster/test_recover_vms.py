@@ -122,6 +122,16 @@ def test_volume_is_taken_from_a_vm_of_the_backup_unless_that_may_use_it(runs, ot
     assert (DATA not in world.vm(world.other_id).spec.disks) == is_taken
 
 
+def test_vm_that_has_left_waits_for_the_node_that_its_copy_names():
+    world = Restore()
+    order, new_node = world.lose_record(runs=False), world.join("off")
+
+    world.apply(replace(order, copy=replace(order.copy, node="off")))
+
+    status = world.vm(world.vm_id).status
+    assert (status.node, "off may have it" in status.unproven.why) == (new_node, True)
+
+
 def test_mac_of_another_vm_is_an_obstacle():
     world, ports = Restore(), (Port(network="lan", mac="52:54:00:00:00:01"),)
     world.put(replace(world.vm(world.other_id), ports=ports))
