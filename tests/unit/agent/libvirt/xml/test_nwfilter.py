@@ -5,7 +5,15 @@ from __future__ import annotations
 import pytest
 from lxml import etree
 
-from agent.libvirt.xml.nwfilter import BY_IPV4, BY_IPV6, BY_MAC, FILTERS, add_filters, filter_xml
+from agent.libvirt.xml.nwfilter import (
+    BY_IPV4,
+    BY_IPV6,
+    BY_MAC,
+    FILTERS,
+    add_filters,
+    filter_xml,
+    guarded_address,
+)
 from shared.parts.attachments import Port
 
 PORT = Port(network="lan", mac="52:54:00:00:00:01", guarded=True)
@@ -44,3 +52,13 @@ def test_rules_about_macs_come_before_all_others() -> None:
         for name in FILTERS
     }
     assert max(priorities[BY_MAC]) < min(priorities[BY_IPV4] + priorities[BY_IPV6])
+
+
+@pytest.mark.parametrize("address", ["10.0.4.7/24", "fd00::7/64", None])
+def test_address_is_read_back_from_the_filter_of_a_guarded_nic(address: str | None) -> None:
+    interface = etree.Element("interface")
+    add_filters(
+        interface, Port(network="lan", mac="52:54:00:00:00:01", address=address, guarded=True)
+    )
+
+    assert guarded_address(interface) == (address or "").partition("/")[0]
