@@ -11,6 +11,7 @@ from shared.model import Vm
 from shared.records.cluster import Cluster
 from shared.records.identity import Tenant
 from shared.records.networks import Network
+from shared.records.volumes import Volume
 
 # Tenants read this, so it does not name the VM, which may be another tenant's.
 UNRECORDED_VM = (
@@ -47,12 +48,24 @@ def check_volume_unreserved(records: Reservations, volume_id: str, name: str) ->
         raise StateConflict(f"volume {name!r} is attached to {UNRECORDED_VM}")
 
 
+def is_used_since_restore(records: Reservations, volume: Volume) -> bool:
+    """Return whether a volume's record is newer than any copy from before the restore.
+
+    A reserved volume cannot be changed, so such a copy is on a node that has returned since.
+    """
+    cluster = records.cluster()
+    return bool(cluster and cluster.restored and volume.updated_at > cluster.restored.at)
+
+
 def check_start_unreserved(records: Reservations, vm: Vm) -> None:
     """Raise StateConflict if a VM's address, MAC or volume has passed to a VM without a record."""
     if not (unrecorded := records.unrecorded):
         return
     for disk in vm.spec.disks:
-        check_volume_unreserved(records, disk.volume or "", disk.name)
+        volume = records.find(Volume, disk.volume or "")
+        runs = any(holder.is_running for holder in unrecorded.with_volume(disk.volume or ""))
+        if volume is not None and (runs or not is_used_since_restore(records, volume)):
+            check_volume_unreserved(records, volume.id, disk.name)
     for port in vm.ports:
         holders = unrecorded.with_mac(port.mac)
         holders += unrecorded.with_address(*address_key(tenant_name(records, vm.tenant), port))

@@ -17,6 +17,7 @@ from controlplane.commands.cluster.recovered_nics import NicRecovery, is_not_fou
 from controlplane.commands.cluster.recovery import SettleVm
 from controlplane.commands.cluster.restored_vm import restored_vm
 from controlplane.commands.operations import RECOVER, put_vm, record_done
+from controlplane.commands.reservations import is_used_since_restore
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.restored import RECOVERED, is_recovering, must_tell
 from controlplane.commands.transaction import Author, Savepoint, Transaction
@@ -125,7 +126,8 @@ class _Recovery:
         nics = NicRecovery(transaction, order.by, self._obstacles, self._notes)
         vm = nics.connected(vm, self._copy.security_groups)
         vm = self._with_import(self._in_its_group(vm))
-        self._put_volumes(vm)
+        self._check_other_nodes(vm)
+        vm = self._with_volumes(vm)
         if self._obstacles:
             return RecoveryPlan(vm=vm, obstacles=tuple(dict.fromkeys(self._obstacles)))
         vm = self._with_name(vm)
@@ -236,10 +238,24 @@ class _Recovery:
             )
         return vm
 
-    def _put_volumes(self, vm: Vm) -> None:
+    def _check_other_nodes(self, vm: Vm) -> None:
+        """Only a running guest proves that a node which is off has no newer data."""
+        holders = {n for n, other in self._transaction.unrecorded.vms() if other.id == vm.id}
+        for node_id in sorted(() if self._runs else holders - set(self._order.reported_by)):
+            name = self._transaction.node(node_id).name
+            self._obstacles.append(
+                f"node {name} has it too, maybe with newer data, and is off: start that node, or "
+                f"remove it if it is lost (novacron node rm {name} --lost)"
+            )
+
+    def _with_volumes(self, vm: Vm) -> Vm:
         transaction = self._transaction
         for volume in self._copy.volumes:
             known = transaction.find(Volume, volume.id)
+            if known is not None and not self._runs and is_used_since_restore(transaction, known):
+                self._notes.append(f"its volume {known.name!r} was used since, and stays as it is")
+                vm = without_disk(vm, volume.disk)
+                continue
             holder = transaction.find(Vm, known.vm or "") if known else None
             if known is not None and holder is not None:
                 # A volume has one writer, so a running guest proves that the other has let it go.
@@ -258,12 +274,12 @@ class _Recovery:
                     volume,
                     name=name or self._free_name(Volume, "volume", volume.name, vm.tenant),
                     tenant=vm.tenant,
-                    updated_at=transaction.now,
                     node=volume.node and vm.status.node,
                     change=max(volume.change, self._floor),
                     protected=volume.protected or bool(known and known.protected),
                 )
             )
+        return vm
 
     def _put_secrets(self, vm: Vm) -> None:
         """Write the VM's seeds and TPM states, which are still encrypted."""

@@ -32,6 +32,7 @@ from controlplane.commands.vm.released_since import watch_released
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import PLACED, attempt_generation, is_displaced, is_watched
 from shared.errors import StateConflict
+from shared.journals.migration import EndState
 from shared.model import (
     Attempt,
     AttemptState,
@@ -42,7 +43,7 @@ from shared.model import (
     Vm,
     VmStatus,
 )
-from shared.parts.restores import NodeRecovery, Unproven, UnrecordedVm
+from shared.parts.restores import NUMBERS_PER_S, NodeRecovery, Unproven, UnrecordedVm
 
 # An event names at most this many of a node's VMs without a record; the node's record has all.
 UNRECORDED_NAMED_MAX = 20
@@ -250,6 +251,11 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         elsewhere = tuple(each for each in self.seen if each.node_id != vm.status.node)
         active = [each for each in elsewhere if not is_stopped(each)]
         if not active:
+            later = [seen for seen in elsewhere if seen.generation > attempt_generation(vm)]
+            ran = [seen for seen in later if seen.sighting.end is EndState.DOWN]
+            if _is_unused(transaction, vm) and isinstance(place := locate(ran, 0), Located):
+                self._recover_stopped(transaction, vm, place)
+                return
             self._compare_released(transaction, vm)
             return
         if vm.status.migration is not None:
@@ -339,6 +345,15 @@ class DeclareGone(Struct, frozen=True, kw_only=True, tag="declare_gone"):
 
     def decide(self, transaction: Transaction) -> str:
         return ConfirmOff(node_id=self.node_id, by=self.by).decide(transaction)
+
+
+def _is_unused(transaction: Transaction, vm: Vm) -> bool:
+    """Return whether a VM was neither started nor changed on its disks since the restore."""
+    cluster = transaction.cluster()
+    floor = 0 if cluster is None else cluster.epoch * NUMBERS_PER_S
+    is_idle = not (vm.deleting or vm.status.leftovers or transaction.operations_on(vm.id))
+    is_off = vm.spec.power is Power.STOPPED and not is_watched(vm)
+    return is_idle and is_off and max(vm.status.generation, vm.disks.change) <= floor
 
 
 def _listed(released: tuple[ReleasedDomain, ...]) -> str:

@@ -57,7 +57,9 @@ class ConfirmOff(Struct, frozen=True, kw_only=True, tag="confirm_off"):
 
 def record_off(transaction: Transaction, node: Node, proof: OffProof, by: Author) -> None:
     """Write that a node is off; every attempt of its last boot is over from then on."""
-    recovery = node.recovery
+    recovery = replace(
+        node.recovery, vms=tuple(replace(vm, is_running=False) for vm in node.recovery.vms)
+    )
     waits = any(vm.status.unproven is not None for vm in transaction.vms_on(node.id))
     if waits or must_tell(transaction.cluster(), node):
         recovery = replace(recovery, gone=True)

@@ -56,6 +56,7 @@ class ProtectVolume(Struct, frozen=True, kw_only=True, tag="protect_volume"):
     def decide(self, transaction: Transaction) -> str:
         volume = _volume(transaction, self.volume_id)
         if volume.protected is not self.protected:
+            check_volume_unreserved(transaction, volume.id, volume.name)
             transaction.put(replace(volume, protected=self.protected, updated_at=transaction.now))
             action = "volume.protect" if self.protected else "volume.unprotect"
             transaction.audit(action, volume.id, self.by, volume.tenant)

@@ -12,6 +12,7 @@ from controlplane.reconcilers.cluster.recovery import WAIT_MIN_S, Recover
 from shared.derived.states import vm_phase
 from shared.errors import NodeUnreachable
 from shared.journals.migration import EndState
+from shared.messages.foreign_domains import ForeignDomains
 from shared.messages.queries import OtherDomain, Query, QueryKind, Sighting, Survey
 from shared.model import ObservedPower, VmPhase
 from shared.runtime.codec import pack
@@ -41,6 +42,8 @@ class Nodes:
         return tuple(node_id for node_id in sorted(self.world.state.nodes) if self.greeted(node_id))
 
     async def ask(self, node_id: str, query: Query) -> bytes:
+        if query.kind is QueryKind.FOREIGN_DOMAINS:
+            return pack(ForeignDomains(domains=()))
         assert query.kind is QueryKind.SURVEY
         await asyncio.sleep(0.01)
         if not self.greeted(node_id):

@@ -9,16 +9,21 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.record_copy import copy_of
 from controlplane.commands.cluster.recover_vms import RecoverVm
+from controlplane.commands.cluster.recovery import RecordNodeReport, SettleVm
+from controlplane.commands.node.node_off import ConfirmOff
+from controlplane.commands.node.nodes import SetNodeState
+from controlplane.commands.reservations import check_start_unreserved
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.locate_vm import ReportedDomain
 from shared.derived.states import VmAction
+from shared.errors import StateConflict
 from shared.journals.imports import Hold, OldSelf
 from shared.journals.migration import EndState
 from shared.messages.queries import Sighting
-from shared.model import DiskSpec, ObservedPower, Power, Vm
+from shared.model import DiskSpec, NodeState, ObservedPower, Power, Vm
 from shared.parts.attachments import DiskFiles, Port
 from shared.parts.membership import Membership, ReadyCheck
-from shared.parts.restores import NodeRecovery, Restored
+from shared.parts.restores import NodeRecovery, Restored, UnrecordedVm
 from shared.records.cluster import Cluster
 from shared.records.vm_groups import GroupVersion, VmGroup
 from shared.records.volumes import Volume
@@ -99,15 +104,12 @@ def test_vm_is_never_stopped_and_starts_only_if_no_node_can_have_newer_data(runs
         (True, "runs", True),
         (False, "is stopped", True),
         (False, "runs", False),
-        (False, "has attached it later", False),
     ],
 )
 def test_volume_is_taken_from_a_vm_of_the_backup_unless_that_may_use_it(runs, other, is_taken):
     world = Restore()
     world.attach_volume(world.vm_id)
     order = world.lose_record(runs=runs)
-    if other == "has attached it later":
-        world.now += timedelta(seconds=1)
     if other != "runs":
         world.act(world.other_id, VmAction.STOP)
         world.report(world.other_id, ObservedPower.STOPPED)
@@ -120,6 +122,67 @@ def test_volume_is_taken_from_a_vm_of_the_backup_unless_that_may_use_it(runs, ot
 
     assert (world.state.find(Volume, "volume-1").vm == world.vm_id) == is_taken
     assert (DATA not in world.vm(world.other_id).spec.disks) == is_taken
+
+
+def report_unrecorded(world, node_id, **fields):
+    vm = UnrecordedVm(id=world.vm_id, has_copy=True, **fields)
+    world.apply(RecordNodeReport(node_id=node_id, unrecorded=(vm,), by=Author("leader")))
+
+
+def switch_off(world, node_id):
+    world.apply(SetNodeState(node_id=node_id, state=NodeState.SILENT, by=Author("leader")))
+    world.apply(ConfirmOff(node_id=node_id, by=Author("admin")))
+
+
+@pytest.mark.parametrize("is_attached", [True, False])
+def test_outdated_copy_neither_takes_nor_blocks_a_volume_that_was_used_since(is_attached):
+    world = Restore()
+    world.attach_volume(world.vm_id)
+    order = world.lose_record(runs=False)
+    report_unrecorded(world, world.node_id, volumes=("volume-1",))
+    world.attach_volume(world.other_id)
+    with pytest.raises(StateConflict, match="has yet to recover"):
+        check_start_unreserved(world.state, world.vm(world.other_id))
+    later = world.now + timedelta(seconds=1)
+    volume = replace(world.state.find(Volume, "volume-1"), updated_at=later, size_gib=5)
+    world.put(volume := volume if is_attached else replace(volume, vm=None, disk=""))
+    check_start_unreserved(world.state, world.vm(world.other_id))
+
+    world.apply(order)
+
+    assert world.state.find(Volume, "volume-1") == volume
+    assert DATA not in world.vm(world.vm_id).spec.disks
+
+
+@pytest.mark.parametrize("runs", [True, False])
+def test_stopped_vm_is_not_recovered_while_another_node_with_a_copy_is_off(runs):
+    world = Restore()
+    order, other = world.lose_record(runs=runs), world.join("n2")
+    report_unrecorded(world, other, is_running=True)
+    switch_off(world, other)
+    assert [vm.is_running for vm in world.node(other).recovery.vms] == [False]
+
+    if runs:
+        world.apply(order)
+    else:
+        assert "n2 has it too" in str(world.refused(order))
+
+
+@pytest.mark.parametrize(
+    ("generation", "is_changed", "moves"), [(2, False, True), (1, False, False), (2, True, False)]
+)
+def test_unused_vm_follows_a_late_node_on_which_it_ran_later(generation, is_changed, moves):
+    world = Restore()
+    order, late = world.lose_record(runs=False), world.join("late")
+    world.apply(order)
+    vm = world.vm(world.vm_id)
+    world.put(replace(vm, disks=replace(vm.disks, change=vm.disks.change + is_changed)))
+    (seen,) = order.seen
+    seen = replace(seen, node_id=late, sighting=replace(seen.sighting, generation=generation))
+
+    world.apply(SettleVm(vm_id=vm.id, seen=(seen,), reported_by=frozenset({late}), by=order.by))
+
+    assert world.vm(vm.id).status.node == (late if moves else world.node_id)
 
 
 def test_vm_that_has_left_waits_for_the_node_that_its_copy_names():
