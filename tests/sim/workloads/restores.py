@@ -159,11 +159,14 @@ class Restores:
         for name in list(self.cluster.nodes):
             await self._people.uncordon(name)
 
+    async def _catch_up(self, context: Context) -> None:
+        await catch_up(self.cluster.control_plane(context.replica).context())
+
     async def _recover(self) -> None:
         """Recover the newer VMs, and try again for a while those that have obstacles."""
 
         async def recover(context: Context, who: Principal) -> None:
-            await catch_up(context)
+            await self._catch_up(context)
             result = await recover_vms(context, who, RecoveryOrder())
             refused = (each for each in result.items if not each.recovered)
             self._unrecovered = {each.id: each.obstacles for each in refused}
@@ -181,7 +184,7 @@ class Restores:
         reviews = list[RestoreReview]()
 
         async def read(context: Context, who: Principal) -> None:
-            await catch_up(context)
+            await self._catch_up(context)
             reviews.append(await get_restore_review(context, who))
 
         await self._people.insist("review", read)
