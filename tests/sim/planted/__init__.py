@@ -18,6 +18,7 @@ from tests.sim.invariants import (
     Check,
     backups,
     clones,
+    decisions,
     disk_moves,
     everything_settles,
     guests,
@@ -47,6 +48,7 @@ from tests.sim.planted import (
     moving_disks,
     overlay_networks,
     rebalancing,
+    restoring,
     routing,
     signing_on,
     standby_starts,
@@ -375,6 +377,18 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(tpm_states.revert_keeps_the_tpm, tpms.guest_finds_its_secret, among=TPMS),
     PlantedBug(
         tpm_states.revert_keeps_the_generation_id, tpms.generation_id_follows_reverts, among=TPMS
+    ),
+    PlantedBug(
+        restoring.loop_bypasses_the_guard, decisions.data_is_deleted_by_decision, among=RESTORES
+    ),
+    PlantedBug(
+        restoring.confirmation_survives_a_restore,
+        decisions.guest_is_stopped_by_decision,
+        among=RESTORES,
+    ),
+    PlantedBug(restoring.recovered_vm_has_no_tpm, decisions.guest_keeps_its_tpm, among=RESTORES),
+    PlantedBug(
+        restoring.leader_trusts_its_clock, decisions.guest_is_stopped_by_decision, among=RESTORES
     ),
     PlantedBug(ledger.change_has_no_entry, ledger_is_what_was_committed, first=1, among=MIDNIGHTS),
     PlantedBug(ledger.day_is_closed_too_early, ledger_is_what_was_committed, among=MIDNIGHTS),
