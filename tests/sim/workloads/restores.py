@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import re
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
 from datetime import timedelta
 from typing import Any
@@ -23,9 +24,9 @@ from controlplane.services.preconditions import catch_up
 from controlplane.services.schemas.restore_review import RestoreConfirmation, RestoreReview
 from controlplane.services.vm.vm_recovery import RecoveryOrder, recover_vms
 from shared.derived.states import VmAction
-from shared.derived.vm_properties import condition
+from shared.derived.vm_properties import condition, is_deleted, nodes_of
 from shared.errors import NovacronError
-from shared.model import Power, Vm
+from shared.model import DEFAULT_TENANT, Power, Vm
 from tests.sim.cluster import SimCluster
 from tests.sim.disaster import Disaster
 from tests.sim.faults.healing import heal
@@ -92,14 +93,23 @@ class Restores:
             await self._operate()
             await asyncio.sleep(AFTERWARDS_S)
         heal(self.cluster)
+        await self._repeat_deletions()
         await self._restart_guests()
 
     def needs_no_operator(self, complaints: Iterable[str]) -> list[str]:
         """Return the complaints at rest, but for what the manual leaves to an operator."""
         vms = [vm for vm in self._replay.vms.values() if _needs_attention(vm)]
-        left = [*STRAYS, *(f"{vm.name} " for vm in vms), *(vm.id for vm in vms)]
-        left += self._unrecovered
-        return [each for each in complaints if not any(part in each for part in left)]
+        nodes = {node_id for vm in vms for node_id in nodes_of(vm)}
+        # A drain waits for them.
+        drains = (op.id for op in self._replay.operations.values() if op.target in nodes)
+        left = [
+            *STRAYS,
+            *self._unrecovered,
+            *drains,
+            *(it for vm in vms for it in (vm.name, vm.id)),
+        ]
+        excused = re.compile(rf"\b(?:{'|'.join(left)})\b")
+        return [each for each in complaints if not excused.search(each)]
 
     @contextlib.asynccontextmanager
     async def _busy(self, note: Callable[[str], None]) -> AsyncIterator[Spawn]:
@@ -155,6 +165,7 @@ class Restores:
         await self._recover()
         review = await self._review()
         await self._repeat_decisions(review)
+        await self._repeat_deletions()
         await self._confirm(review)
         for name in list(self.cluster.nodes):
             await self._people.uncordon(name)
@@ -177,6 +188,7 @@ class Restores:
             if await self._people.insist("recover", recover) and not self._unrecovered:
                 return
             self._scene.note(f"not recovered: {self._unrecovered}")
+            await self._repeat_deletions()  # Those VMs may have the addresses of newer ones.
             await asyncio.sleep(RECOVER_AGAIN_S)
         self._people.outcomes["VMs not recovered"] += len(self._unrecovered)
 
@@ -205,8 +217,17 @@ class Restores:
                     tasks.create_task(self._people.accept(vms[subject]))
                 else:
                     tasks.create_task(self._people.repeat(subject, setting))
-            for vm_id in sorted(decisions.given_up & vms.keys()):
-                tasks.create_task(self._people.delete(vm_id))
+
+    async def _repeat_deletions(self) -> None:
+        async def delete(vm: Vm) -> None:
+            if vm.protected:
+                await self._people.decide(vm.id, Setting.PROTECTED, False)
+            await self._people.delete(vm.id)
+
+        async with asyncio.TaskGroup() as tasks:
+            for vm_id in sorted(self._replay.decisions.given_up & self._replay.vms.keys()):
+                if not is_deleted(vm := self._replay.vms[vm_id]) and vm.tenant == DEFAULT_TENANT:
+                    tasks.create_task(delete(vm))
 
     async def _confirm(self, review: RestoreReview) -> None:
         insist = self._people.insist
