@@ -35,6 +35,7 @@ from tests.sim.invariants import (
     everything_settles,
     replicas_agree,
 )
+from tests.sim.invariants.decisions import DATED
 from tests.sim.invariants.ledger import LEDGER_CHECKS
 from tests.sim.invariants.settled import acknowledged_is_kept
 from tests.sim.observers.events import Died, SimEvent
@@ -354,8 +355,7 @@ class _Run:
                 tasks.create_task(self._automation.run(self._settings.duration_s))
             if self._base_images is not None:
                 tasks.create_task(self._base_images.run(self._settings.duration_s))
-            every = self._settings.copies_every
-            if every > 0 and (self._seed - 1) % every == 0 and self._faults is not None:
+            if _has_copies(self._seed, self._settings.copies_every) and self._faults is not None:
                 tasks.create_task(self._faults.copy_nodes(self._settings.duration_s))
             if self._has_midnight:
                 tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
@@ -376,6 +376,7 @@ class _Run:
             await self._restore(cluster, workload, self._automation)
         if self._violation is None and self._audits:
             witness = self._judge.replay.holdings
+            self._judge.retire(DATED)  # The audit may put all clocks forward.
             if (violation := await audit(cluster, witness, self._audits)) is not None:
                 self._stop(violation)
             workload.client.outcomes["ledger: day closed"] += len(witness.closed)
@@ -392,6 +393,8 @@ class _Run:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(workload.run())
                 tasks.create_task(faults.run(self._settings.faults, duration_s))
+                if _has_copies(self._seed, self._settings.copies_every):
+                    tasks.create_task(faults.copy_nodes(duration_s))
 
         self._restores = Restores(cluster, self._judge.replay, self._seed, automation, load)
         await self._restores.run(faults.note)
@@ -413,7 +416,7 @@ class _Run:
                 self._stop(Violation("everything_settles", "; ".join(complaints)))
                 return
             if self._automation is not None:
-                await self._automation.unprotect_what_does_not_fit()
+                await self._automation.help_waiting_vms()
             await workload.delete_what_does_not_fit()
             if self._tpms is not None:
                 await self._tpms.reset_missing_states()
@@ -519,6 +522,10 @@ class _Run:
 def _has_imports(seed: int, every: int) -> bool:
     """Return whether a seed has imports: by default none that has standbys, or an upgrade."""
     return every > 0 and (seed - 2) % every == 0
+
+
+def _has_copies(seed: int, every: int) -> bool:
+    return every > 0 and (seed - 1) % every == 0
 
 
 def _has_routers(seed: int, every: int) -> bool:

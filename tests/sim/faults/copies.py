@@ -46,8 +46,10 @@ async def copy_node(scene: Scene, original: SimNode) -> None:
     async with asyncio.TaskGroup() as tasks:
         runs_s = scene.rng.uniform(*COPY_RUNS_S)
         tasks.create_task(_cut_off(scene, original, runs_s, scene.rng.randint(0, 2)))
-        await scene.until(could_take_over, runs_s)
-        copy.lose_power()
+        try:
+            await scene.until(could_take_over, runs_s)
+        finally:
+            copy.lose_power()
 
 
 async def _cut_off(scene: Scene, node: SimNode, within_s: float, times: int) -> None:

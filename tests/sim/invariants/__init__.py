@@ -62,7 +62,7 @@ I41 admission rules       denied_vm_is_not_recorded
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 
 from tests.sim.invariants import (
     backups,
@@ -109,6 +109,9 @@ class Judge:
     def __init__(self, invariants: Iterable[Invariant] | None = None) -> None:
         self.replay = Replay()
         self._invariants = tuple(INVARIANTS if invariants is None else invariants)
+
+    def retire(self, invariants: Collection[Invariant]) -> None:
+        self._invariants = tuple(each for each in self._invariants if each not in invariants)
 
     def take(self, event: SimEvent) -> None:
         """Raise Violation when the event may not happen after what happened before.

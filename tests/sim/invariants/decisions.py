@@ -96,6 +96,10 @@ def denied_vm_is_not_recorded(before: Replay, event: SimEvent) -> Iterator[str]:
             yield f"{record.name} has the label {DENIED!r}"
 
 
+# These compare dates with the simulation's time.
+DATED = (data_is_deleted_by_decision, guest_is_stopped_by_decision)
+
+
 def _is_released(replay: Replay, vm_id: str, *, asked: bool = True) -> bool:
     """Return whether a VM's deletion was committed or ``asked`` for, or may follow a failure."""
     if vm_id in replay.decisions.given_up or vm_id in replay.on_trial:

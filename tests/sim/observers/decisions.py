@@ -123,6 +123,10 @@ class DecisionReplay:
         self.lost: dict[str, Vm] = {}
         self.lost_s = 0.0
         self.older_snapshots: set[str] = set()
+        # What was deleted, and what of that a restored backup may still record.
+        self.deleted_snapshots: set[str] = set()
+        self.erased: set[str] = set()
+        self.erased_before_loss: set[str] = set()
         # The files that records have named since the last restore.
         self.recorded_files: set[str] = set()
         self._delete_asked_s: dict[str, float] = {}
@@ -177,6 +181,11 @@ class DecisionReplay:
                 self.dispensable.discard(vm_id)
             elif not restoring and self.is_dispensable(record):
                 self.dispensable.add(vm_id)
+            if known is not None and not restoring:
+                left = {each.id for each in record.disks.snapshots}
+                self.deleted_snapshots.update(
+                    s.id for s in known.disks.snapshots if s.id not in left
+                )
             self.vms[vm_id] = record
             if self.lost:
                 files = all_files(vm_id, record.spec, record.disks)
@@ -184,6 +193,7 @@ class DecisionReplay:
 
     def lose(self, vms: dict[str, Vm]) -> None:
         self.lost |= vms
+        self.erased_before_loss = set(self.erased)
         self.lost_s = true_time_s()
         self.older_snapshots |= {each.id for vm in vms.values() for each in vm.disks.snapshots}
         self.dispensable.clear()

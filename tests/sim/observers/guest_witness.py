@@ -76,6 +76,10 @@ class GuestWitness:
             self._secrets_gone()
             self._of_lost_records = set().union(*self._backups.values())
 
+    def may_reset_tpm(self, vm_id: str) -> bool:
+        """Return whether a VM has no secret that the cluster could give it."""
+        return vm_id not in self._expected and not self._is_recorded(vm_id)
+
     def _guests(self) -> Iterator[tuple[SimNode, SimulatedDomain]]:
         """Yield the guests that run, but for those that a person has wrongly declared ended."""
         for node in self._cluster.nodes.values():

@@ -119,6 +119,7 @@ class Replay:
         elif isinstance(event, SetOut):
             self.set_out[event.vm_id, event.generation] = event.node
         elif isinstance(event, Erased):
+            self.decisions.erased.add(event.volume)
             if event.volume and not event.merged and self._holds_guest(event):
                 self.seats.get(event.vm_id, {}).pop(event.node, None)
         elif isinstance(event, Restarting):

@@ -41,6 +41,7 @@ from controlplane.services.resources.templates import NewTemplate, create_templa
 from controlplane.services.schemas.networks import NewNetwork
 from controlplane.services.schemas.requests import VmOrder
 from controlplane.services.spec.vm_defaults import resolved_vm
+from controlplane.services.vm.tpm import TpmResetOrder, reset_tpm
 from controlplane.services.vm.vms import change_vm, create_vm
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import PLACED, condition, is_deleted
@@ -147,7 +148,8 @@ class Automation:
             self._reschedule: 2,
             self._break_rule: 1,
             self._read_report: 2,
-            self._test_node: 0.4,
+            # Its guest writes by itself, which the witnesses of clones and moves do not expect.
+            self._test_node: 0.4 if self._replay.decisions.lost else 0.0,
         }
         end_s = true_time_s() + duration_s
         async with asyncio.TaskGroup() as under_way:
@@ -167,11 +169,16 @@ class Automation:
         )
         await asyncio.gather(*(step() for step in steps if self._rng.random() < 0.6))
 
-    async def unprotect_what_does_not_fit(self) -> None:
-        """Let a user give up the VMs that wait for room."""
+    async def help_waiting_vms(self) -> None:
+        """Let users give up VMs that wait for room, and reset TPMs that have no secret to lose."""
         for vm in self.own_vms(members=True):
             if vm.protected and (placed := condition(vm, PLACED)) and not placed.status:
                 await self.people.decide(vm.id, Setting.PROTECTED, False)
+        for vm in list(self._replay.vms.values()):
+            lacks_state = vm.status.fault and vm.status.fault.code == "tpm_state_missing"
+            if lacks_state and self.witness.may_reset_tpm(vm.id):
+                await self.people.act(vm.id, VmAction.STOP)
+                await self.people.send("reset TPM", call(reset_tpm, vm.id, TpmResetOrder()))
 
     def own_vms(self, *, members: bool = False) -> list[Vm]:
         return [

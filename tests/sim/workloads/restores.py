@@ -109,7 +109,13 @@ class Restores:
             *(it for vm in vms for it in (vm.name, vm.id)),
         ]
         excused = re.compile(rf"\b(?:{'|'.join(left)})\b")
-        return [each for each in complaints if not excused.search(each)]
+        # A restored standby records copies that were rotated since, until it gets newer ones.
+        rotated = tuple(f" lacks {name}," for name in self._replay.decisions.erased_before_loss)
+        return [
+            each
+            for each in complaints
+            if not excused.search(each) and not any(part in each for part in rotated)
+        ]
 
     @contextlib.asynccontextmanager
     async def _busy(self, note: Callable[[str], None]) -> AsyncIterator[Spawn]:
@@ -228,6 +234,14 @@ class Restores:
             for vm_id in sorted(self._replay.decisions.given_up & self._replay.vms.keys()):
                 if not is_deleted(vm := self._replay.vms[vm_id]) and vm.tenant == DEFAULT_TENANT:
                     tasks.create_task(delete(vm))
+            for vm in self._replay.vms.values():
+                if vm.id not in self._replay.decisions.given_up and vm.tenant == DEFAULT_TENANT:
+                    tasks.create_task(self._repeat_snapshot_deletions(vm))
+
+    async def _repeat_snapshot_deletions(self, vm: Vm) -> None:
+        for snapshot in vm.disks.snapshots:
+            if snapshot.id in self._replay.decisions.deleted_snapshots:
+                await self._people.delete_snapshot(vm.id, snapshot.id)
 
     async def _confirm(self, review: RestoreReview) -> None:
         insist = self._people.insist
