@@ -10,7 +10,9 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.found_filters import keep_filters
 from controlplane.commands.cluster.found_firmware import with_found_firmware
+from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
@@ -53,8 +55,8 @@ class SettleVm(Struct, frozen=True, kw_only=True):
     """Updates a VM's record from the nodes' reports, or records why they do not suffice yet.
 
     ``seen`` are its domains on all nodes in ``reported_by``, and ``released`` those that have left
-    NovaCron since the backup. Raises StateConflict when a node has
-    rebooted since, or while a migration of this epoch is open: try again.
+    NovaCron since the backup. ``copy`` is their newest record copy, if that is needed. Raises
+    StateConflict when a node has rebooted since, or while a migration of this epoch is open.
     """
 
     vm_id: str
@@ -62,6 +64,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
     reported_by: frozenset[str]
     by: Author
     released: tuple[ReleasedDomain, ...] = ()
+    copy: RecordCopy | None = None
 
     def decide(self, transaction: Transaction) -> None:
         vm = transaction.find(Vm, self.vm_id)
@@ -75,6 +78,9 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         if vm.status.unproven is None:
             self._compare_late_report(transaction, vm)
             return
+        if self.copy is not None:
+            keep_filters(transaction, vm, self.copy, self.by)
+            vm = transaction.vm(vm.id)
         place = locate(self.seen, attempt_generation(vm))
         runs = isinstance(place, Located) and not place.at_rest
         if self.released and not isinstance(place, Undecided):

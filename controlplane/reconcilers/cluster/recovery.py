@@ -13,17 +13,21 @@ import itertools
 import logging
 from collections.abc import Iterable, Mapping
 
+from controlplane.commands.cluster.found_filters import has_unfiltered_nic
+from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovery import EndRecovery, RecordNodeReport, SettleVm
 from controlplane.commands.restored import is_recovering, must_tell
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.locate_vm import ReleasedDomain, ReportedDomain
 from controlplane.reconcilers.cluster.unrecorded_vms import UnrecordedVms
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.record_copies import copy_query, open_copy
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import is_displaced
-from shared.errors import NovacronError, StateConflict
+from shared.errors import NodeUnreachable, NovacronError, Overloaded, StateConflict
 from shared.journals.migration import EndState
 from shared.messages.queries import Query, QueryKind, Survey
+from shared.model import Vm
 from shared.records.cluster import Cluster
 from shared.runtime.codec import unpack
 from shared.runtime.tracing import bound
@@ -40,6 +44,8 @@ SELDOM_S = 30.0
 # A node lists 500 domains in a second.
 ASKED_AT_ONCE_MAX = 50
 SETTLED_AT_ONCE_MAX = 100
+# All may be on one node, which takes 16 queries at once.
+COPIES_AT_ONCE_MAX = 8
 
 Surveys = Mapping[str, Survey]
 
@@ -62,6 +68,7 @@ class Recover:
         self._quiet: set[str] = set()
         self._surveys: dict[str, Survey] = {}
         self._unrecorded = UnrecordedVms(term)
+        self._copy_slots = asyncio.Semaphore(COPIES_AT_ONCE_MAX)
         self._last_logged: dict[str, str] = {}
 
     async def reconcile(self) -> None:
@@ -178,6 +185,9 @@ class Recover:
         reported, released = frozenset(surveys), _released(self._term.state, surveys)
         for start in range(0, len(vm_ids), SETTLED_AT_ONCE_MAX):
             chunk = vm_ids[start : start + SETTLED_AT_ONCE_MAX]
+            copies = await asyncio.gather(
+                *(self._copy(vm_id, seen[vm_id], surveys) for vm_id in chunk)
+            )
             commands = [
                 SettleVm(
                     vm_id=vm_id,
@@ -185,8 +195,9 @@ class Recover:
                     reported_by=reported,
                     by=self._by,
                     released=released.get(vm_id, ()),
+                    copy=copy,
                 )
-                for vm_id in chunk
+                for vm_id, copy in zip(chunk, copies, strict=True)
             ]
             outcomes = await asyncio.gather(
                 *(self._term.applier.submit(command) for command in commands),
@@ -197,6 +208,31 @@ class Recover:
                     raise outcome
             for vm_id in chunk:
                 self._warn(vm_id)
+
+    async def _copy(
+        self, vm_id: str, seen: list[ReportedDomain], surveys: Surveys
+    ) -> RecordCopy | None:
+        """Return the newest record copy of a restored VM that may have been filtered since.
+
+        Raises NodeUnreachable, Overloaded.
+        """
+        cluster, vm = self._term.state.cluster(), self._term.state.find(Vm, vm_id)
+        if cluster is None or vm is None or not (vm.status.unproven and has_unfiltered_nic(vm)):
+            return None
+        copies = []
+        for node_id in (d.node_id for d in seen if vm_id in surveys[d.node_id].record_copies):
+            query = copy_query(f"survey-{next(self._numbers)}", vm_id)
+            try:
+                async with self._copy_slots:
+                    answer = await self._term.sessions.ask(node_id, query)
+                copies.append(open_copy(self._term.encryptor, cluster, vm_id, answer))
+            except (NodeUnreachable, Overloaded):
+                raise
+            except NovacronError as error:
+                self._log_once(
+                    f"copy {vm_id}", f"cannot read the record copy of {vm.name}: {error}"
+                )
+        return max(copies, key=lambda copy: copy.as_of, default=None)
 
     async def _record_node_reports(self, cluster: Cluster, surveys: Surveys) -> None:
         for node_id, domain_report in surveys.items():

@@ -1,0 +1,59 @@
+"""A restore of the control plane opens no guest that was filtered after the backup."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from controlplane.features.security_groups.schemas import NewSecurityGroup, NicPatch
+from controlplane.features.security_groups.services.groups import create_group
+from controlplane.features.security_groups.services.nics import set_nic_groups
+from controlplane.services.vm.vms import act_on_vm
+from controlplane.sessions.agent_sessions import QUERIES_PER_NODE_MAX
+from shared.derived.states import VmAction
+from shared.model import NicSpec
+from tests.sim.recovery_bench import RecoveryBench, run
+
+WEB = NewSecurityGroup(name="web", allow=("tcp:443",))
+
+
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["running", "stopped"])
+@pytest.mark.parametrize("group_is_newer", [False, True], ids=["old group", "new group"])
+def test_a_nic_keeps_the_group_that_it_got_after_the_backup(
+    is_stopped: bool, group_is_newer: bool
+) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        vm = await bench.create("web-1", nics=(NicSpec(network="lan"),))
+        await bench.create("open", nics=(NicSpec(network="lan"),))
+        if group_is_newer:
+            await bench.back_up()
+        await bench.call(create_group, WEB)
+        if not group_is_newer:
+            await bench.back_up()
+        await bench.call(set_nic_groups, "web-1", "lan", NicPatch(groups=("web",)))
+        if is_stopped:
+            await bench.call(act_on_vm, "web-1", VmAction.STOP)
+
+        await bench.restore()
+        await asyncio.sleep(10)
+
+        (firewall,) = bench.node_of(bench.vm("web-1")).state.firewalls_of(vm.id)
+        assert [str(rule) for rule in firewall.inbound] == ["tcp:443"]
+        assert bench.vm("web-1").spec.nics[0].groups == ("web",)
+        assert bench.vm("open").spec.nics[0].groups == ()
+
+    run(story)
+
+
+def test_a_node_with_many_unfiltered_vms_is_recovered() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        for number in range(QUERIES_PER_NODE_MAX + 4):
+            await bench.create(f"web-{number}", nics=(NicSpec(network="lan"),), memory_mib=64)
+        await bench.back_up()
+
+        await bench.restore()
+
+        assert not bench.state.unproven_vm_ids()
+
+    run(story, nodes=1)
