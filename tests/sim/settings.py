@@ -81,4 +81,5 @@ EVERYTHING = SimulationSettings(
     ceph_every=7,
     copies_every=3,
     markers=True,
+    restores=(2, 6, 8, 10),
 )

@@ -99,6 +99,8 @@ def erased_was_deleted(before: Replay, event: SimEvent) -> Iterator[str]:
     vm = before.vms.get(event.vm_id)
     if vm is not None and event.volume and not _is_needed(before, vm, event):
         return
+    if _was_discarded(before, event):
+        return
     if names_volume(event.volume) or event.vm_id.startswith(_OF_STANDBYS):
         return  # It belongs to no VM; ``standbys.py`` has invariants for it.
     # One that has joined anew after a restore may have another id than its orders of before name.
@@ -140,7 +142,7 @@ def last_copy_is_kept(before: Replay, event: SimEvent) -> Iterator[str]:
     vm = before.vms.get(event.vm_id)
     if vm is None or vm.deleting or before.has_earlier(event.node, ("remove", vm.id, "")):
         return
-    if not _is_needed(before, vm, event):
+    if not _is_needed(before, vm, event) or _was_discarded(before, event):
         return
     if event.shared:
         yield f"{event.volume} was removed from a pool that all nodes share"
@@ -152,8 +154,8 @@ def pause_was_wanted(before: Replay, event: SimEvent) -> Iterator[str]:
     """I15: A guest stands still only when a user has paused it, or while it is on the move."""
     if not isinstance(event, Left | Pausing):
         return
-    vm = before.vms.get(event.vm_id)
-    if vm is not None and (vm.disks.lazy or switches_pool(vm)):
+    records = (before.vms.get(event.vm_id), before.lost_record(event.node, event.vm_id))
+    if any(vm is not None and (vm.disks.lazy or switches_pool(vm)) for vm in records):
         return  # It stands still for a moment while its disks leave the vault, or their pool.
     attempt = (event.vm_id, event.generation)
     allowed = before.movable if isinstance(event, Left) else before.pausable
@@ -186,6 +188,12 @@ def _is_needed(replay: Replay, vm: Vm, erased: Erased) -> bool:
         return False  # Its guest has ended meanwhile: the node copies the disk again, at rest.
     files = {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
     return erased.volume in files and not erased.merged
+
+
+def _was_discarded(replay: Replay, erased: Erased) -> bool:
+    """Return whether a node completes a change of disks whose record a restore has lost."""
+    lost = replay.lost_record(erased.node, erased.vm_id) if erased.volume else None
+    return lost is not None and not _is_needed(replay, lost, erased)
 
 
 def _is_followed_into(vm: Vm, volume: str) -> bool:

@@ -9,6 +9,7 @@ from typing import Any
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.tpms import secret_of
 from controlplane.encryption import decrypt_tpm
+from shared.derived.vm_properties import filtered_nics
 from shared.model import Operation, Vm
 from shared.parts.cloud_instance import InstanceState
 from shared.parts.tpm import EncryptedTpm
@@ -105,9 +106,8 @@ class GuestWitness:
             self._read_tpm(node, domain)
 
     def _read_filter(self, node: SimNode, domain: SimulatedDomain) -> None:
+        """Read the filters on bridges; ``RouterWitness`` follows the packets of overlays."""
         vm_id = domain.vm_id or ""
-        if not domain.ports or domain.ports[0].ovn is not None:
-            return  # ``RouterWitness`` follows the packets of overlay networks.
         is_filtered = bool(node.state.firewalls_of(domain.name))
         if self._filtered.get(vm_id, False) != is_filtered:
             self._filtered[vm_id] = is_filtered
@@ -139,7 +139,7 @@ class GuestWitness:
             self._expected.pop(record.target, None)
         elif isinstance(record, Vm) and record_id not in self._filtered:
             # It was asked for with its groups, so its first guest has them too.
-            self._filtered[record_id] = any(nic.groups for nic in record.spec.nics)
+            self._filtered[record_id] = any(filtered_nics(record))
         elif record is None:
             self._recorded.pop(record_id, None)
             self._recorded.pop("of " + record_id, None)

@@ -197,8 +197,14 @@ class Replay:
 
         They hold for one that has not told since: its agent may not have heard of the restore.
         """
-        has_reported = any(n.name == node_name and n.recovery.told for n in self.nodes.values())
-        return not has_reported and any(right in self._earlier for right in rights)
+        return not self._has_reported(node_name) and any(right in self._earlier for right in rights)
+
+    def lost_record(self, node_name: str, vm_id: str) -> Vm | None:
+        """Return a VM's record from before a restore, while a node may still follow that."""
+        return None if self._has_reported(node_name) else self.decisions.lost.get(vm_id)
+
+    def _has_reported(self, node_name: str) -> bool:
+        return any(n.name == node_name and n.recovery.told for n in self.nodes.values())
 
     def _guest(self, event: Started | Resumed | Left | Ended) -> None:
         attempt = (event.vm_id, event.generation)
