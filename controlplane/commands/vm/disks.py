@@ -41,6 +41,7 @@ from shared.derived.vm_properties import (
     next_file,
     present_origins,
     reverts_disks,
+    unknown_node,
     with_volume_files,
 )
 from shared.errors import FieldError, NameTaken, NotFound, StateConflict, ValidationFailed
@@ -251,7 +252,8 @@ def check_changeable(transaction: Transaction, vm: Vm) -> None:
             f"NovaCron cannot change the disks of {vm.name!r}, because it was adopted: change "
             f"them with virsh on its node (domain {vm.domain_name!r})"
         )
-    if why := data_elsewhere(vm):
+    # The files that its node reports would replace those of the change.
+    if why := (unknown_node(vm) if vm.status.unproven else data_elsewhere(vm)):
         raise StateConflict(f"the disks of {vm.name!r} cannot be changed now: {why}")
     if migration_of(vm) is not None:
         raise StateConflict(f"{vm.name!r} is being migrated: wait until the migration has finished")

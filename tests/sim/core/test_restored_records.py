@@ -1,4 +1,4 @@
-"""A restore of the control plane opens no guest that was filtered after the backup."""
+"""Restored records open no guest that was filtered since, and wait for what its node has."""
 
 from __future__ import annotations
 
@@ -9,9 +9,11 @@ import pytest
 from controlplane.features.security_groups.schemas import NewSecurityGroup, NicPatch
 from controlplane.features.security_groups.services.groups import create_group
 from controlplane.features.security_groups.services.nics import set_nic_groups
+from controlplane.services.vm.disks import NewSnapshot, take_snapshot
 from controlplane.services.vm.vms import act_on_vm
 from controlplane.sessions.agent_sessions import QUERIES_PER_NODE_MAX
 from shared.derived.states import VmAction
+from shared.errors import StateConflict
 from shared.model import NicSpec
 from tests.sim.recovery_bench import RecoveryBench, run
 
@@ -57,3 +59,19 @@ def test_a_node_with_many_unfiltered_vms_is_recovered() -> None:
         assert not bench.state.unproven_vm_ids()
 
     run(story, nodes=1)
+
+
+def test_disks_do_not_change_before_their_node_has_reported() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.create("web-1")
+        await bench.back_up()
+        await bench.disaster.strike(bench.backup)
+        await bench.until(lambda: bench.cluster.leading() is not None)
+
+        with pytest.raises(StateConflict, match="cannot be changed now"):
+            await bench.call(take_snapshot, "web-1", NewSnapshot(name="early"))
+
+        await bench.disaster.until_recovered()
+        await bench.call(take_snapshot, "web-1", NewSnapshot(name="late"))
+
+    run(story)
