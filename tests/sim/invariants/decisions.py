@@ -35,7 +35,7 @@ def data_is_deleted_by_decision(before: Replay, event: SimEvent) -> Iterator[str
     if isinstance(event, Committed):
         for kind, vm_id, record in event.records:
             if kind is Vm and (vm := before.vms.get(vm_id)) and not _is_released(before, vm_id):
-                yield from _record_deletes(decisions, vm, record, event.time_s)
+                yield from _record_deletes(before, vm, record, event.time_s)
     elif isinstance(event, Erased) and not _is_released(before, event.vm_id, asked=False):
         yield from _node_deletes(before, event)
     elif isinstance(event, InstanceDeleted) and event.vm_id not in decisions.given_up:
@@ -107,9 +107,8 @@ def _is_released(replay: Replay, vm_id: str, *, asked: bool = True) -> bool:
     return asked and replay.decisions.is_deletion_asked(vm_id)
 
 
-def _record_deletes(
-    decisions: DecisionReplay, vm: Vm, record: object, time_s: float
-) -> Iterator[str]:
+def _record_deletes(replay: Replay, vm: Vm, record: object, time_s: float) -> Iterator[str]:
+    decisions = replay.decisions
     if not isinstance(record, Vm) or record.deleting:
         if False not in decisions.possible(vm.id, Setting.PROTECTED, False):
             yield f"{vm.name} is deleted, although a person has protected it"
@@ -118,6 +117,10 @@ def _record_deletes(
         return
     if vm.disks_before is not None:
         return  # Its node may refuse a snapshot, which then never had data.
+    if any(
+        (op.kind, op.target) == ("vm.standby_start", vm.id) for op in replay.operations.values()
+    ):
+        return  # The snapshots stay with the old disks, which ``standbys.py`` follows.
     left = [each.schedule for each in record.disks.snapshots]
     staying = {each.id for each in record.disks.snapshots} | decisions.snapshots_asked
     for snapshot in vm.disks.snapshots:

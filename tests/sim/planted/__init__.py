@@ -379,16 +379,25 @@ PLANTED: tuple[PlantedBug, ...] = (
         tpm_states.revert_keeps_the_generation_id, tpms.generation_id_follows_reverts, among=TPMS
     ),
     PlantedBug(
-        restoring.loop_bypasses_the_guard, decisions.data_is_deleted_by_decision, among=RESTORES
+        restoring.loop_bypasses_the_guard,
+        decisions.data_is_deleted_by_decision,
+        first=12,
+        among=RESTORES,
     ),
     PlantedBug(
         restoring.confirmation_survives_a_restore,
         decisions.guest_is_stopped_by_decision,
+        first=4,
         among=RESTORES,
     ),
-    PlantedBug(restoring.recovered_vm_has_no_tpm, decisions.guest_keeps_its_tpm, among=RESTORES),
     PlantedBug(
-        restoring.leader_trusts_its_clock, decisions.guest_is_stopped_by_decision, among=RESTORES
+        restoring.recovered_vm_has_no_tpm, decisions.guest_keeps_its_tpm, first=1, among=RESTORES
+    ),
+    PlantedBug(
+        restoring.leader_trusts_its_clock,
+        decisions.guest_is_stopped_by_decision,
+        first=3,
+        among=RESTORES,
     ),
     PlantedBug(ledger.change_has_no_entry, ledger_is_what_was_committed, first=1, among=MIDNIGHTS),
     PlantedBug(ledger.day_is_closed_too_early, ledger_is_what_was_committed, among=MIDNIGHTS),

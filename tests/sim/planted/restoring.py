@@ -41,13 +41,14 @@ def confirmation_survives_a_restore() -> AbstractContextManager[Any]:
 
 
 def recovered_vm_has_no_tpm() -> AbstractContextManager[Any]:
-    """The recovery of a VM leaves its TPM out."""
+    """The recovery of a VM takes its TPM neither from its record copy nor from its node."""
 
     def without_tpm(transaction: Any, order: Any) -> Any:
         vm = order.copy.vm
         spec = replace(vm.spec, hardware=replace(vm.spec.hardware, tpm=False))
         copy = replace(order.copy, vm=replace(vm, spec=spec), tpm=None)
-        return recover(transaction, replace(order, copy=copy))
+        seen = (replace(it, sighting=replace(it.sighting, tpm_generation=0)) for it in order.seen)
+        return recover(transaction, replace(order, copy=copy, seen=tuple(seen)))
 
     recover = recover_vms.recover
     return patch.object(recover_vms, "recover", without_tpm)
