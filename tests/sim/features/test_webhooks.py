@@ -12,6 +12,7 @@ import pytest
 
 from controlplane.commands.cluster.cluster import TRIM_MAX
 from controlplane.commands.upgrade import STORAGE_LEVEL
+from controlplane.reconcilers.cluster import clock_watch
 from controlplane.reconcilers.cluster.history import RETAINED_IN_ETCD
 from controlplane.store.history import History
 from shared.errors import NovacronError
@@ -190,7 +191,10 @@ def test_a_leader_that_lacks_history_gets_it_from_the_others() -> None:
     play(story)
 
 
-def test_events_older_than_thirty_days_are_one_gap() -> None:
+def test_events_older_than_thirty_days_are_one_gap(monkeypatch) -> None:
+    # Without nodes, the leader doubts the jump below, and deletes no history meanwhile.
+    monkeypatch.setattr(clock_watch, "SETTLE_S", 60)
+
     async def story(it: Cell) -> None:
         receiver = await it.begin(Mood.AWAY)
         await it.happen(30)
