@@ -239,6 +239,8 @@ class StateConflict(Conflict):
 class AutomationOnHold(StateConflict):
     """A loop must not stop or delete anything now. No client's request gets this error."""
 
+    code = "automation_on_hold"
+
 
 class IllegalTransition(Conflict):
     code = "illegal_transition"
