@@ -12,10 +12,9 @@ from msgspec.structs import replace
 from controlplane.features.ledger.times import LedgerTimes
 from controlplane.ports.ledger import LedgerReader
 from shared.errors import NovacronError
-from shared.records.ledger import Day, seconds_of
+from shared.records.ledger import DAY_S, Day, seconds_of
 from tests.sim.cluster import ClusterSettings, SimCluster
 from tests.sim.faults.processes import start_agent, start_replica
-from tests.sim.faults.time import JUMPS_S
 from tests.sim.invariants import Check, Violation
 from tests.sim.invariants.ledger import LEDGER_CHECKS, Book
 from tests.sim.observers.holding_replay import HoldingReplay
@@ -78,7 +77,8 @@ async def audit(
     ahead_s = witness.clock_s - seconds_of(cluster.clock.now())
     if ahead_s > 0:
         cluster.skip(ahead_s)
-    if ahead_s > max(JUMPS_S) and not cluster.settings.telemetry:
+    is_old = 0 < witness.begun_s < seconds_of(cluster.clock.now()) - DAY_S
+    if is_old and not cluster.settings.telemetry:
         # A day that ended long ago is closed only if the nodes' samples confirm the date.
         cluster.settings = replace(cluster.settings, telemetry=True)
         for node in cluster.nodes.values():
