@@ -21,6 +21,8 @@ def has_unfiltered_nic(vm: Vm) -> bool:
 
 def keep_filters(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author) -> None:
     """Give a VM's unfiltered NICs the copy's groups, and create those that are missing."""
+    if not has_unfiltered_nic(vm):
+        return
     newer = copy.vm
     found = {
         port.mac: nic.groups

@@ -5,15 +5,32 @@ A guest that has started since the backup may have keys in a TPM that the backup
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from msgspec.structs import replace
 
-from controlplane.commands.tpm import tpm_of
+from controlplane.commands.cluster.record_copy import RecordCopy
+from controlplane.commands.tpm import retain_firmware, tpm_of
 from controlplane.commands.tpm_reports import with_tpm_used
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
 from shared.derived.vm_properties import attempt_generation
 from shared.messages.queries import Sighting
 from shared.model import AttemptState, Vm
+from shared.parts.tpm import EncryptedFirmware
+
+
+def retain_copied_tpm(
+    transaction: Transaction, vm: Vm, copy: RecordCopy, found: Iterable[Sighting]
+) -> None:
+    """Retain the TPM state in a record copy if no node has it, as amid a stopped VM's move."""
+    if copy.tpm is None or (state := copy.tpm.current.state) is None:
+        return
+    record = tpm_of(transaction, vm.id)
+    known = (record.current.digest, *(entry.digest for entry in record.retained))
+    is_on_a_node = any(each.tpm_generation >= max(1, copy.tpm.current.generation) for each in found)
+    if state.digest not in known and not is_on_a_node:
+        retain_firmware(transaction, vm, "from before the restore", EncryptedFirmware(tpm=state))
 
 
 def with_found_firmware(transaction: Transaction, vm: Vm, found: Sighting) -> Vm:

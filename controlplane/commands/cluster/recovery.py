@@ -11,7 +11,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.cluster.found_filters import keep_filters
-from controlplane.commands.cluster.found_firmware import with_found_firmware
+from controlplane.commands.cluster.found_firmware import retain_copied_tpm, with_found_firmware
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
@@ -79,6 +79,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             self._compare_late_report(transaction, vm)
             return
         if self.copy is not None:
+            retain_copied_tpm(transaction, vm, self.copy, (each.sighting for each in self.seen))
             keep_filters(transaction, vm, self.copy, self.by)
             vm = transaction.vm(vm.id)
         place = locate(self.seen, attempt_generation(vm))

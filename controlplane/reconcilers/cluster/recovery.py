@@ -18,7 +18,7 @@ from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovery import EndRecovery, RecordNodeReport, SettleVm
 from controlplane.commands.restored import is_recovering, must_tell
 from controlplane.commands.transaction import Author
-from controlplane.commands.vm.locate_vm import ReleasedDomain, ReportedDomain
+from controlplane.commands.vm.locate_vm import ReleasedDomain, ReportedDomain, is_stopped
 from controlplane.reconcilers.cluster.unrecorded_vms import UnrecordedVms
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.record_copies import copy_query, open_copy
@@ -212,15 +212,18 @@ class Recover:
     async def _copy(
         self, vm_id: str, seen: list[ReportedDomain], surveys: Surveys
     ) -> RecordCopy | None:
-        """Return the newest record copy of a restored VM that may have been filtered since.
+        """Return the newest record copy of a restored VM that may know more than its domain.
 
+        That is a NIC's first security group, or the TPM state of a stopped VM that was moving.
         Raises NodeUnreachable, Overloaded.
         """
         cluster, vm = self._term.state.cluster(), self._term.state.find(Vm, vm_id)
-        if cluster is None or vm is None or not (vm.status.unproven and has_unfiltered_nic(vm)):
+        if cluster is None or vm is None or vm.status.unproven is None or vm.deleting:
+            return None
+        if not (has_unfiltered_nic(vm) or all(map(is_stopped, seen))):
             return None
         copies = []
-        for node_id in (d.node_id for d in seen if vm_id in surveys[d.node_id].record_copies):
+        for node_id in (key for key, survey in surveys.items() if vm_id in survey.record_copies):
             query = copy_query(f"survey-{next(self._numbers)}", vm_id)
             try:
                 async with self._copy_slots:

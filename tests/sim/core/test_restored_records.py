@@ -1,20 +1,29 @@
-"""Restored records open no guest that was filtered since, and wait for what its node has."""
+"""Restored records keep a VM's newer filters and TPM state, and wait for its node's report."""
 
 from __future__ import annotations
 
 import asyncio
+from unittest.mock import AsyncMock, patch
 
 import pytest
 
+from agent.guest.tpm_states import TpmStates
+from agent.simulated.tpms import secret_of
+from controlplane.encryption import decrypt_tpm
 from controlplane.features.security_groups.schemas import NewSecurityGroup, NicPatch
 from controlplane.features.security_groups.services.groups import create_group
 from controlplane.features.security_groups.services.nics import set_nic_groups
+from controlplane.services.schemas.requests import MigrateOrder
 from controlplane.services.vm.disks import NewSnapshot, take_snapshot
+from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm
 from controlplane.sessions.agent_sessions import QUERIES_PER_NODE_MAX
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
 from shared.model import NicSpec
+from shared.parts.hardware import HardwareSpec
+from shared.records.tpm import SavedFirmware, TpmState
+from tests.sim.components.encryptor import PlainEncryptor
 from tests.sim.recovery_bench import RecoveryBench, run
 
 WEB = NewSecurityGroup(name="web", allow=("tcp:443",))
@@ -73,5 +82,25 @@ def test_disks_do_not_change_before_their_node_has_reported() -> None:
 
         await bench.disaster.until_recovered()
         await bench.call(take_snapshot, "web-1", NewSnapshot(name="late"))
+
+    run(story)
+
+
+def test_a_tpm_state_between_two_nodes_is_retained() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        vm = await bench.create("web-1", hardware=HardwareSpec(tpm=True))
+        await bench.back_up()
+        bench.node_of(bench.vm("web-1")).state.tpms.store_secret(vm.id, b"key")
+        await bench.call(act_on_vm, "web-1", VmAction.STOP)
+        # etcd is lost after the old node has deleted its file, and before the new one writes one.
+        with patch.object(TpmStates, "_keep_copy", AsyncMock()):
+            await bench.call(migrate_vm, "web-1", MigrateOrder())
+            await asyncio.sleep(5)
+            assert not any(node.state.tpms.files for node in bench.cluster.nodes.values())
+            await bench.restore()
+
+        (entry,) = bench.state.find(TpmState, vm.id).retained
+        saved = bench.state.find(SavedFirmware, entry.id).firmware.tpm
+        assert secret_of(decrypt_tpm(PlainEncryptor(), saved)) == b"key"
 
     run(story)

@@ -9,6 +9,7 @@ from typing import Any
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.tpms import secret_of
 from controlplane.encryption import decrypt_tpm
+from controlplane.record_copies import open_copy
 from shared.derived.vm_properties import filtered_nics
 from shared.model import Operation, Vm
 from shared.parts.cloud_instance import InstanceState
@@ -147,6 +148,13 @@ class GuestWitness:
     def _is_recorded(self, vm_id: str) -> bool:
         return any(vm_id in secrets for secrets in self._recorded.values())
 
+    def _is_in_a_copy(self, vm_id: str) -> bool:
+        """Return whether a node's copy of a VM's records has its secret."""
+        stored = (node.record_copies.files.get(vm_id) for node in self._cluster.nodes.values())
+        cluster = self._cluster.bootstrap.cluster
+        copies = (open_copy(PlainEncryptor(), cluster, vm_id, data) for data in stored if data)
+        return any(copy.tpm and _secret_in(copy.tpm.current.state) == vm_id for copy in copies)
+
     def _secrets_gone(self) -> list[str]:
         """Return the VMs whose secret is nowhere any more, and forget them."""
         files = [node.state.tpms.files for node in self._cluster.nodes.values()]
@@ -154,7 +162,7 @@ class GuestWitness:
             vm_id
             for vm_id, uuid in self._secrets.items()
             if not any(secret_of(each.get(uuid, b"")) == vm_id.encode() for each in files)
-            if not self._is_recorded(vm_id)
+            if not (self._is_recorded(vm_id) or self._is_in_a_copy(vm_id))
         ]
         for vm_id in gone:
             del self._secrets[vm_id]
