@@ -88,6 +88,8 @@ def test_every_read_without_arguments_is_decoded(module_replica: ReplicaProcess)
     # This cluster is neither a hub nor one of its cells.
     lists = (f"list_{kind}" for kind in ("alerts", "events", "nodes", "operations", "vms"))
     expected = {f"federation.{name}": "not_found" for name in ("get_index", "get_summary", *lists)}
+    # Nor was it ever restored.
+    expected |= {f"cluster.get_restore_review{part}": "not_found" for part in ("", "_files")}
     assert refused == expected | {"federation.get_membership": "state_conflict"}
 
 

@@ -80,9 +80,9 @@ from shared.records.templates import Template
 from shared.records.webhooks import Position, Webhook
 from tests.sign_on.own_provider import CLIENT_ID, ISSUER
 from tests.worlds.api.authorization_rules import LIMITED, USERS
+from tests.worlds.api.clouds import add_cloud
 from tests.worlds.api.world import BORN, SECRET, SYSTEM, World
 from tests.worlds.core.archived import TARGET, VAULT, archive
-from tests.worlds.features.clouds import add_cloud
 from tests.worlds.features.import_world import add_import
 from tests.worlds.features.policies import add_rules
 from tests.worlds.features.routing import OVN, add_routing

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from controlplane.features.clouds.commands.clouds import CreateCloud
 from controlplane.features.clouds.schemas import CloudPatch, CloudView, NewCloud
-from controlplane.features.clouds.secret import with_key
 from controlplane.features.clouds.services.clouds import change_cloud, create_cloud
 from controlplane.features.costs.services.price_lists import NewPriceList, create_price_list
 from controlplane.services.context import ROLES, Context, Principal, Scope
@@ -16,10 +14,8 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import create_vm
 from shared.model import DiskSpec, NicSpec, VmSpec
 from shared.parts.spec_parts import DiskSource
-from shared.records.clouds import Cloud
 from shared.records.flavors import Flavor
 from shared.records.price_lists import month_of
-from tests.worlds.api.world import SYSTEM, World
 
 ADMIN = Principal("admin", ROLES["admin"], Scope())
 SECRET = "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"
@@ -67,22 +63,3 @@ async def create_at_cloud(
     flavor = context.state.named(Flavor, "m.small")
     new = NewVm(name=name, spec=spec, flavor=flavor, cloud=cloud, **fields)
     return await create_vm(context, ADMIN, new)
-
-
-def add_cloud(world: World) -> dict[str, str]:
-    """Return the id of a new cloud with one instance, by its kind."""
-    now = world.clock.now()
-    cloud = Cloud(
-        id=world.ids.new("cloud"),
-        name="amazon",
-        created_at=now,
-        updated_at=now,
-        url=AMAZON.url,
-        region="eu-central-1",
-        account=world.cloud.account,
-        key_id="",
-        secret=b"",
-    )
-    world.cloud.add("legacy")
-    command = CreateCloud(cloud=with_key(world.context.encryptor, cloud, KEY), by=SYSTEM)
-    return {"cloud": world.apply(command)}

@@ -22,10 +22,10 @@ from shared.records.backups import BackupSeries, BackupTarget
 from shared.runtime.codec import to_json
 from tests.sign_on.own_provider import COMPANY
 from tests.source_tree import ROOT
+from tests.worlds.api.clouds import add_cloud
 from tests.worlds.api.tenant_world import ALERT
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.features.backup_world import world_with_vault
-from tests.worlds.features.clouds import add_cloud
 from tests.worlds.features.policies import add_rules
 from tests.worlds.features.routing import OVN, add_routing
 from tests.worlds.features.schedules import add_schedule
