@@ -100,7 +100,9 @@ class TpmWitness:
                 left = (name for name in nodes if guest.uuid in nodes[name].state.tpms.files)
                 yield from (f"{name} has the TPM state of the deleted {vm_id}" for name in left)
                 continue
-            if guest.recorded not in guest.acceptable():
+            # A revert waits for ever for a node that is gone.
+            reverted_to = set() if guest.revert is None else guest.revert[1]
+            if guest.recorded not in guest.acceptable() | reverted_to:
                 yield f"the record of {vm_id} has secret {guest.recorded}, not {guest.newest}"
             for name, secret in guest.stranded.items():
                 if name in nodes and secret not in guest.saved:
