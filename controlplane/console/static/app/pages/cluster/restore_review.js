@@ -14,8 +14,13 @@ import { UnrecordedVms } from "./unrecorded_vms.js";
 /** @import { RestoreReview as Review } from "../../api" */
 
 export function RestoreReview() {
+  const { data: cluster, problem, reload } = useRead("/cluster");
+  if (!cluster) return problem ? h(ProblemBand, { problem, retry: reload }) : h(Loading, {});
+  return cluster.restore ? h(LastRestore, {}) : h(Empty, null, "The cluster was never restored.");
+}
+
+function LastRestore() {
   const { data: review, problem, reload } = useRead("/cluster/restore-review");
-  if (problem?.code === "not_found") return h(Empty, null, "The cluster was never restored.");
   if (!review) return problem ? h(ProblemBand, { problem, retry: reload }) : h(Loading, {});
   return [
     h(
