@@ -259,7 +259,7 @@ PLANTED: tuple[PlantedBug, ...] = (
         among=SIGN_ONS,
     ),
     PlantedBug(migrations.switched_source_is_resumed, guests.single_runner, first=1),
-    PlantedBug(migrations.return_codes_decide, moves.owner_has_the_guest, first=76),
+    PlantedBug(migrations.return_codes_decide, moves.owner_has_the_guest, first=85),
     PlantedBug(
         migrations.running_destination_is_cleaned,
         moves.arrived_guest_is_not_cleaned,

@@ -140,7 +140,7 @@ class Losses:
     async def _install_devices(self) -> None:
         """Give most nodes a power device, some of which do not do as they are asked."""
         ids = {node.name: node.id for node in self._replay.nodes.values()}
-        for name in self._cluster.nodes if self._count else ():
+        for name in list(self._cluster.nodes) if self._count else ():
             if self._rng.random() >= DEVICE_SHARE:
                 continue
             on_again = self._rng.random() < ON_AGAIN_SHARE
