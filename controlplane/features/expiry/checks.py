@@ -46,6 +46,10 @@ def pending_actions(context: Context, now: datetime) -> Iterator[PendingAction]:
             elif vm.expiry is not None and vm.expiry.until is None and not vm.protected:
                 end = now + timedelta(seconds=vm.expiry.keep_s)
                 yield pending(vm, "delete, if the job has finished", due.by, remedy, end)
+        # Its owner may have cancelled the expiry and then the protection, and repeat only that.
+        if vm.protected and vm.expiry is not None and not vm.deleting:
+            at = vm.expiry.earliest_deletion(now) or now + timedelta(seconds=vm.expiry.keep_s)
+            yield pending(vm, "delete, if it is unprotected", PRINCIPAL, remedy, at)
 
 
 async def check_expiries(context: Context, principal: Principal, sees_nodes: bool) -> list[Issue]:

@@ -66,6 +66,18 @@ def test_expiry_from_before_a_restore_waits_for_the_confirmation_of_each_restore
     run(story)
 
 
+def test_the_review_lists_an_expired_vm_that_only_its_protection_keeps():
+    async def story(bench):
+        await start(bench, OFFICE, "kept")
+        patch = VmPatch(protected=True, expiry=ExpiryPatch(for_s=60, keep_s=60))
+        await call(bench, change_vm, "kept", patch)
+        await asyncio.sleep(90)
+        await restore(bench, await Disaster(bench).back_up())
+        assert await review(bench) == [("kept", "delete, if it is unprotected", False)]
+
+    run(story)
+
+
 def test_scheduled_shutdown_waits_after_a_restore_while_requests_work():
     async def story(bench):
         await start(bench, OFFICE, "web", "old")
