@@ -435,13 +435,15 @@ def files_merged(vm: Vm, merged: tuple[PoolFile, ...]) -> Vm:
     if not gone or vm.disks_before is not None:
         return vm  # The node reports them again until they are in no record.
     snapshots = tuple(
-        replace(snapshot, files=_without(snapshot.files, gone)) for snapshot in vm.disks.snapshots
+        replace(snapshot, files=without_files(snapshot.files, gone))
+        for snapshot in vm.disks.snapshots
     )
-    files = _without(vm.disks.files, gone)
+    files = without_files(vm.disks.files, gone)
     return replace(vm, disks=replace(vm.disks, files=files, snapshots=snapshots))
 
 
-def _without(files: tuple[DiskFiles, ...], gone: set[str]) -> tuple[DiskFiles, ...]:
+def without_files(files: tuple[DiskFiles, ...], gone: set[str]) -> tuple[DiskFiles, ...]:
+    """Return backing chains without some of their files."""
     return tuple(
         replace(file, files=tuple(name for name in file.files if name not in gone))
         for file in files

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.transaction import Transaction
-from controlplane.commands.vm.disks import without_disk
+from controlplane.commands.vm.disks import without_disk, without_files
 from shared.derived.vm_properties import (
     all_files,
     attempt_generation,
@@ -35,7 +35,8 @@ Found = tuple[tuple[str, ...], ...]
 def follow_guest(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     """Return a VM with the disks in its record that its guest uses."""
     known = {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
-    vm = _with_files(transaction, _in_pools_of_copies(transaction, vm, found), found)
+    vm = _with_past_merges(transaction, _in_pools_of_copies(transaction, vm, found), found)
+    vm = _with_files(transaction, vm, found)
     for files in found:
         volume = transaction.find(Volume, disk_of_file(files[-1])) if files else None
         if volume is not None and all(disk.volume != volume.id for disk in vm.spec.disks):
@@ -52,6 +53,34 @@ def without_past_discards(vm: Vm, generation: int) -> Vm:
     if generation <= attempt_generation(vm) or vm.disks.lazy or vm.disks.move is not None:
         return vm
     return replace(vm, disks=replace(vm.disks, discarded=()))
+
+
+def _with_past_merges(transaction: Transaction, vm: Vm, found: Found) -> Vm:
+    """Apply to a restored VM's snapshots the merges that its node has made since the backup.
+
+    A file missing from the middle of the guest's chain was merged into the one below. A snapshot
+    of the lower file alone had been deleted by then, and its data is overwritten.
+    """
+    cluster = transaction.cluster()
+    if cluster is None or cluster.restored is None:
+        return vm
+    if vm.disks.change > cluster.epoch * NUMBERS_PER_S:
+        return vm
+    in_use = {name for files in found for name in files}
+    merged: list[tuple[str, str]] = []
+    for chain in vm.disks.files:
+        kept = [index for index, name in enumerate(chain.files) if name in in_use]
+        for low, high in pairwise(kept):
+            merged += pairwise(chain.files[low:high])
+    gone = {upper for _, upper in merged}
+    snapshots = []
+    for snapshot in vm.disks.snapshots:
+        names = {name for chain in snapshot.files for name in chain.files}
+        is_overwritten = any(lower in names and upper not in names for lower, upper in merged)
+        # The operation of its clone deletes a temporary one.
+        if snapshot.temporary or not is_overwritten:
+            snapshots.append(replace(snapshot, files=without_files(snapshot.files, gone)))
+    return replace(vm, disks=replace(vm.disks, snapshots=tuple(snapshots)))
 
 
 def _with_snapshots(transaction: Transaction, vm: Vm, known: set[str]) -> Vm:
