@@ -66,9 +66,9 @@ def late_orders_are_carried_out() -> AbstractContextManager[Any]:
 
 def restore_holds_no_import() -> AbstractContextManager[Any]:
     """A restored control plane trusts what its backup says of the right to run."""
-    convert = restoration._RestorationBuilder._vm
+    convert = restoration.restored_vm
 
-    def trusting(work: Any, vm: Vm) -> Vm:
-        return replace(convert(work, vm), old_self=vm.old_self)
+    def trusting(vm: Vm, *more: Any) -> Vm:
+        return replace(convert(vm, *more), old_self=vm.old_self)
 
-    return patch.object(restoration._RestorationBuilder, "_vm", trusting)
+    return patch.object(restoration, "restored_vm", trusting)
