@@ -32,6 +32,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     ``tpms``: guests keep secrets in TPMs; no seed has an upgrade then, and ``backups`` must be off.
     Seeds without an upgrade whose remainder of ``RESTORES_CYCLE`` is in ``restores`` have all that
     acts by itself, and end with restores of the control plane.
+    ``first_level``: upgrades begin at this schema level; with 0, as ``workloads/upgrade.py`` says.
     """
 
     operations: int = 60
@@ -56,6 +57,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     webhooks: bool = False
     tpms: bool = False
     restores: tuple[int, ...] = ()
+    first_level: int = 0
     moves: bool = False
     crowded: bool = False
     duration_s: float = 600.0

@@ -163,7 +163,7 @@ class _Run:
     async def main(self) -> Outcome:
         asyncio.get_running_loop().set_exception_handler(self._callback_failed)
         rng = random.Random(self._seed)
-        upgrades = self._upgrades
+        upgrades, level = self._upgrades, self._settings.first_level or first_level(self._seed)
         backups, every = self._settings.backups and not upgrades, self._settings.overlays_every
         ovn = backups and every > 0 and self._seed % every == 0
         balances = _has_rebalances(self._seed, self._settings.rebalances_every)
@@ -177,7 +177,7 @@ class _Run:
             rng,
             trace=self._trace,
             observe=self._observe,
-            schema_level=first_level(self._seed) if upgrades else SCHEMA_LEVEL,
+            schema_level=level if upgrades else SCHEMA_LEVEL,
         )
         replay = self._judge.replay
         workload = Workload(

@@ -13,6 +13,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.upgrade import STORAGE_LEVEL
 from tests.sim.components.power import DeviceFault
 from tests.sim.invariants import (
     Check,
@@ -191,7 +192,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(agents.cut_off_agents_pause_guests, guests.pause_was_wanted),
     PlantedBug(agents.gone_vms_are_remembered, records.nothing_grows_without_bound, first=2),
     PlantedBug(
-        control_plane.failures_reported_as_success, records.nothing_acknowledged_is_lost, first=30
+        control_plane.failures_reported_as_success, records.nothing_acknowledged_is_lost, first=36
     ),
     PlantedBug(
         control_plane.acknowledged_before_it_is_stored, records.nothing_acknowledged_is_lost
@@ -202,11 +203,11 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(firmware_uuid_is_enough, guests.single_runner, first=3, among=COPIES),
     PlantedBug(control_plane.starts_without_room, records.within_capacity, among=CROWDED),
     PlantedBug(control_plane.refused_change_uses_a_number, records.history_is_dense, first=1),
-    PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=64),
+    PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=66),
     PlantedBug(control_plane.ids_are_used_again, records.operation_ends_once),
     PlantedBug(control_plane.ids_are_used_again, guests.deleted_is_gone),
     PlantedBug(control_plane.keys_are_not_kept, records.key_is_used_once, first=9),
-    PlantedBug(control_plane.a_stop_is_not_audited, records.changes_are_audited, first=27),
+    PlantedBug(control_plane.a_stop_is_not_audited, records.changes_are_audited, first=33),
     PlantedBug(control_plane.lost_watches_are_forgotten, records.views_are_monotone, first=29),
     PlantedBug(
         control_plane.old_memory_says_what_is_there, records.what_is_there_is_found, first=14
@@ -214,7 +215,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(
         control_plane.takeover_without_a_listing,
         guests.generations_only_rise,
-        first=1058,
+        first=1066,
         among=BUSY,
     ),
     PlantedBug(control_plane.silence_is_proof, losses.off_is_proven, among=LOSSES),
@@ -256,7 +257,7 @@ PLANTED: tuple[PlantedBug, ...] = (
         signing_on.providers_come_before_the_upgrade,
         sign_ons.sign_on_awaits_the_upgrade,
         first=79,
-        among=SIGN_ONS,
+        among=replace(SIGN_ONS, first_level=STORAGE_LEVEL - 1),
     ),
     PlantedBug(migrations.switched_source_is_resumed, guests.single_runner, first=1),
     PlantedBug(migrations.return_codes_decide, moves.owner_has_the_guest, first=85),
@@ -270,7 +271,7 @@ PLANTED: tuple[PlantedBug, ...] = (
         migrations.departures_are_forgotten, moves.moves_are_begun_once, first=7, among=MOVES
     ),
     PlantedBug(migrations.unreachable_is_empty, moves.claim_outlives_the_guest, first=59),
-    PlantedBug(migrations.nobody_holds_returned_guests, guests.returned_guest_is_held, first=57),
+    PlantedBug(migrations.nobody_holds_returned_guests, guests.returned_guest_is_held, first=66),
     PlantedBug(migrations.failed_source_is_swept, guests.last_copy_is_kept, first=4),
     PlantedBug(agents.writes_are_not_marked, backups.backup_is_the_disk, among=BACKUPS),
     PlantedBug(
