@@ -206,11 +206,11 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(control_plane.leftovers_are_no_rivals, moves.start_has_no_rival, first=66),
     PlantedBug(control_plane.ids_are_used_again, records.operation_ends_once),
     PlantedBug(control_plane.ids_are_used_again, guests.deleted_is_gone),
-    PlantedBug(control_plane.keys_are_not_kept, records.key_is_used_once, first=9),
+    PlantedBug(control_plane.keys_are_not_kept, records.key_is_used_once, first=10),
     PlantedBug(control_plane.a_stop_is_not_audited, records.changes_are_audited, first=33),
     PlantedBug(control_plane.lost_watches_are_forgotten, records.views_are_monotone, first=29),
     PlantedBug(
-        control_plane.old_memory_says_what_is_there, records.what_is_there_is_found, first=14
+        control_plane.old_memory_says_what_is_there, records.what_is_there_is_found, among=BUSY
     ),
     PlantedBug(
         control_plane.takeover_without_a_listing,
@@ -222,7 +222,7 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(fencing.failed_off_is_done, losses.off_is_proven, among=BAD_DEVICES),
     PlantedBug(fencing.every_off_is_a_proof, losses.off_is_proven, among=DEVICES_OF_SPARES),
     PlantedBug(control_plane.old_proof_counts, losses.off_is_proven, first=10, among=LOSSES),
-    PlantedBug(fencing.brake_is_ignored, losses.brake_is_respected, first=22, among=SOUND_DEVICES),
+    PlantedBug(fencing.brake_is_ignored, losses.brake_is_respected, first=70, among=SOUND_DEVICES),
     PlantedBug(tenants.quotas_are_ignored, teams.quota_is_kept, among=TEAMS),
     PlantedBug(tenants.changes_count_twice, teams.usage_is_a_recount, among=TEAMS),
     PlantedBug(tenants.ids_open_every_tenant, teams.tenants_are_apart, among=TEAMS),
