@@ -139,7 +139,7 @@ def check_admission(transaction: Transaction, command: object, since: Savepoint)
             changes = list(command.vm_changes(transaction, changes))
         warned: dict[str, Vm] = {}
         for before, after in changes:
-            # Each warning once: a transaction has no room for an event about each of many VMs.
+            # Each warning once: an event for each of many VMs would not fit in a transaction.
             warned = dict.fromkeys(_admit(transaction, rules, before, after), after) | warned
         if warned:
             transaction.add_notes(since, tuple(warned))

@@ -203,7 +203,7 @@ class Client:
         return about
 
     def forget_revisions(self) -> None:
-        """Begin anew after a restore, whose revisions are those of another etcd."""
+        """Start over after a restore, whose revisions are those of another etcd."""
         self._floor = 0
 
     async def look(self) -> None:
