@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import datetime
+
 from controlplane.commands.transaction import Transaction
 from shared.derived.vm_properties import unknown_node
 from shared.errors import StateConflict
@@ -34,10 +36,14 @@ def must_tell(cluster: Cluster | None, node: Node) -> bool:
     return node.recovery.told != cluster.epoch
 
 
+def gaps_of(cluster: Cluster | None) -> tuple[tuple[datetime, datetime], ...]:
+    """Return the periods whose records restores have lost."""
+    return () if cluster is None or cluster.restored is None else cluster.restored.gaps
+
+
 def may_lack_record(cluster: Cluster | None, object_id: str) -> bool:
     """Return whether a restore has lost an object's record, so that its absence is no deletion."""
-    gaps = () if cluster is None or cluster.restored is None else cluster.restored.gaps
-    return any(backup_at < created_at_of(object_id) < at for backup_at, at in gaps)
+    return any(backup_at < created_at_of(object_id) < at for backup_at, at in gaps_of(cluster))
 
 
 def may_lack_copies(cluster: Cluster | None, series: StandbySeries) -> bool:

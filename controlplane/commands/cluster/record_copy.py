@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from datetime import datetime
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import group_named
 from controlplane.commands.reservations import tenant_name
+from controlplane.commands.restored import gaps_of
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import group_names, images_of, is_watched, ports_of
 from shared.model import AttemptState, Node, ObservedPower, Vm
@@ -34,7 +36,8 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
 
     ``node`` and ``tenant`` are names, since both may be created again with other ids. ``version``
     is that of its VM group. It and the ``security_groups`` are only compared with the restored
-    ones. Of two copies, the one with the greater ``as_of`` (epoch and revision) is newer.
+    ones. Of two copies, the one with the greater ``as_of`` (epoch and revision) is newer. ``gaps``
+    are the periods whose records earlier restores had lost.
     """
 
     vm: Vm
@@ -48,6 +51,7 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
     version: GroupVersion | None = None
     security_groups: tuple[SecurityGroup, ...] = ()
     as_of: tuple[int, int] = (0, 0)
+    gaps: tuple[tuple[datetime, datetime], ...] = ()
 
 
 def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
@@ -74,6 +78,7 @@ def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
         images=tuple(replace(i, replicas=(), updated_at=i.created_at) for i in images if i),
         version=_version_of(state, vm),
         security_groups=tuple(filter(None, groups))[:GROUPS_MAX],
+        gaps=gaps_of(state.cluster()),
     )
 
 

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.found_filters import keep_filters
 from controlplane.commands.cluster.found_firmware import retain_copied_tpm, with_found_firmware
+from controlplane.commands.cluster.found_snapshots import with_copied_snapshots
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
@@ -83,6 +84,8 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             keep_filters(transaction, vm, self.copy, self.by)
             vm = transaction.vm(vm.id)
         place = locate(self.seen, attempt_generation(vm))
+        if self.copy is not None and isinstance(place, Located):
+            vm = with_copied_snapshots(vm, self.copy, place.seen.node_name)
         runs = isinstance(place, Located) and not place.at_rest
         if self.released and not isinstance(place, Undecided):
             if runs and any(each.power in RUNNING_POWERS for each in self.released):

@@ -214,13 +214,13 @@ class Recover:
     ) -> RecordCopy | None:
         """Return the newest record copy of a restored VM that may know more than its domain.
 
-        That is a NIC's first security group, or the TPM state of a stopped VM that was moving.
-        Raises NodeUnreachable, Overloaded.
+        That is a NIC's first security group, a snapshot's deletion, or the TPM state of a stopped
+        VM that was moving. Raises NodeUnreachable, Overloaded.
         """
         cluster, vm = self._term.state.cluster(), self._term.state.find(Vm, vm_id)
         if cluster is None or vm is None or vm.status.unproven is None or vm.deleting:
             return None
-        if not (has_unfiltered_nic(vm) or all(map(is_stopped, seen))):
+        if not (has_unfiltered_nic(vm) or vm.disks.snapshots or all(map(is_stopped, seen))):
             return None
         copies = []
         for node_id in (key for key, survey in surveys.items() if vm_id in survey.record_copies):

@@ -126,7 +126,7 @@ def _record_deletes(replay: Replay, vm: Vm, record: object, time_s: float) -> It
     for snapshot in vm.disks.snapshots:
         if snapshot.id in staying or snapshot.temporary or snapshot.replaced:
             continue
-        if snapshot.id in decisions.deleted_snapshots and _was_merged(decisions, vm):
+        if snapshot.id in decisions.deleted_snapshots:
             continue  # A restore has brought back only its record.
         kept = decisions.possible(SNAPSHOTS, Setting.KEEP) if snapshot.schedule else []
         if kept and decisions.is_lost(SNAPSHOTS, Setting.KEEP):
@@ -135,12 +135,6 @@ def _record_deletes(replay: Replay, vm: Vm, record: object, time_s: float) -> It
             kept = decisions.possible_since(SNAPSHOTS, Setting.KEEP, 0.0) if is_new else kept
         if all(left.count(snapshot.schedule) < count for count in kept):
             yield f"snapshot {snapshot.name} of {vm.name} is deleted, against the latest decision"
-
-
-def _was_merged(decisions: DecisionReplay, vm: Vm) -> bool:
-    """Return whether a restored VM records a file that its node had merged before the restore."""
-    files = all_files(vm.id, vm.spec, vm.disks)
-    return any(file.name in decisions.erased_before_loss for file in files)
 
 
 def _node_deletes(replay: Replay, erased: Erased) -> Iterator[str]:

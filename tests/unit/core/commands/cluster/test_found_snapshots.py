@@ -1,0 +1,101 @@
+"""Tests which snapshots of a restored VM its node's record copy proves to be deleted."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.commands.cluster.record_copy import copy_of
+from controlplane.commands.cluster.recovery import SettleVm
+from controlplane.commands.cluster.restored_vm import restored_vm
+from controlplane.commands.vm.disks import files_merged
+from controlplane.commands.vm.locate_vm import ReportedDomain
+from controlplane.commands.vm.snapshots import DeleteSnapshot
+from shared.journals.migration import EndState
+from shared.messages.queries import Sighting
+from shared.model import ObservedPower
+from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from tests.worlds.commands.disks import ROOT, id_of, made, snapshot
+from tests.worlds.core.world import USER, CoreWorld
+
+AS_RECORDED = {"a": [0], "b": [0, 1], "c": [0, 1, 2]}
+
+
+class Story(CoreWorld):
+    """A VM with three snapshots in the backup; ``early_copy`` was made before the last."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.vm_id = self.running(disks=(ROOT,))
+        for name in AS_RECORDED:
+            self.early_copy = self.copy()
+            snapshot(self, self.vm_id, name)
+            made(self, self.vm_id)
+        self.backed_up = self.vm(self.vm_id)
+
+    def copy(self, merged=()):
+        gone = tuple(PoolFile(pool="default", name=self.file(number)) for number in merged)
+        return copy_of(self.state, files_merged(self.vm(self.vm_id), gone))
+
+    def file(self, number):
+        return f"{self.vm_id}-root{f'+{number}' if number else ''}.qcow2"
+
+    def delete(self, name):
+        snapshot_id = id_of(self, self.vm_id, name)
+        self.apply(DeleteSnapshot(vm_id=self.vm_id, snapshot_id=snapshot_id, by=USER))
+        made(self, self.vm_id)
+
+    def restore(self, copy):
+        """Settle the backup's VM, found stopped; return its snapshots' files by their numbers."""
+        self.state.put(restored_vm(self.backed_up, 1000, self.clock.now()), self.state.revision)
+        node, power = self.node(), ObservedPower.STOPPED
+        sighting = Sighting(vm_id=self.vm_id, generation=1, end=EndState.DOWN, power=power)
+        seen = ReportedDomain(
+            node_id=node.id, node_name=node.name, boot_id=node.boot_id, sighting=sighting
+        )
+        reporters = frozenset({node.id})
+        self.apply(
+            SettleVm(vm_id=self.vm_id, seen=(seen,), reported_by=reporters, by=USER, copy=copy)
+        )
+        disks, numbers = self.vm(self.vm_id).disks, {self.file(n): n for n in range(4)}
+        assert not disks.discarded
+        return {s.name: [numbers[name] for name in s.files[0].files] for s in disks.snapshots}
+
+
+@pytest.mark.parametrize(
+    ("deleted", "merged", "left"),
+    [
+        ("", [], AS_RECORDED),
+        ("a", [], {"b": [0, 1], "c": [0, 1, 2]}),
+        ("a", [1], {"b": [0], "c": [0, 2]}),
+        ("b", [2], {"a": [0], "c": [0, 1]}),
+        # No chain can show this: a revert to "c" would also have left the recorded top file.
+        ("c", [3], {"a": [0], "b": [0, 1]}),
+        ("abc", [1, 2, 3], {}),
+    ],
+)
+def test_snapshots_that_were_deleted_since_the_backup_stay_deleted(deleted, merged, left):
+    story = Story()
+    for name in deleted:
+        story.delete(name)
+
+    assert story.restore(story.copy(merged)) == left
+
+
+@pytest.mark.parametrize("doubt", ["no copy", "older copy", "other history", "standby's disks"])
+def test_snapshots_stay_unless_the_copy_has_seen_them_on_these_disks(doubt):
+    story = Story()
+    for name in AS_RECORDED:
+        story.delete(name)
+    copy, now, day = story.copy(), story.clock.now(), timedelta(days=1)
+    elsewhere = DiskState(change=9, files=(DiskFiles(disk="root", files=("series.1.qcow2",)),))
+    copies = {
+        "no copy": None,
+        "older copy": story.early_copy,
+        "other history": replace(copy, gaps=((now - day, now + day),)),
+        "standby's disks": replace(copy, node="other", vm=replace(copy.vm, disks=elsewhere)),
+    }
+
+    assert story.restore(copies[doubt]) == AS_RECORDED
