@@ -21,6 +21,7 @@ from agent.drift.guard import DriftGuard, check
 from agent.fence import Fence
 from agent.hypervisor.disk_plan import (
     AttachedDisk,
+    WantedDisk,
     followed_disks,
     merged_files,
     next_deletion,
@@ -35,6 +36,7 @@ from agent.storage.move_copying import CopyFiles, MoveCopying
 from agent.storage.move_plan import copies_of, missed_moves, originals_of, plan_copies
 from shared.derived.problems import problem, problem_of
 from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import change_of_file, disk_of_file
 from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable
 from shared.messages.disk_move_queries import AskFileSizes, MoveQuestion, MoveState
 from shared.messages.protocol import Desired
@@ -234,10 +236,30 @@ class DiskMoves:
         if copying is not None:
             await copying.discard_last()
         if following.is_complete_name(desired.vm_id, moved.new.name):
-            await self._disks.redefine(desired.domain_name, originals_of(move), moved.new)
+            stale = [] if runs else await self._stale_files(desired, wanted, moved.old)
+            await self._disks.redefine(
+                desired.domain_name, {*originals_of(move), *stale}, moved.new
+            )
         else:
             why = f"disk {move.disk!r} stays in pool {move.source!r}: its copy is not the newest"
             self._changes.refuse(desired, problem("move_interrupted", why, retryable=True))
+
+    async def _stale_files(
+        self, desired: Desired, wanted: tuple[WantedDisk, ...], old: PoolFile
+    ) -> list[PoolFile]:
+        """Return a disk's files from before ``old`` that the domain's definition names.
+
+        A stopped domain names the file last written to, even if a revert or merge has deleted it.
+        """
+        seen = await self._disks.definitions(desired.domain_name, wanted)
+        disks = () if seen.persistent is None else seen.persistent.disks
+        return [
+            file
+            for disk in disks
+            if disk.layers and (file := disk.layers[-1].file) is not None
+            if (file.pool, disk_of_file(file.name)) == (old.pool, disk_of_file(old.name))
+            if change_of_file(file.name) < change_of_file(old.name)
+        ]
 
     async def _has_ended(self, desired: Desired) -> bool:
         """Return whether a call has failed because its guest has ended just now."""

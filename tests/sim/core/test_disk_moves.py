@@ -12,7 +12,7 @@ from controlplane.commands.resources.shares import POOL, SetShare
 from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.upgrade import HARDWARE_LEVEL
 from controlplane.commands.vm.disks import AttachVolume, DetachVolume
-from controlplane.commands.vm.snapshots import RevertVm, TakeSnapshot
+from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.services.history.operations import cancel_operation
 from shared.derived.sharing import pool_id
@@ -49,6 +49,25 @@ def test_disk_moves_with_its_snapshots(action: VmAction | None) -> None:
         await it.change(RevertVm(vm_id=it.vm_id, snapshot_id="one", by=BY))
         await it.act(VmAction.START)
         await it.is_in(LOCAL)
+
+    run(story)
+
+
+@pytest.mark.parametrize("is_reverted", [True, False])
+def test_stopped_disk_moves_after_its_last_written_file_is_gone(is_reverted: bool) -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench)
+        await it.change(TakeSnapshot(vm_id=it.vm_id, name="one", quiesced=False, by=BY))
+        await it.act(VmAction.STOP)
+        if is_reverted:
+            await it.change(RevertVm(vm_id=it.vm_id, snapshot_id="one", by=BY))
+        else:
+            await it.change(TakeSnapshot(vm_id=it.vm_id, name="two", quiesced=False, by=BY))
+            await it.change(DeleteSnapshot(vm_id=it.vm_id, snapshot_id="one", by=BY))
+            await bench.until(lambda: len(it.vm.disks.files[0].files) == 2)
+        await it.succeeds(await it.ask(SHARED_POOL))
+        await it.act(VmAction.START)
+        await it.is_in(SHARED_POOL)
 
     run(story)
 
