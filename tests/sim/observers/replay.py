@@ -334,6 +334,9 @@ class Replay:
             if left.disks and not left.arrival and is_stopped and vm.status.node is not None:
                 # It has left that node at rest, with copies of its files.
                 self.seats.setdefault(vm.id, {})[self.names[vm.status.node]] = None
+            elif not left.arrival and is_stopped and vm.status.node and self.seats.get(vm.id):
+                # Its disks are shared, and may move into a pool of its new node.
+                self.seats[vm.id] = {self.names[vm.status.node]: None}
         claim = vm.status.migration
         if claim is not None:
             self.movable[vm.id, claim.source_generation] = None

@@ -26,7 +26,8 @@ from shared.parts.attachments import PoolFile
 from shared.records.standbys import StandbyCopy, StandbySeries, copy_file
 from tests.sim.client import Client, use
 from tests.sim.cluster import ADMIN, SimCluster
-from tests.sim.observers.events import Committed, ShownCurrent, SimEvent, WrongCopy
+from tests.sim.components.node import SimNode
+from tests.sim.observers.events import Committed, ShownCurrent, SimEvent, Started, WrongCopy
 from tests.sim.observers.replay import Replay
 from tests.sim.virtual_loop import true_time_s
 
@@ -58,12 +59,7 @@ class CopyWitness:
 
     def write(self) -> None:
         """Have each running guest write one block to each of its disks."""
-        guests = [
-            (node, domain.vm_id, [file for _, file in sorted(domain.disks.items())])
-            for node in self._cluster.nodes.values()
-            for _, domain in sorted(node.state.domains.items())
-            if domain.executes and domain.vm_id
-        ]
+        guests = self._guests()
         for node, vm_id, files in guests:
             self._note(node.name, vm_id, files, true_time_s())
             for file in files:
@@ -72,6 +68,14 @@ class CopyWitness:
         for node, vm_id, files in guests:
             self._note(node.name, vm_id, files, math.inf)
 
+    def _guests(self) -> list[tuple[SimNode, str, list[PoolFile]]]:
+        return [
+            (node, domain.vm_id, [file for _, file in sorted(domain.disks.items())])
+            for node in self._cluster.nodes.values()
+            for _, domain in sorted(node.state.domains.items())
+            if domain.executes and domain.vm_id
+        ]
+
     def moment(self, node_name: str, files: list[PoolFile]) -> Moment:
         storage = self._cluster.nodes[node_name].state.storage
         blocks = (sorted(storage.read(file).items()) for file in files)
@@ -79,6 +83,13 @@ class CopyWitness:
 
     def take(self, event: SimEvent) -> None:
         """Look at a commit before the replay takes it."""
+        if isinstance(event, Started):
+            # A container's start may replace its root disk, and be copied before the next write.
+            self._moments.update(
+                self.moment(node.name, files)
+                for node, vm_id, files in self._guests()
+                if vm_id == event.vm_id
+            )
         for _, _, record in event.records if isinstance(event, Committed) else ():
             if not isinstance(record, StandbySeries):
                 continue
