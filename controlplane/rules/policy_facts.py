@@ -67,8 +67,8 @@ def _disks(seen: JudgedVm) -> _Items | None:
     vm = seen.vm
     if vm.cloud is not None:
         return _cloud_disks(vm.cloud)
-    if vm.adoption is not None and set(vm.adoption.ties) - set(vm.adoption.settings):
-        return None  # Its record lacks the disks that tie it to its node.
+    if _has_unrecorded_hardware(vm):
+        return None
     origins = {origin.disk: origin.image for origin in vm.origins}
     return [
         {"name": disk.name, "size_gib": disk.size_gib, "pool": disk.pool}
@@ -125,6 +125,16 @@ def _cdroms(seen: JudgedVm) -> _Items | None:
     return [_image(seen, drive.image, drive.pinned) for drive in vm.spec.cdroms if drive.image]
 
 
+def _devices(seen: JudgedVm) -> Any:
+    is_unknown = _is_foreign_instance(seen.vm) or _has_unrecorded_hardware(seen.vm)
+    return None if is_unknown else VM_FACTS["vm.spec.devices"].read(seen)
+
+
+def _has_unrecorded_hardware(vm: Vm) -> bool:
+    """Return whether disks or devices, which its record lacks, tie an adopted VM to its node."""
+    return vm.adoption is not None and bool(set(vm.adoption.ties) - set(vm.adoption.settings))
+
+
 def _is_foreign_instance(vm: Vm) -> bool:
     return vm.cloud is not None and vm.cloud.launch is None
 
@@ -155,6 +165,7 @@ ADMISSION_FACTS: dict[str, Fact] = {
     "vm.spec.guest.ssh_keys": _as_created("list<string>", lambda vm: [*vm.spec.guest.ssh_keys]),
     "vm.spec.disks": Fact(OBJECTS, _disks, (*VM_FACTS["vm.spec.disks"].fields, "source.shared")),
     "vm.spec.nics": Fact(OBJECTS, _nics, ("network", "groups", "shared")),
+    "vm.spec.devices": VM_FACTS["vm.spec.devices"]._replace(read=_devices),
     CDROMS: Fact(OBJECTS, _cdroms, ("image", "shared")),
     "vm.backup.plans": Fact("list<string>", lambda seen: seen.backups(seen.vm).plans),
     "vm.backup.age_h": Fact("int", lambda seen: seen.backups(seen.vm).age_h),

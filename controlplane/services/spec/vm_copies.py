@@ -53,10 +53,11 @@ def without_deleted_references(state: ClusterState, tenant: str, spec: VmSpec) -
 def _copied_cdrom(state: ClusterState, tenant: str, cdrom: Cdrom) -> Cdrom:
     """Return a drive with the same build of its image, or else with the image of that name."""
     pinned = usable(state, Image, cdrom.pinned, tenant) if cdrom.pinned else None
-    if pinned is not None and pinned.superseded:
+    named = usable(state, Image, cdrom.image, tenant) if cdrom.image else None
+    # The name may have passed to a newer build, or to an image of the tenant's own.
+    if pinned is not None and pinned != named:
         return Cdrom(image=pinned.id)
-    is_usable = cdrom.image is not None and usable(state, Image, cdrom.image, tenant)
-    return Cdrom(image=cdrom.image) if is_usable else Cdrom()
+    return Cdrom() if named is None else Cdrom(image=cdrom.image)
 
 
 def exposed_nics(state: ClusterState, tenant: str, vm: Vm) -> Iterator[FieldError]:

@@ -27,6 +27,7 @@ from controlplane.commands.vm.disks import (
     changeable,
 )
 from controlplane.commands.vm.lazy_disks import with_own_files
+from controlplane.commands.vm.vm_allocation import cdrom_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.features.backups.commands.backup_index import Source, backup_in
 from shared.derived.vm_properties import first_file
@@ -127,9 +128,9 @@ class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
         if (was := self.as_backed_up) is None:
             return
         for _, vm in written:
-            spec = was.spec
-            if spec.cdroms == self.vm.spec.cdroms:
-                spec = replace(spec, cdroms=vm.spec.cdroms)  # These have their images' ids.
+            # Without its image's id, a CD would be unknown to a rule, which excuses any other CD.
+            drives = (cdrom_of(transaction, vm.tenant, cd.image, "", []) for cd in was.spec.cdroms)
+            spec = replace(was.spec, cdroms=tuple(drives))
             before = replace(vm, name=was.name, labels=was.labels, flavor=was.flavor, spec=spec)
             yield before if spec.nics == self.vm.spec.nics else replace(before, ports=was.ports), vm
 

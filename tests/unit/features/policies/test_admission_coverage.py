@@ -14,6 +14,7 @@ from shared.parts.adoption import Adoption
 from shared.parts.cloud_instance import CloudDisk
 from shared.parts.containers import INITRD, KERNEL, ContainerImage
 from shared.parts.membership import Membership
+from shared.parts.spec_parts import Cdrom
 from shared.records.cluster import Cluster
 from shared.records.images import ImageFormat
 from shared.records.vm_groups import VmGroup
@@ -198,15 +199,15 @@ async def test_members_that_outlive_their_group_are_tested(world):
     await world.call("DELETE vm-groups/web")
 
 
-async def test_disks_and_nics_that_adoption_leaves_out_are_unknown(world):
+async def test_parts_that_adoption_leaves_out_are_unknown(world):
     await world.call("POST vms", {"name": "old", "spec": SPEC})
-    await rule(world, SMALL)
-    await rule(world, NO_LAN)
+    for expression in (SMALL, NO_LAN, "size(vm.spec.devices) == 0"):
+        await rule(world, expression)
     assert await states(world) == []
 
     store(world, replace(only_vm(world), adoption=Adoption(ties=("its disk is a device",))))
 
-    assert await states(world) == ["unknown", "unknown"]
+    assert await states(world) == ["unknown"] * 3
 
 
 # Clouds.
@@ -318,3 +319,31 @@ async def test_name_that_a_restore_chooses_violates_no_rule(backed_up):
     operation = await backed_up.call(backed_up.request, {"spec": {"vcpus": 2}})
 
     assert "warning from admission rule rule-1: no" in operation["notes"]
+
+
+async def back_up_with_shared_cd(world, *own_names):
+    """Move the VM to a tenant that has CDs of its own, and return the request for a restore."""
+    red = (await world.call("POST tenants", {"name": "red"}))["id"]
+    for tenant, name in (*((red, name) for name in own_names), ("default", "rescue")):
+        image = ready_image(world.ids.new("image"), name)
+        store(world, replace(image, tenant=tenant, format=ImageFormat.ISO))
+    vm, drive = only_vm(world), Cdrom(image="rescue", pinned=image.id)
+    store(world, replace(vm, tenant=red, spec=replace(vm.spec, cdroms=(drive,))))
+    store(world, series := world.back_up())
+    await rule(world, "vm.spec.cdroms.all(c, c.shared)")
+    return f"POST backups/{series.backups[0].id}/actions/restore"
+
+
+async def test_restore_cannot_exchange_a_shared_cd_for_an_own_one(backed_up):
+    request = await back_up_with_shared_cd(backed_up, "installer")
+
+    await refused(backed_up, request, {"spec": {"cdroms": [{"image": "installer"}]}}, **RED)
+    await backed_up.call(request, {"spec": {"cdroms": [{"image": "rescue"}, {}]}}, **RED)
+
+
+async def test_restore_keeps_a_shared_cd_that_has_got_a_namesake(backed_up):
+    request = await back_up_with_shared_cd(backed_up, "rescue")
+
+    await backed_up.call(request, {}, **RED)
+
+    assert await states(backed_up, **RED) == []
