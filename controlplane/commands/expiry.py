@@ -82,10 +82,10 @@ def expiry_faults(wanted: ExpiryPatch, now: datetime, vm: Vm | None = None) -> I
             yield FieldError(f"/expiry/{name}", "too_large", "must be at most ten years")
 
 
-def new_expiry(order: ExpiryOrder, now: datetime) -> Expiry:
+def new_expiry(transaction: Transaction, order: ExpiryOrder) -> Expiry:
     """Return the expiry of a new VM; ``order`` has no errors."""
     keep_s = order.keep_s or KEEP_DEFAULT_S
-    return Expiry(until=_date_of(order, now), keep_s=keep_s, once=order.once)
+    return Expiry(until=_date_of(transaction, order), keep_s=keep_s, once=order.once)
 
 
 def with_changed_expiry(transaction: Transaction, vm: Vm, patch: ExpiryPatch) -> Vm:
@@ -98,17 +98,21 @@ def with_changed_expiry(transaction: Transaction, vm: Vm, patch: ExpiryPatch) ->
         raise ValidationFailed(faults)
     expiry = vm.expiry or Expiry()
     expiry = replace(expiry, keep_s=patch.keep_s or expiry.keep_s, retention=None)
-    if (until := _date_of(patch, transaction.now)) is not None:
+    if (until := _date_of(transaction, patch)) is not None:
         # The node keeps reporting an expired job's power-off, which would end it again at once.
         once = expiry.once and expiry.expired_at is None
         expiry = replace(expiry, until=until, expired_at=None, once=once, was_running=False)
     return replace(vm, expiry=expiry)
 
 
-def _date_of(wanted: ExpiryPatch, now: datetime) -> datetime | None:
-    if wanted.for_s is not UNSET:
-        return now + timedelta(seconds=wanted.for_s)
-    return None if wanted.until is UNSET else wanted.until.astimezone(UTC)
+def _date_of(transaction: Transaction, wanted: ExpiryPatch) -> datetime | None:
+    if wanted.for_s is UNSET:
+        return None if wanted.until is UNSET else wanted.until.astimezone(UTC)
+    cluster = transaction.cluster()
+    doubt = None if cluster is None else cluster.clock_doubt
+    # Otherwise the correction of a clock that is behind would use up the duration.
+    behind_s = 0 if doubt is None else max(0, -doubt.ahead_s)
+    return transaction.now + timedelta(seconds=behind_s + wanted.for_s)
 
 
 def mark_expired(transaction: Transaction, vm: Vm, expiry: Expiry, by: Author) -> Vm:

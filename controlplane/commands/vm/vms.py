@@ -151,7 +151,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             origins=parts.origins,
             seed=None if self.seed is None else self.seed.id,
             flavor=None if flavor is None else flavor.name,
-            expiry=None if self.expiry is None else new_expiry(self.expiry, transaction.now),
+            expiry=None if self.expiry is None else new_expiry(transaction, self.expiry),
         )
 
 

@@ -18,7 +18,7 @@ from shared.journals.backups import BackupClaim
 from shared.messages.protocol import VmReport
 from shared.model import NodeState, ObservedPower, Power, Vm
 from shared.parts.expiry import KEEP_DEFAULT_S, Expiry
-from shared.parts.restores import Restored
+from shared.parts.restores import ClockDoubt, Restored
 from shared.records.cluster import Cluster
 from shared.records.history_entries import AuditRecord
 from tests.worlds.api.findings import Cell
@@ -119,6 +119,22 @@ async def test_members_and_adopted_vms_get_no_expiry(cell: Expiring, fields: Any
     cell.change(expiry=None, **fields)
     answer = await cell.send("PATCH", VM, {"expiry": {"for_s": 60}})
     assert errors(answer) == {("/expiry", "not_allowed")}
+
+
+@pytest.mark.parametrize(("ahead_s", "added_s"), [(-36000, 36000), (36000, 0)])
+async def test_duration_counts_from_the_later_time_while_the_clock_is_in_doubt(
+    cell: Expiring, ahead_s: int, added_s: int
+) -> None:
+    now = cell.clock.now()
+    cell.change_cluster(clock_doubt=ClockDoubt(since=now, ahead_s=ahead_s, witnesses=3))
+
+    def seconds_left() -> int:
+        return ((cell.expiry.until or now) - now).seconds
+
+    await cell.create(for_s=60)
+    assert seconds_left() == added_s + 60
+    await cell.send("PATCH", VM, {"expiry": {"for_s": 120}})
+    assert seconds_left() == added_s + 120
 
 
 async def test_an_expiry_waits_for_the_end_of_the_upgrade(cell: Expiring) -> None:
