@@ -127,9 +127,9 @@ def keep_file(place: Place, kind: str, name: str, data: bytes, rule: FileRule) -
             if info.name.startswith(prefix)
         }
         # After the vault's clock was set back, the new file is not the newest.
-        old = [each for each in surplus(written_s, rule, time.time()) if each != name]
-        for each in old:
-            found = archives.find(opened, prefix + each)
+        old = [file for file in surplus(written_s, rule, time.time()) if file != name]
+        for file in old:
+            found = archives.find(opened, prefix + file)
             found.delete(found.stats)
         if old:
             commit_deletion(place, TARGET, opened)

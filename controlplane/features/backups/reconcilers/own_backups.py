@@ -108,7 +108,8 @@ class BackUpControlPlane:
         if self._next_s is None:
             self._next_s = began_s + max((_wait_s(target, now) for target in used), default=0.0)
         daily = {target.id for target in used if self._needs_daily(target, now, began_s)}
-        targets = [each for each in used if each.id in daily or each.id not in self._current]
+        current = self._current - daily
+        targets = [target for target in used if target.id not in current]
         if cluster is None or not targets or not (daily or began_s >= self._next_s):
             return
         self._daily_again_s |= dict.fromkeys(daily, began_s + RETRY_S)

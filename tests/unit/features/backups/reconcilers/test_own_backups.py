@@ -109,8 +109,8 @@ async def test_a_target_that_fails_is_tried_again_and_the_other_is_not() -> None
     away = it.target("away").id
     it.vault.refuses = lambda request: is_away(request) if request.target == away else None
     await it.run(62)
-    assert [each.kind for each in it.sent() if each.target != away] == [DAILY]
-    assert [each.kind for each in it.sent() if each.target == away] == [DAILY, *[RECENT] * 4, DAILY]
+    assert [file.kind for file in it.sent() if file.target != away] == [DAILY]
+    assert [file.kind for file in it.sent() if file.target == away] == [DAILY, *[RECENT] * 4, DAILY]
     assert it.target("away").control_plane_newest_at is None
 
 
@@ -120,7 +120,7 @@ async def test_a_wrong_clock_makes_no_daily_backup_and_stops_none_later(it: OwnB
     it.world.clock.at += 40 * DAY
     it.change()
     await it.run()
-    assert [(each.kind, each.keep) for each in it.sent()[1:]] == [(RECENT, KEEP_ALL)]
+    assert [(file.kind, file.keep) for file in it.sent()[1:]] == [(RECENT, KEEP_ALL)]
 
     it.doubts_clock = False
     await it.run()
