@@ -59,10 +59,10 @@ async def records_of(world: World) -> bytes:
     """Return etcd's committed keys with their values, packed."""
     client = world.store()
     records = [
-        (each.key, each.value)
+        (item.key, item.value)
         async for listing in client.scan(keys.ROOT)
-        for each in listing.items
-        if keys.is_committed(each.key)
+        for item in listing.items
+        if keys.is_committed(item.key)
     ]
     await client.close()
     return msgspec.msgpack.encode(records)

@@ -93,7 +93,7 @@ class RecoveryBench(Bench):
         return sorted(vm.name for vm in unrecorded_vms(self.state))
 
     def vm(self, name: str) -> Vm:
-        return next(each.record for each in self.state.vms.values() if each.record.name == name)
+        return next(vm.record for vm in self.state.vms.values() if vm.record.name == name)
 
     def node_of(self, vm: Vm) -> SimNode:
         return self.cluster.nodes[self.state.nodes[vm.status.node or ""].record.name]

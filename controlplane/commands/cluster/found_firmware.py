@@ -28,7 +28,8 @@ def retain_copied_tpm(
         return
     record = tpm_of(transaction, vm.id)
     known = (record.current.digest, *(entry.digest for entry in record.retained))
-    is_on_a_node = any(each.tpm_generation >= max(1, copy.tpm.current.generation) for each in found)
+    generation = max(1, copy.tpm.current.generation)
+    is_on_a_node = any(sighting.tpm_generation >= generation for sighting in found)
     if state.digest not in known and not is_on_a_node:
         retain_firmware(transaction, vm, "from before the restore", EncryptedFirmware(tpm=state))
 

@@ -35,6 +35,10 @@ class NicRecovery:
         own = {group.name: group for group in groups}
         for name in dict.fromkeys(group_names(vm)):
             self._check_group(vm.tenant, name, own.get(name))
+        return self.with_ports(vm)
+
+    def with_ports(self, vm: Vm) -> Vm:
+        """Claim the MACs and addresses of a VM's ports, and give them their networks' ids."""
         return replace(vm, ports=tuple(self._port(vm, port) for port in vm.ports))
 
     def _check_group(self, tenant: str, name: str, own: SecurityGroup | None) -> None:
@@ -56,7 +60,8 @@ class NicRecovery:
 
     def _port(self, vm: Vm, port: Port) -> Port:
         transaction = self._transaction
-        if (twin := transaction.find(Vm, transaction.vm_id_by_mac(port.mac) or "")) is not None:
+        twin = transaction.find(Vm, transaction.vm_id_by_mac(port.mac) or "")
+        if twin is not None and twin.id != vm.id:
             self._obstacles.append(f"its MAC {port.mac} is used by {_remove_nic(twin)}")
         if not (port.bridge or port.nat or port.ovn or port.address):
             return port  # the nodes' configuration has its network
@@ -76,15 +81,15 @@ class NicRecovery:
             )
             return port
         if port.address is not None:
-            self._claim(network, bare_address(port.address))
+            self._claim(vm, network, bare_address(port.address))
         # The UUID of an overlay port stays: the guest's tap has it.
         return replace(port, ovn=port.ovn and replace(port.ovn, network=network.id))
 
-    def _claim(self, network: Network, address: str) -> None:
+    def _claim(self, vm: Vm, network: Network, address: str) -> None:
         """Take an address from a VM that has no guest, such as one deleted after the backup."""
         transaction = self._transaction
         holder = transaction.find(Vm, transaction.vm_id_by_address(network.key, address) or "")
-        if holder is None:
+        if holder is None or holder.id == vm.id:
             return
         has_no_guest = is_not_found(holder) or not may_have_disks(holder)
         other = free_address(transaction, network) if has_no_guest else None

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.found_filters import keep_filters
 from controlplane.commands.cluster.found_firmware import retain_copied_tpm, with_found_firmware
+from controlplane.commands.cluster.found_nics import keep_added_nics
 from controlplane.commands.cluster.found_snapshots import with_copied_snapshots
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
@@ -79,13 +80,8 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         if vm.status.unproven is None:
             self._compare_late_report(transaction, vm)
             return
-        if self.copy is not None:
-            retain_copied_tpm(transaction, vm, self.copy, (each.sighting for each in self.seen))
-            keep_filters(transaction, vm, self.copy, self.by)
-            vm = transaction.vm(vm.id)
         place = locate(self.seen, attempt_generation(vm))
-        if self.copy is not None and isinstance(place, Located):
-            vm = with_copied_snapshots(vm, self.copy, place.seen.node_name)
+        vm = self._with_copy(transaction, vm, place if isinstance(place, Located) else None)
         runs = isinstance(place, Located) and not place.at_rest
         if self.released and not isinstance(place, Undecided):
             if runs and any(each.power in RUNNING_POWERS for each in self.released):
@@ -106,6 +102,17 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             self._recover_stopped(transaction, vm, place)
         else:
             self._follow(transaction, vm, place)
+
+    def _with_copy(self, transaction: Transaction, vm: Vm, place: Located | None) -> Vm:
+        """Return the VM with the changes since the backup that only its record copy shows."""
+        if (copy := self.copy) is None:
+            return vm
+        retain_copied_tpm(transaction, vm, copy, (seen.sighting for seen in self.seen))
+        if not all(map(is_stopped, self.seen)):
+            keep_added_nics(transaction, vm, copy, self.by)
+        keep_filters(transaction, transaction.vm(vm.id), copy, self.by)
+        vm = transaction.vm(vm.id)
+        return vm if place is None else with_copied_snapshots(vm, copy, place.seen.node_name)
 
     def _missing_report(self, transaction: Transaction, vm: Vm, *, gone_too: bool) -> str:
         """Return the name of a node that may have the VM and has not reported.
@@ -264,7 +271,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             later = [seen for seen in elsewhere if seen.generation > attempt_generation(vm)]
             ran = [seen for seen in later if seen.sighting.end is EndState.DOWN]
             if _is_unused(transaction, vm) and isinstance(place := locate(ran, 0), Located):
-                self._recover_stopped(transaction, vm, place)
+                self._recover_stopped(transaction, self._with_copy(transaction, vm, place), place)
                 return
             self._compare_released(transaction, vm)
             return
@@ -281,7 +288,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             return
         place = locate(active, attempt_generation(vm))
         if isinstance(place, Located):
-            self._follow(transaction, vm, place)
+            self._follow(transaction, self._with_copy(transaction, vm, place), place)
         else:
             self._hold(transaction, vm, place.why if isinstance(place, Undecided) else "")
 

@@ -31,8 +31,8 @@ NodeCheck = Callable[[Transaction, Vm, str], None]
 class ConfirmOff(Struct, frozen=True, kw_only=True, tag="confirm_off"):
     """Records an operator's confirmation that an unreachable node is off. Returns the node's id.
 
-    It also lets a machine in that was refused the node's name. Raises NotFound, StateConflict while
-    the node's agent is connected.
+    A machine that was refused the node's name may then connect. Raises NotFound, StateConflict
+    while the node's agent is connected.
     """
 
     node_id: str

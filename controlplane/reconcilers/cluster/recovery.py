@@ -23,7 +23,7 @@ from controlplane.reconcilers.cluster.unrecorded_vms import UnrecordedVms
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.record_copies import copy_query, open_copy
 from controlplane.state import ClusterState
-from shared.derived.vm_properties import is_displaced
+from shared.derived.vm_properties import attempt_generation, is_displaced
 from shared.errors import NodeUnreachable, NovacronError, Overloaded, StateConflict
 from shared.journals.migration import EndState
 from shared.messages.queries import Query, QueryKind, Survey
@@ -165,9 +165,8 @@ class Recover:
         others = {seen.vm_id for domain_report in late.values() for seen in domain_report.domains}
         others |= _released(self._term.state, late).keys()
         await self._settle(sorted(others - set(held)), late)
-        await self._record_node_reports(
-            cluster, {**{each: surveys[each] for each in beside if each in surveys}, **late}
-        )
+        answered = {node_id: surveys[node_id] for node_id in beside if node_id in surveys}
+        await self._record_node_reports(cluster, answered | late)
 
     async def _settle(self, vm_ids: list[str], surveys: Surveys) -> None:
         """Update VMs' records from the nodes' answers. Raises StateConflict."""
@@ -182,6 +181,8 @@ class Recover:
                         sighting=sighting,
                     )
                     seen[sighting.vm_id].append(found)
+        # VMs that no node has come first: they give up the addresses that others have got since.
+        vm_ids = sorted(vm_ids, key=lambda vm_id: bool(seen[vm_id]))
         reported, released = frozenset(surveys), _released(self._term.state, surveys)
         for start in range(0, len(vm_ids), SETTLED_AT_ONCE_MAX):
             chunk = vm_ids[start : start + SETTLED_AT_ONCE_MAX]
@@ -214,13 +215,19 @@ class Recover:
     ) -> RecordCopy | None:
         """Return the newest record copy of a restored VM that may know more than its domain.
 
-        That is a NIC's first security group, a snapshot's deletion, or the TPM state of a stopped
-        VM that was moving. Raises NodeUnreachable, Overloaded.
+        That is a NIC's first security group, a new NIC, a snapshot's deletion, or the TPM state of
+        a stopped VM that was moving. Raises NodeUnreachable, Overloaded.
         """
         cluster, vm = self._term.state.cluster(), self._term.state.find(Vm, vm_id)
-        if cluster is None or vm is None or vm.status.unproven is None or vm.deleting:
+        if cluster is None or vm is None or vm.deleting:
             return None
-        if not (has_unfiltered_nic(vm) or vm.disks.snapshots or all(map(is_stopped, seen))):
+        # A VM that is settled may still follow the report of a late node.
+        if vm.status.unproven is None and all(found.node_id == vm.status.node for found in seen):
+            return None
+        is_same_guest = any(
+            not is_stopped(found) and found.generation == attempt_generation(vm) for found in seen
+        )
+        if is_same_guest and not (has_unfiltered_nic(vm) or vm.disks.snapshots):
             return None
         copies = []
         for node_id in (key for key, survey in surveys.items() if vm_id in survey.record_copies):

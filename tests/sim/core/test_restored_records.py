@@ -1,4 +1,4 @@
-"""Restored records keep a VM's newer filters and TPM state, and wait for its node's report."""
+"""Restored records keep a VM's newer NICs, filters and TPM state, and await its node's report."""
 
 from __future__ import annotations
 
@@ -9,13 +9,18 @@ import pytest
 
 from agent.guest.tpm_states import TpmStates
 from agent.simulated.tpms import secret_of
+from controlplane.commands.node.node_off import ConfirmOff
+from controlplane.commands.transaction import Author
 from controlplane.encryption import decrypt_tpm
 from controlplane.features.security_groups.schemas import NewSecurityGroup, NicPatch
 from controlplane.features.security_groups.services.groups import create_group
 from controlplane.features.security_groups.services.nics import set_nic_groups
+from controlplane.services.resources.networks import NETWORKS
+from controlplane.services.schemas.networks import NewNetwork
 from controlplane.services.schemas.requests import MigrateOrder
 from controlplane.services.vm.disks import NewSnapshot, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
+from controlplane.services.vm.nics import add_nic, remove_nic
 from controlplane.services.vm.vms import act_on_vm
 from controlplane.sessions.agent_sessions import QUERIES_PER_NODE_MAX
 from shared.derived.states import VmAction
@@ -24,6 +29,7 @@ from shared.model import NicSpec
 from shared.parts.hardware import HardwareSpec
 from shared.records.tpm import SavedFirmware, TpmState
 from tests.sim.components.encryptor import PlainEncryptor
+from tests.sim.observers.events import SaidOff
 from tests.sim.recovery_bench import RecoveryBench, run
 
 WEB = NewSecurityGroup(name="web", allow=("tcp:443",))
@@ -53,6 +59,79 @@ def test_a_nic_keeps_the_group_that_it_got_after_the_backup(
         assert [str(rule) for rule in firewall.inbound] == ["tcp:443"]
         assert bench.vm("web-1").spec.nics[0].groups == ("web",)
         assert bench.vm("open").spec.nics[0].groups == ()
+
+    run(story)
+
+
+def test_a_vm_that_a_late_node_reports_keeps_its_newer_group() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        vm = await bench.create("web-1", nics=(NicSpec(network="lan"),))
+        await bench.back_up()
+        await bench.call(create_group, WEB)
+        await bench.call(set_nic_groups, "web-1", "lan", NicPatch(groups=("web",)))
+        await bench.call(migrate_vm, "web-1", MigrateOrder())
+        await asyncio.sleep(5)
+        late, node_id = bench.node_of(bench.vm("web-1")), bench.vm("web-1").status.node
+        late.crash_agent()
+        await bench.disaster.strike(bench.backup)
+        await asyncio.sleep(40)
+        bench.cluster.observe(SaidOff(late.name, late.libvirtd.boot_id, is_lie=True))
+        await bench.cluster.context().execute(ConfirmOff(node_id=node_id, by=Author("admin")))
+        await bench.disaster.until_recovered()
+
+        late.start_agent()
+        await bench.until(lambda: bench.vm("web-1").status.node == node_id)
+        await asyncio.sleep(10)
+
+        assert bench.vm("web-1").spec.nics[0].groups == ("web",)
+        (firewall,) = late.state.firewalls_of(vm.id)
+        assert [str(rule) for rule in firewall.inbound] == ["tcp:443"]
+
+    run(story)
+
+
+@pytest.mark.parametrize("case", ["added", "replaced", "address of a deleted VM"])
+def test_a_running_vm_keeps_the_nic_that_it_got_after_the_backup(case: str) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.call(NETWORKS.create, NewNetwork(name="db", subnet="10.0.5.0/24", bridge="br0"))
+        await bench.call(create_group, WEB)
+        on_db = NicSpec(network="db", groups=("web",))
+        await bench.create("web-1", nics=(NicSpec(network="lan", groups=("web",)),))
+        await bench.create("old", nics=(on_db,))
+        await bench.back_up()
+        if case == "address of a deleted VM":
+            await bench.disaster.delete("old")
+        await bench.call(act_on_vm, "web-1", VmAction.STOP)
+        if case == "replaced":
+            await bench.call(remove_nic, "web-1", "lan")
+        await bench.call(add_nic, "web-1", on_db)
+        await bench.call(act_on_vm, "web-1", VmAction.START)
+        before = bench.vm("web-1")
+
+        await bench.restore()
+        new = await bench.create("new", nics=(on_db,))
+
+        addresses = [vm.ports[-1].address for vm in (before, bench.vm("old"), new)]
+        assert len(set(addresses)) == 3
+        after = bench.vm("web-1")
+        assert (after.spec.nics, after.ports) == (before.spec.nics, before.ports)
+        await bench.call(migrate_vm, "web-1", MigrateOrder())
+
+    run(story)
+
+
+def test_a_nic_in_a_network_that_the_backup_lacks_is_not_recorded() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        vm = await bench.create("web-1", nics=(NicSpec(network="lan"),))
+        await bench.back_up()
+        await bench.call(NETWORKS.create, NewNetwork(name="db", subnet="10.0.5.0/24", bridge="br0"))
+        await bench.call(act_on_vm, "web-1", VmAction.STOP)
+        await bench.call(add_nic, "web-1", NicSpec(network="db"))
+        await bench.call(act_on_vm, "web-1", VmAction.START)
+
+        await bench.restore()
+
+        assert (bench.vm("web-1").ports, bench.vm("web-1").status.unproven) == (vm.ports, None)
 
     run(story)
 

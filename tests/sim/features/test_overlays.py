@@ -240,6 +240,27 @@ def test_vm_that_is_newer_than_a_restored_backup_stays_connected_and_filtered() 
     run(story)
 
 
+def test_nic_that_is_newer_than_a_restored_backup_stays_connected_and_filtered() -> None:
+    async def story(bench: OverlayBench) -> None:
+        await bench.begin()
+        context, disaster = bench.cluster.context(), Disaster(bench)
+        await bench.add_vm("c", bench.third, nics=())
+        backup = await disaster.back_up()
+        await bench.succeeds(act_on_vm(context, ADMIN, "c", VmAction.STOP))
+        await add_nic(context, ADMIN, "c", NicSpec(network=APP.name))
+        await bench.succeeds(act_on_vm(context, ADMIN, "c", VmAction.START))
+        await bench.settled()
+
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        await bench.settled(TAKEOVER_LIMIT_S)
+
+        assert [nic.groups for nic in bench.vm("c").spec.nics] == [("default",)]
+        assert bench.talk("a", "c")
+
+    run(story)
+
+
 def test_overlay_network_that_is_created_again_connects_its_newer_vms() -> None:
     async def story(bench: OverlayBench) -> None:
         await bench.begin_empty()

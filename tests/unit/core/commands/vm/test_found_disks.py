@@ -43,5 +43,5 @@ def test_only_snapshots_that_a_merge_has_overwritten_are_dropped(cluster, chain,
 
     world.report(vm_id, ObservedPower.RUNNING, disk_files=(files(chain),))
 
-    snapshots = {each.name: each.files[0].files for each in world.vm(vm_id).disks.snapshots}
+    snapshots = {saved.name: saved.files[0].files for saved in world.vm(vm_id).disks.snapshots}
     assert snapshots == {name: files(numbers) for name, numbers in left.items()}

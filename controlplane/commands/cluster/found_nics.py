@@ -1,0 +1,48 @@
+"""Records the NICs that a running VM got after the restored backup, from its node's record copy.
+
+Without this, their addresses would be assigned to other VMs.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.cluster.record_copy import RecordCopy
+from controlplane.commands.cluster.recovered_nics import NicRecovery
+from controlplane.commands.operations import put_vm
+from controlplane.commands.transaction import Author, Transaction
+from shared.derived.vm_properties import attempt_generation, ports_of
+from shared.model import Vm
+
+
+def keep_added_nics(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author) -> None:
+    """Give a running VM the copy's NICs if one is new, unless a network or address is unavailable.
+
+    New NICs have no security groups yet: call ``keep_filters`` next, which creates missing ones.
+    """
+    newer = copy.vm
+    # NICs change only while a VM is stopped.
+    has_started = attempt_generation(newer) > attempt_generation(vm)
+    if not has_started or vm.adoption is not None or vm.deleting or newer.deleting:
+        return
+    recorded = {
+        (port.mac, port.network, port.address): nic
+        for nic, port in zip(vm.spec.nics, ports_of(vm.id, vm.spec, vm.ports), strict=True)
+    }
+    keys = [(port.mac, port.network, port.address) for port in newer.ports]
+    if recorded.keys() >= set(keys):
+        return
+    nics = tuple(
+        recorded.get(key) or replace(nic, groups=())
+        for key, nic in zip(keys, newer.spec.nics, strict=True)
+    )
+    found = replace(
+        vm, spec=replace(vm.spec, nics=nics), ports=newer.ports, nic_places=newer.nic_places
+    )
+    savepoint, obstacles = transaction.savepoint(), list[str]()
+    found = NicRecovery(transaction, by, obstacles, []).with_ports(found)
+    if obstacles:
+        transaction.rollback(savepoint)
+        return
+    transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["nics"])
+    put_vm(transaction, found)
