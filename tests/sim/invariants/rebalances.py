@@ -204,7 +204,8 @@ def _takes_room_on(vm: Vm) -> set[str]:
         nodes.add(status.node)
     claim = status.migration
     if claim is not None and claim.destination is not None and claim.generation:
-        nodes |= {claim.source, claim.destination}
+        # On its own node, a guest that has shut itself down meanwhile needs no capacity.
+        nodes |= {claim.source, claim.destination} - {status.node}
     return nodes
 
 
