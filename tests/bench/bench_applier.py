@@ -5,6 +5,8 @@ is not counted. Hundreds of callers wait for their creates, as requests do. Both
 applier, store client and etcd on loopback ports of their own, with the audit by the watch and the
 copy of history beside them on the same loop; turns of a second alternate, so that whatever else the
 machine does falls on both. A ticker tells how long the loop was held up meanwhile.
+
+Grouped turns also alternate with those of the previous release (``rigs/applier_turns.py``).
 """
 
 from __future__ import annotations
@@ -37,8 +39,10 @@ from shared.model import Term
 from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.executor import ThreadOffload
 from shared.runtime.ids import IdSource, new_cell
+from tests import previous_release
 from tests.bench.bootstrap import lower_bound
 from tests.bench.result import BenchResult, at_least, figure
+from tests.bench.rigs.applier_turns import CHECKOUT, turns_of
 from tests.contract.store.etcd_process import EtcdCluster
 from tests.running_vms import typical_spec
 from tests.worlds.core.lone_replica import NO_PEERS
@@ -47,6 +51,7 @@ from tests.worlds.core.term_parts import term_parts
 KEYS_PER_CREATE = 4
 KEYS_PER_S_MIN = 4_000
 RATIO_MIN = 4.0
+TO_PREVIOUS_MIN = 0.95
 STALL_P99_MAX_MS = 100.0
 SUBMITTERS = 400
 PAIRS = 16
@@ -135,7 +140,22 @@ def run(clusters: tuple[int, ...] = MEMBERS, count: int = PAIRS) -> list[BenchRe
         with EtcdCluster(members) as cluster:
             found = asyncio.run(_measure(cluster, count))
         results += found if members == MEMBERS[0] else _figures(found, members)
-    return results
+    return [*results, _against_previous(2 * count)]
+
+
+def _against_previous(count: int) -> BenchResult:
+    ratios = []
+    with (
+        tempfile.TemporaryDirectory(prefix="novacron-bench-") as folder,
+        turns_of(previous_release.unpack(Path(folder))) as previous,
+        turns_of(CHECKOUT) as current,
+    ):
+        for number in range(WARM_UP_PAIRS + count):
+            order = (current, previous) if number % 2 else (previous, current)
+            rates = {turn: turn() for turn in order}
+            ratios.append(rates[current] / rates[previous])
+    ratio, bound = statistics.median(ratios[WARM_UP_PAIRS:]), f"median of {count} pairs"
+    return at_least("applier.to_previous", ratio, "ratio", TO_PREVIOUS_MIN, bound)
 
 
 async def _measure(cluster: EtcdCluster, count: int) -> list[BenchResult]:
