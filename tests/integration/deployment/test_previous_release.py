@@ -22,7 +22,7 @@ READ_SAMPLES = """
 import importlib, sys
 from pathlib import Path
 from shared.runtime.codec import unpack
-for module, _, name in (each.rpartition(".") for each in sys.argv[2:]):
+for module, _, name in (dotted_name.rpartition(".") for dotted_name in sys.argv[2:]):
     try:
         kind = getattr(importlib.import_module(module), name)
     except (ImportError, AttributeError):

@@ -369,7 +369,9 @@ async def test_the_week_of_cpu_use_has_its_quarter_hour(stored) -> None:
 @since_0_6
 def test_replica_and_agent_know_the_content_of_an_image(stored) -> None:
     folder = ImageFolder(stored / "images")
-    (image_id,) = (each for each in folder.ids() if folder.read(each, 0, 256) == IMAGE[:256])
+    (image_id,) = (
+        stored_id for stored_id in folder.ids() if folder.read(stored_id, 0, 256) == IMAGE[:256]
+    )
     assert folder.read(image_id, 0, 2 * len(IMAGE)) == IMAGE
     assert folder.digests(image_id) == hashlib.sha256(IMAGE).digest()
     (state,) = DownloadStateFiles(stored / "agent" / "images").read()

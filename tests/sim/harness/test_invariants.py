@@ -288,7 +288,7 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
 
 # These have modules of tests of their own.
 ELSEWHERE = (rebalances.__name__, decisions.__name__)
-NAMES = [each.__name__ for each in INVARIANTS if each.__module__ not in ELSEWHERE]
+NAMES = [invariant.__name__ for invariant in INVARIANTS if invariant.__module__ not in ELSEWHERE]
 
 
 @pytest.mark.parametrize("name", NAMES)

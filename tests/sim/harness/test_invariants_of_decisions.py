@@ -38,7 +38,7 @@ from tests.sim.observers.events import (
 from tests.worlds.sim.invariants import GOOD, NODE, NOW, SPEC, VM, commit
 
 LATE_S = 1000.0
-OWN = [each for each in INVARIANTS if each.__module__ == decisions.__name__]
+OWN = [invariant for invariant in INVARIANTS if invariant.__module__ == decisions.__name__]
 
 
 def decided(subject: str, setting: Setting, value: Any, is_done: Any = True) -> list[SimEvent]:
@@ -157,4 +157,6 @@ def test_an_event_is_judged_by_the_latest_decision(name: str) -> None:
 
 
 def test_each_invariant_has_a_case() -> None:
-    assert {each.__name__ for each in OWN} <= {expected for _, _, expected in CASES.values()}
+    assert {invariant.__name__ for invariant in OWN} <= {
+        expected for _, _, expected in CASES.values()
+    }

@@ -111,7 +111,9 @@ class Judge:
         self._invariants = tuple(INVARIANTS if invariants is None else invariants)
 
     def retire(self, invariants: Collection[Invariant]) -> None:
-        self._invariants = tuple(each for each in self._invariants if each not in invariants)
+        self._invariants = tuple(
+            invariant for invariant in self._invariants if invariant not in invariants
+        )
 
     def take(self, event: SimEvent) -> None:
         """Raise Violation when the event may not happen after what happened before.

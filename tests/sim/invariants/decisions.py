@@ -121,8 +121,8 @@ def _record_deletes(replay: Replay, vm: Vm, record: object, time_s: float) -> It
         (op.kind, op.target) == ("vm.standby_start", vm.id) for op in replay.operations.values()
     ):
         return  # The snapshots stay with the old disks, which ``standbys.py`` follows.
-    left = [each.schedule for each in record.disks.snapshots]
-    staying = {each.id for each in record.disks.snapshots} | decisions.snapshots_asked
+    left = [snapshot.schedule for snapshot in record.disks.snapshots]
+    staying = {snapshot.id for snapshot in record.disks.snapshots} | decisions.snapshots_asked
     for snapshot in vm.disks.snapshots:
         if snapshot.id in staying or snapshot.temporary or snapshot.replaced:
             continue

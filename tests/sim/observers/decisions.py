@@ -182,7 +182,7 @@ class DecisionReplay:
             elif not restoring and self.is_dispensable(record):
                 self.dispensable.add(vm_id)
             if known is not None and not restoring:
-                left = {each.id for each in record.disks.snapshots}
+                left = {snapshot.id for snapshot in record.disks.snapshots}
                 self.deleted_snapshots.update(
                     s.id for s in known.disks.snapshots if s.id not in left
                 )
@@ -195,7 +195,9 @@ class DecisionReplay:
         self.lost |= vms
         self.erased_before_loss = set(self.erased)
         self.lost_s = true_time_s()
-        self.older_snapshots |= {each.id for vm in vms.values() for each in vm.disks.snapshots}
+        self.older_snapshots |= {
+            snapshot.id for vm in vms.values() for snapshot in vm.disks.snapshots
+        }
         self.dispensable.clear()
         self.recorded_files.clear()
         for decision in self.all.values():
@@ -236,6 +238,6 @@ class DecisionReplay:
         if not answer.is_done:
             decision.possible.remove(asked.value)
             return
-        late = [each.value for each in decision.doubts if asked.time_s - each.time_s < DOUBT_S]
+        late = [doubt.value for doubt in decision.doubts if asked.time_s - doubt.time_s < DOUBT_S]
         decision.earlier += [(value, asked.time_s) for value in decision.possible]
         decision.latest, decision.possible = asked, [asked.value, *late]

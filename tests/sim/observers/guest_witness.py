@@ -161,7 +161,7 @@ class GuestWitness:
         gone = [
             vm_id
             for vm_id, uuid in self._secrets.items()
-            if not any(secret_of(each.get(uuid, b"")) == vm_id.encode() for each in files)
+            if not any(secret_of(states.get(uuid, b"")) == vm_id.encode() for states in files)
             if not (self._is_recorded(vm_id) or self._is_in_a_copy(vm_id))
         ]
         for vm_id in gone:
@@ -172,7 +172,7 @@ class GuestWitness:
     def _read_backups(self) -> None:
         """After a restore, newer backups are pruned by the restored plan, so no target fills."""
         vaults = self._cluster.vaults.at.values()
-        for key, archives in (each for vault in vaults for each in vault.archives.items()):
+        for key, archives in (item for vault in vaults for item in vault.archives.items()):
             gone = self._backups.get(key, set()) - archives.keys()
             self._backups[key] = set(archives)
             if self._of_lost_records is not None:

@@ -112,9 +112,9 @@ class Restores:
         # A restored standby records copies that were rotated since, until it gets newer ones.
         rotated = tuple(f" lacks {name}," for name in self._replay.decisions.erased_before_loss)
         return [
-            each
-            for each in complaints
-            if not excused.search(each) and not any(part in each for part in rotated)
+            complaint
+            for complaint in complaints
+            if not excused.search(complaint) and not any(part in complaint for part in rotated)
         ]
 
     @contextlib.asynccontextmanager
@@ -123,7 +123,7 @@ class Restores:
         duration_s = 2 * UNSAVED_S[1] + AFTERWARDS_S
         async with asyncio.TaskGroup() as tasks:
             work = (self._load(duration_s), self._automation.run(duration_s), self._jump(note))
-            under_way = [tasks.create_task(each) for each in work]
+            under_way = [tasks.create_task(coroutine) for coroutine in work]
             yield lambda more: under_way.append(tasks.create_task(more))
             for task in under_way:
                 task.cancel()
@@ -185,10 +185,12 @@ class Restores:
         async def recover(context: Context, who: Principal) -> None:
             await self._catch_up(context)
             result = await recover_vms(context, who, RecoveryOrder())
-            refused = (each for each in result.items if not each.recovered)
-            self._unrecovered = {each.id: each.obstacles for each in refused}
+            refused = (recovery for recovery in result.items if not recovery.recovered)
+            self._unrecovered = {recovery.id: recovery.obstacles for recovery in refused}
             self._unrecovered |= dict.fromkeys(result.remaining, ())
-            self._people.outcomes["VMs recovered"] += sum(each.recovered for each in result.items)
+            self._people.outcomes["VMs recovered"] += sum(
+                recovery.recovered for recovery in result.items
+            )
 
         for _ in range(RECOVERY_TRIES):
             if await self._people.insist("recover", recover) and not self._unrecovered:

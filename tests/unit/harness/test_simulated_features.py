@@ -18,4 +18,6 @@ def test_each_entry_is_of_one_installed_feature() -> None:
 
 
 def test_the_simulation_has_each_workload() -> None:
-    assert [each for each in WORKLOADS.values() if each not in vars(simulation).values()] == []
+    assert [
+        workload for workload in WORKLOADS.values() if workload not in vars(simulation).values()
+    ] == []
