@@ -25,6 +25,7 @@ from controlplane.sagas.context import Saga
 from controlplane.sagas.workflows import CORE_SAGAS
 from controlplane.services.extensions import Extensions
 from controlplane.services.resource_kinds import CORE_KINDS
+from controlplane.sessions.automation import automation
 from controlplane.state import Changes
 from controlplane.telemetry.health import Rows
 from shared.model import Record
@@ -74,8 +75,9 @@ class FeatureLoader:
             while True:
                 if self._failure is not None:
                     raise self._failure
-                for job in self.setup.jobs[started:]:
-                    tasks.create_task(job())
+                with automation():
+                    for job in self.setup.jobs[started:]:
+                        tasks.create_task(job())
                 started = len(self.setup.jobs)
                 await self._changes.wait()
 

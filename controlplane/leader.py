@@ -31,7 +31,6 @@ import asyncio
 import logging
 import random
 from collections.abc import Callable, Mapping
-from contextvars import ContextVar
 
 from msgspec import Struct
 
@@ -90,6 +89,7 @@ from controlplane.sagas.fence_facts import UnreachableNodeCounter
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.context import Result
 from controlplane.sessions.agent_sessions import AgentSessions, AgentSessionSettings
+from controlplane.sessions.automation import IS_AUTOMATIC
 from controlplane.state import ClusterState
 from controlplane.store import keys
 from controlplane.store.applier import Applier
@@ -112,9 +112,6 @@ log = logging.getLogger(__name__)
 # Delay between the command to step down and the end of the term, so that its result, and those of
 # other commands at the same moment, are sent before peers see another leader.
 ANSWERS_FIRST_S = 0.1
-
-# True in the tasks of a term. A loop that calls a use case does not become a client by that.
-_IS_LOOP: ContextVar[bool] = ContextVar("is_loop", default=False)
 
 
 class LeaderDependencies(Struct, frozen=True):
@@ -180,7 +177,7 @@ class Leader:
         if self._applier is None:
             raise NoLeader("this replica is not the leader: try again in a few seconds")
         with span("commit", if_refused=False):
-            return await self._applier.submit(command, limit_s, requested=not _IS_LOOP.get())
+            return await self._applier.submit(command, limit_s, requested=not IS_AUTOMATIC.get())
 
     async def ask(self, node_id: str, query: Query) -> bytes:
         if self.agent_sessions is None:
@@ -197,7 +194,7 @@ class Leader:
         applier: Applier | None = None
         sessions: AgentSessions | None = None
         capacity: Capacity | None = None
-        was_loop = _IS_LOOP.set(True)
+        was_automatic = IS_AUTOMATIC.set(True)
         try:
             applier, clocks = await self._take_over(elected)
             async with asyncio.TaskGroup() as tasks:
@@ -245,7 +242,7 @@ class Leader:
         except BaseExceptionGroup as group:
             raise _single_error(group) from group
         finally:
-            _IS_LOOP.reset(was_loop)
+            IS_AUTOMATIC.reset(was_automatic)
             self._applier, self.agent_sessions = None, None
             parts.metrics.leading(False)
             self._tracing.end_term()

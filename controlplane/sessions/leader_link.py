@@ -13,6 +13,7 @@ from typing import Any, Protocol, TypeVar
 
 from controlplane.commands.preconditions import Conditional, Decided
 from controlplane.commands.transaction import Command
+from controlplane.sessions.automation import IS_AUTOMATIC
 from controlplane.sessions.peer_messages import (
     AskNode,
     CommandResult,
@@ -213,4 +214,11 @@ def _forwarded(command: Command[Any], limit_s: float) -> ForwardedCommand:
         key, expected, command = command.key, command.expected, command.command
     parent = current_parent()
     spans = None if parent is None else (parent.span, parent.request)
-    return ForwardedCommand.of(command, key=key, expected=expected, limit_s=limit_s, spans=spans)
+    return ForwardedCommand.of(
+        command,
+        key=key,
+        expected=expected,
+        limit_s=limit_s,
+        spans=spans,
+        automatic=IS_AUTOMATIC.get(),
+    )

@@ -46,6 +46,7 @@ class ForwardedCommand(Struct, frozen=True, kw_only=True, tag="submit"):
 
     ``spans`` are the ids of the follower's spans of this call and of the request; 0.6 ignores them.
     ``feature`` defines the command, so that the leader imports no other; 0.6 does not send it.
+    ``automatic``: a job of the follower has sent it instead, so holds apply; 0.7 has none.
     """
 
     command: Raw
@@ -54,6 +55,7 @@ class ForwardedCommand(Struct, frozen=True, kw_only=True, tag="submit"):
     limit_s: float
     spans: tuple[str, str] | None = None
     feature: str | None = None
+    automatic: bool = False
 
     @classmethod
     def of(cls, command: Command[Any], **fields: Any) -> ForwardedCommand:

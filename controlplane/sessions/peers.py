@@ -17,6 +17,7 @@ from controlplane.commands.preconditions import Conditional
 from controlplane.images.contents import ImageContents
 from controlplane.ports.faults import FaultExchange
 from controlplane.ports.tracing import Tracing
+from controlplane.sessions.automation import automation
 from controlplane.sessions.leader_link import Here
 from controlplane.sessions.peer_cpu_use import answer_cpu_use
 from controlplane.sessions.peer_messages import (
@@ -165,7 +166,8 @@ class PeerAnswers:
         except RecordUnreadable:
             raise Unavailable(UNKNOWN_REQUEST) from None
         command = Conditional(command=decoded, key=request.key, expected=request.expected)
-        with below(None if request.spans is None else self._tracing.continue_write(*request.spans)):
+        parent = None if request.spans is None else self._tracing.continue_write(*request.spans)
+        with below(parent), automation(request.automatic):
             decided = await self._here.apply(command, request.limit_s)
         return CommandResult(
             result=decided.result or "", replayed=decided.replayed, revision=self._state.revision

@@ -158,3 +158,31 @@ async def test_loop_that_calls_a_use_case_is_on_hold_unlike_a_client(monkeypatch
         await it.leader.apply(DeleteVm(vm_id=refusals[0], by=USER), LIMIT_S)
         assert it.names() == set()
         leading.cancel()
+
+
+@pytest.mark.parametrize("is_forwarded", [False, True], ids=["on the leader", "on a follower"])
+async def test_job_of_a_replica_is_on_hold_unlike_a_client(is_forwarded):
+    async with replica() as it:
+        leading = await it.win()
+        restored = Restored(backup_at=BORN, at=BORN, recovering=False, awaits_review=True)
+        cluster = replace(FOUNDING.cluster, restored=restored)
+        await it.leader.apply(PutCluster(cluster=cluster), LIMIT_S)
+        await it.create("web-1")
+        deletion, refusals = DeleteVm(vm_id=next(iter(it.state.vms)), by=USER), []
+        link = it.link(is_forwarded=is_forwarded)
+
+        async def delete_by_job():
+            try:
+                await link.execute(deletion)
+            except AutomationOnHold as refusal:
+                refusals.append(refusal)
+
+        it.features.setup.jobs[:] = [delete_by_job]
+        running = asyncio.create_task(it.features.run())
+        await asyncio.sleep(1)
+        running.cancel()
+
+        assert (len(refusals), it.names()) == (1, {"web-1"})
+        await link.execute(deletion)
+        assert it.names() == set()
+        leading.cancel()

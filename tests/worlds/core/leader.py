@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
+import inspect
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
 from typing import cast
 
 from controlplane.commands.vm.migrations import MigrationLimits
@@ -18,6 +21,9 @@ from controlplane.ports.registry import Ports
 from controlplane.replica_ports import Bootstrap, ReplicaPorts, ReplicaSettings
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.sessions.agent_sessions import AgentSessionSettings
+from controlplane.sessions.leader_link import Here, LeaderLink
+from controlplane.sessions.peer_messages import PeerAnswer, PeerRequest
+from controlplane.sessions.peers import PeerAnswers
 from controlplane.state import ClusterState
 from controlplane.store.history import History
 from controlplane.store.informer import Informer
@@ -28,6 +34,7 @@ from shared.model import ApiKey
 from shared.records.cluster import Cluster
 from shared.runtime.executor import inline
 from shared.runtime.ids import IdSource
+from shared.transport.tls import Identity, ProcessRole
 from tests.contract.store.store_worlds import World, model_world
 from tests.worlds.core.election import LoopClock
 from tests.worlds.core.lone_replica import own_reads
@@ -48,6 +55,7 @@ class Replica:
         self.informer = Informer(self.store, self.state)
         self.history = History(None, inline)
         self.clock = LoopClock()
+        self.features = FeatureLoader(self._feature_setup())
         self.leader = Leader(
             LeaderDependencies(
                 store=self.store,
@@ -65,7 +73,7 @@ class Replica:
                 copied=lambda: 0,
                 encryptor=None,
                 rng=random.Random(1),
-                features=FeatureLoader(self._feature_setup()),
+                features=self.features,
             )
         )
         self.following = asyncio.ensure_future(self.informer.run(lambda: None))
@@ -103,6 +111,19 @@ class Replica:
         leading = asyncio.ensure_future(self.leader.lead(elected))
         await asyncio.sleep(1)
         return leading
+
+    def link(self, *, is_forwarded: bool) -> LeaderLink:
+        """Return the leader's own link, or that of a follower."""
+        given = {"cell": FOUNDING.cluster.cell, "here": self.leader, "state": self.state}
+        peer = PeerAnswers(**dict.fromkeys(inspect.signature(PeerAnswers).parameters) | given)
+        follower = Identity(cell=FOUNDING.cluster.cell, role=ProcessRole.REPLICA, name="r2")
+
+        async def call(address: str, request: PeerRequest, limit_s: float) -> PeerAnswer:
+            answering = peer.answer(request, follower)
+            return await asyncio.create_task(answering, context=contextvars.Context())
+
+        here = cast(Here, SimpleNamespace(leads=False)) if is_forwarded else self.leader
+        return LeaderLink(here, self.state, lambda: "r1", call)
 
     async def create(self, name: str) -> None:
         await self.leader.apply(

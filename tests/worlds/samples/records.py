@@ -312,6 +312,7 @@ SAMPLES: tuple[Struct, ...] = (
         key=RequestKey(id="hash", principal="admin", fingerprint="what", plain="before"),
         expected=Expected(object=VM.id, revisions=(7,), whatever=True),
         limit_s=5.5,
+        automatic=True,
         spans=("00f067aa0ba902b7", "b7ad6b7169203331"),
     ),
     peer_messages.AskNode(node_id="node-1", query=QUERY),
