@@ -14,6 +14,7 @@ from controlplane.commands.guard.holds import Hold, HoldCause, restore_hold
 from controlplane.features.backups.reconcilers.own_backups import BackUpControlPlane, OwnBackup
 from controlplane.ports.vaults import VaultCalls
 from controlplane.store.applier import Applier
+from shared.errors import NovacronError
 from shared.messages.vault import KeepFile
 from shared.records.backups import BackupTarget
 from shared.records.cluster import Cluster
@@ -23,12 +24,16 @@ from tests.worlds.features.backup_world import world_with_vault
 
 
 class OwnBackups:
-    """``takes_s`` is how long the leader needs for a backup. It stands in for the applier."""
+    """``takes_s`` is how long the leader needs for a backup, or until its ``failure``.
+
+    It stands in for the applier.
+    """
 
     def __init__(self) -> None:
         self.world, self.vault = world_with_vault()
         self.submit = self.world.submit
         self.takes_s = 0.0
+        self.failure: NovacronError | None = None
         self.doubts_clock = False
         self._loop: BackUpControlPlane | None = None
         self._changes = 0
@@ -90,4 +95,6 @@ class OwnBackups:
 
     def _take(self, cluster: Cluster, at: datetime) -> AsyncGenerator[bytes]:
         self.world.clock.at += timedelta(seconds=self.takes_s)
+        if self.failure is not None:
+            raise self.failure
         return take(self.world.context.store, self.world.context.history, cluster, "0.8.0", at)

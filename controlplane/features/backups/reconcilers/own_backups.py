@@ -117,13 +117,16 @@ class BackUpControlPlane:
         self._current |= {target.id for target in targets}
         try:
             files = await self._files(cluster, now)
-        except NovacronError:
+        except NovacronError as error:
             self._current -= {target.id for target in targets}
-            raise
-        finally:
             least_s = INTERVAL_FACTOR * (clock.boottime_s() - began_s)
+            if not isinstance(error, PayloadTooLarge):
+                # Waiting for etcd is no work, and a part of a backup is less work than all of it.
+                intervals_s = (target.control_plane_interval_s for target in used)
+                least_s = min(least_s, max(INTERVAL_S, *intervals_s))
             self._next_s = began_s + least_s
-        interval_s = max(INTERVAL_S, math.ceil(least_s))
+            raise
+        interval_s = max(INTERVAL_S, math.ceil(INTERVAL_FACTOR * (clock.boottime_s() - began_s)))
         self._next_s = began_s + interval_s
         # At once, so that a target that hangs delays no other.
         async with asyncio.TaskGroup() as tasks:

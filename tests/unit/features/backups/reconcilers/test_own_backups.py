@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from datetime import timedelta
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from controlplane.cluster_backup.file import BackupFile
 from controlplane.commands.guard.holds import Hold, HoldCause
 from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.features.backups.reconcilers.own_backups import KEEP_ALL, retention_of
+from shared.errors import StoreUnavailable
 from shared.messages.vault import FileRetention, VaultRequest
 from shared.records.backups import BackupTarget
 from tests.worlds.api.world import BORN
@@ -100,6 +102,26 @@ async def test_backups_take_at_most_a_hundredth_of_the_leaders_time(
     seen = await it.world.call("GET cluster")
     assert round(seen["backup_interval_s"] / 60) == interval_min
     assert it.world.state.cluster().backed_up_at == it.target().control_plane_newest_at
+
+
+@pytest.mark.parametrize("failing", ["target", "etcd"])
+async def test_a_slow_failure_does_not_lengthen_the_interval(it: OwnBackups, failing: str) -> None:
+    def time_out(request: VaultRequest) -> Exception | None:
+        it.world.clock.at += timedelta(seconds=30)
+        return is_away(request)
+
+    if failing == "target":
+        it.vault.refuses = time_out
+    else:
+        it.takes_s, it.failure = 30, StoreUnavailable("etcd does not respond")
+    with contextlib.suppress(StoreUnavailable):
+        await it.run()
+    it.vault.refuses, it.takes_s, it.failure = lambda request: None, 0, None
+    assert it.target().control_plane_newest_at is None
+
+    await it.run(13)
+
+    assert it.target().control_plane_newest_at is not None
 
 
 async def test_a_target_that_fails_is_tried_again_and_the_other_is_not() -> None:
