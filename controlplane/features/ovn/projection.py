@@ -7,8 +7,11 @@ The record alone says where a NIC may be, so that is right again after any crash
 | has no node, or its node is revoked | no node: they are not in OVN |
 | is bound to a node | that node |
 | migrates, from ``prepare`` until it is known where the guest is | source and destination |
-| is known only from a restored backup | the node that has its guest |
+| is known only from a restored backup | the node that has its guest; unfiltered ones: see below |
 | is newer than a restored backup | the node that reports its running guest |
+
+A NIC that is unfiltered in the backup may have got security groups since. It is not in OVN until
+the VM's node has reported them.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from controlplane.features.ovn.policy import policy_of
 from controlplane.features.ovn.unrecorded_nics import unrecorded_nics
 from controlplane.features.ovn.wiring import PolicyItem, Switch, SwitchPort, Wiring
 from controlplane.state import ClusterState
+from shared.derived.vm_properties import is_displaced
 from shared.journals.migration import MigrationStage
 from shared.model import Node, Vm
 from shared.parts.attachments import Port
@@ -83,7 +87,18 @@ def switch_ports_of(state: ClusterState, vm: Vm) -> dict[str, SwitchPort]:
         nodes = tuple(each.name for each in found if each and is_admitted(state, each))
         if not nodes:
             return {}
+    elif _awaits_report(state, vm):
+        nics = zip(vm.spec.nics, vm.ports, strict=False)
+        return _switch_ports((port for nic, port in nics if nic.groups), nodes)
     return _switch_ports(vm.ports, nodes)
+
+
+def _awaits_report(state: ClusterState, vm: Vm) -> bool:
+    """Return whether the node of an unproven VM has not reported since the restore."""
+    cluster, node = state.cluster(), state.find(Node, vm.status.node or "")
+    if cluster is None or cluster.restored is None or node is None or is_displaced(vm):
+        return False
+    return node.recovery.told != cluster.epoch
 
 
 def _switch_ports(nics: Iterable[Port], nodes: tuple[str, ...]) -> dict[str, SwitchPort]:

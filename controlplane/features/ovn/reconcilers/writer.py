@@ -237,4 +237,4 @@ def _port_eligibility(record: Record | None) -> object:
     """Return the part of a node's records that says whether it may have ports."""
     if isinstance(record, Admission):
         return record.revoked_at
-    return (record.name, record.lost) if isinstance(record, Node) else None
+    return (record.name, record.lost, record.recovery.told) if isinstance(record, Node) else None

@@ -23,7 +23,7 @@ from shared.derived.vm_properties import CONNECTED, condition
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.model import NicSpec, ObservedPower
 from shared.parts.ovn import OvnFacts, OvnState, UplinkFacts, is_older
-from shared.parts.restores import Unproven
+from shared.parts.restores import NodeRecovery, Restored, Unproven
 from shared.records.admission import Admission
 from shared.records.cluster import Cluster
 from shared.records.coordination import Replica
@@ -118,6 +118,21 @@ def test_port_is_on_both_nodes_only_while_the_guest_may_be_on_either(world, stag
 def test_port_of_an_unproven_vm_goes_to_the_node_that_has_it(world):
     world.set_status(unproven=Unproven(nodes=(world.node_id,)))
 
+    assert world.places() == [()]
+
+
+@pytest.mark.parametrize("groups", [(), ("default",)])
+def test_port_that_is_unfiltered_in_a_backup_waits_for_its_nodes_report(world, groups):
+    restored = Restored(backup_at=BORN, at=BORN, recovering=False)
+    world.state.put(replace(world.state.cluster(), epoch=7, restored=restored), 1)
+    vm = world.vm(world.web)
+    spec = replace(vm.spec, nics=(replace(vm.spec.nics[0], groups=groups),))
+    world.state.put(replace(vm, spec=spec), 1)
+    world.set_status(unproven=Unproven(nodes=(world.node_id,)))
+
+    assert world.places() == ([()] if groups else [])
+
+    world.state.put(replace(world.node(world.node_id), recovery=NodeRecovery(told=7)), 1)
     assert world.places() == [()]
 
 
