@@ -14,7 +14,8 @@ from shared.text.names import Labels
 class GroupVersion(Struct, frozen=True, kw_only=True, gc=False):
     """What members are created from: a copy of a template, with its images pinned by id.
 
-    ``seed`` is the id of the encrypted user data. ``proven``: a member has been ready for a while.
+    ``seed`` is the id of the encrypted user data. ``proven``: a member has been ready for a while,
+    and none of its overlay networks has been deleted since.
     """
 
     number: int

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.network.routing import outside_users, ranges_overlap
 from controlplane.commands.resources.library import delete_named, make_named
@@ -12,6 +13,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
 from shared.records.networks import Network
+from shared.records.vm_groups import GroupVersion, VmGroup
 
 
 class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
@@ -45,7 +47,7 @@ def reserved_range_faults(outside: Iterable[Network], new: Network) -> Iterator[
 
 class DeleteNetwork(Struct, frozen=True, kw_only=True, tag="delete_network"):
     """Returns the network's id. Raises NotFound; StateConflict while a VM has a NIC in it; InUse
-    while a router or a floating IP has an address in it.
+    while a router or a floating IP has an address in it, or a VM group creates its members in it.
     """
 
     network_id: str
@@ -62,4 +64,27 @@ class DeleteNetwork(Struct, frozen=True, kw_only=True, tag="delete_network"):
                 f"routers or floating IPs have {len(used)} addresses of network {network.name!r}, "
                 f"such as {min(used)}: delete them first"
             )
+        if network.ovn is not None:
+            _release_from_groups(transaction, network)
         return delete_named(transaction, network, self.by)
+
+
+def _release_from_groups(transaction: Transaction, overlay: Network) -> None:
+    """Mark the earlier group versions that use an overlay network as unproven. Raises InUse.
+
+    Its name may mean a cluster network afterwards, which no admission rule has seen them use.
+    """
+
+    def uses(version: GroupVersion) -> bool:
+        return any(nic.network in (overlay.name, overlay.id) for nic in version.spec.nics)
+
+    for group in list(transaction.all_of(VmGroup)):
+        if group.tenant != overlay.tenant or group.deleting or not any(map(uses, group.versions)):
+            continue
+        if uses(group.current):
+            raise InUse(
+                f"the VM group {group.name!r} creates its members in network {overlay.name!r}: "
+                "delete the group, or give it another template (novacron vm-group set)"
+            )
+        versions = (replace(old, proven=False) if uses(old) else old for old in group.versions)
+        transaction.put(replace(group, versions=tuple(versions)))

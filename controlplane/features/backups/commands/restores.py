@@ -42,6 +42,7 @@ from shared.model import (
     VmSpec,
 )
 from shared.parts.attachments import PoolFile, Port
+from shared.parts.expiry import Expiry
 from shared.parts.tpm import EncryptedFirmware, EncryptedTpm
 from shared.records.backups import Backup, BackupSeries, lack_of, series_id
 from shared.records.volumes import Volume
@@ -82,6 +83,8 @@ class AsBackedUp(Struct, frozen=True, kw_only=True):
     spec: VmSpec
     flavor: str | None
     ports: tuple[Port, ...]
+    # That of the backed-up VM; no restored VM has one.
+    expiry: Expiry | None = None
 
 
 class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
@@ -132,7 +135,12 @@ class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
             drives = (cdrom_of(transaction, vm.tenant, cd.image, "", []) for cd in was.spec.cdroms)
             spec = replace(was.spec, cdroms=tuple(drives))
             before = replace(vm, name=was.name, labels=was.labels, flavor=was.flavor, spec=spec)
-            yield before if spec.nics == self.vm.spec.nics else replace(before, ports=was.ports), vm
+            if spec.nics != self.vm.spec.nics:
+                before = replace(before, ports=was.ports)
+            yield before, vm
+            if was.expiry is not None:
+                # A rule that is violated only because the expiry is dropped excuses no change.
+                yield replace(before, expiry=was.expiry), replace(vm, expiry=was.expiry)
 
 
 class RestoreDisk(Struct, frozen=True, kw_only=True, tag="restore_disk"):

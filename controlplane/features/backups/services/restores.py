@@ -237,6 +237,7 @@ def _as_backed_up(
         spec=spec,
         flavor=None if flavor is None else flavor.name,
         ports=archived.ports,
+        expiry=archived.expiry,
     )
 
 

@@ -167,7 +167,10 @@ def is_same(one: GroupVersion, other: GroupVersion) -> bool:
 
 
 class RollBackVmGroup(Struct, frozen=True, kw_only=True, tag="roll_back_vm_group"):
-    """Drops the current version, and returns the group's id. Raises NotFound, StateConflict."""
+    """Drops the current version, and returns the group's id.
+
+    Raises NotFound, RuleViolated, StateConflict.
+    """
 
     group_id: str
     by: Author
@@ -181,6 +184,8 @@ class RollBackVmGroup(Struct, frozen=True, kw_only=True, tag="roll_back_vm_group
             )
         reverted = replace(group, versions=group.versions[:-1], updated_at=transaction.now)
         _check_images(transaction, reverted)
+        if not reverted.current.proven:  # Its overlay network was deleted.
+            admit_member(transaction, reverted, self.by, group)
         delete_seeds(transaction, group.versions, reverted.versions)
         transaction.put(reverted)
         transaction.audit("vm_group.rollback", group.id, self.by, group.tenant)

@@ -386,7 +386,8 @@ class Planner:
         """Return the version for a missing member: during an update, one that is known to work."""
         current, earlier = self._group.current, self._group.versions[:-1]
         is_trusted = current.proven or self._group.old_first or not self.outdated
-        return earlier[-1] if earlier and (self.stuck or not is_trusted) else current
+        has_fallback = earlier and earlier[-1].proven
+        return earlier[-1] if has_fallback and (self.stuck or not is_trusted) else current
 
     def _dissolve(self) -> Iterator[Step]:
         members = [member for member in self._members if not member.vm.deleting]

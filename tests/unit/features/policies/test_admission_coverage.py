@@ -13,6 +13,7 @@ from shared.model import Vm
 from shared.parts.adoption import Adoption
 from shared.parts.cloud_instance import CloudDisk
 from shared.parts.containers import INITRD, KERNEL, ContainerImage
+from shared.parts.expiry import Expiry
 from shared.parts.membership import Membership
 from shared.parts.spec_parts import Cdrom
 from shared.records.cluster import Cluster
@@ -199,6 +200,34 @@ async def test_members_that_outlive_their_group_are_tested(world):
     await world.call("DELETE vm-groups/web")
 
 
+async def group_in_own_network(world):
+    """Create a group whose overlay network has the name of a newer cluster network."""
+    network = await world.call("POST networks", {"name": "app", "overlay": True}, **RED)
+    await world.call("POST networks", {"name": "app", "bridge": "br0"})
+    await rule(world, "vm.spec.nics.all(n, !n.shared)")
+    spec = {**SPEC, "nics": [{"network": "app"}]}
+    await world.call("POST templates", {"name": "web", "spec": spec}, **RED)
+    await world.call("POST vm-groups", {"name": "web", "template": "web", "count": 0}, **RED)
+    return f"DELETE networks/{network['id']}"
+
+
+async def test_network_of_a_group_without_members_cannot_be_deleted(world):
+    deletion = await group_in_own_network(world)
+
+    assert "VM group 'web'" in (await world.call(deletion, None, 409, **RED))["detail"]
+
+
+async def test_rollback_to_a_version_whose_network_was_deleted_is_tested(world):
+    deletion = await group_in_own_network(world)
+    group = next(iter(world.state.all_of(VmGroup))).record
+    store(world, replace(group, versions=(replace(group.current, proven=True),)))
+    await world.call("POST templates", {"name": "alone", "spec": {**SPEC, "nics": []}}, **RED)
+    await world.call("PATCH vm-groups/web", {"template": "alone"}, **RED)
+    await world.call(deletion, **RED)
+
+    await refused(world, "POST vm-groups/web/actions/rollback", {}, **RED)
+
+
 async def test_parts_that_adoption_leaves_out_are_unknown(world):
     await world.call("POST vms", {"name": "old", "spec": SPEC})
     for expression in (SMALL, NO_LAN, "size(vm.spec.devices) == 0"):
@@ -319,6 +348,19 @@ async def test_name_that_a_restore_chooses_violates_no_rule(backed_up):
     operation = await backed_up.call(backed_up.request, {"spec": {"vcpus": 2}})
 
     assert "warning from admission rule rule-1: no" in operation["notes"]
+
+
+@pytest.mark.parametrize(
+    "expression", [f"vm.expires {op} vm.spec.vcpus <= 2" for op in ("&&", "||")]
+)
+async def test_expiry_that_a_restore_drops_neither_excuses_nor_refuses(backed_up, expression):
+    store(backed_up, replace(only_vm(backed_up), expiry=Expiry(once=True)))
+    store(backed_up, series := backed_up.back_up())
+    await rule(backed_up, expression)
+    request = f"POST backups/{series.backups[0].id}/actions/restore"
+
+    await refused(backed_up, request, {"spec": {"vcpus": 4}})
+    await backed_up.call(request, {"name": "copy", "spec": {"vcpus": 2}})
 
 
 async def back_up_with_shared_cd(world, *own_names):
