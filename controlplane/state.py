@@ -478,6 +478,7 @@ class ClusterState:
         if kind is Vm:
             self._note_owner(before, after)
             self._note_size(before, after)
+            self._note_unrecorded_nics(before, after)
         elif isinstance(node := after or before, Node):
             self.unrecorded.note(node.id, node if after else None)
         for observer in self._observers:
@@ -491,6 +492,10 @@ class ClusterState:
                 del self._vms_of[old][before.id]
             if new is not None:
                 self._vms_of.setdefault(new, {})[after.id] = None
+
+    def _note_unrecorded_nics(self, before: Any, after: Any) -> None:
+        if (before and before.status.unrecorded_nics) or (after and after.status.unrecorded_nics):
+            self.unrecorded.note_vm((after or before).id, after)
 
     def _note_size(self, before: Any, after: Any) -> None:
         old = None if before is None or before.cloud else before.spec

@@ -1,10 +1,15 @@
-"""Indexes what the VMs without a record hold, as their nodes have reported it after a restore."""
+"""Indexes what the VMs without a record hold, as their nodes have reported it after a restore.
+
+The NICs that the record of a running VM lacks are indexed in the same way.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from shared.model import Node
+from msgspec.structs import replace
+
+from shared.model import AttemptState, Node, Vm
 from shared.parts.attachments import Port, bare_address
 from shared.parts.restores import UnrecordedVm
 
@@ -16,11 +21,12 @@ class UnrecordedIndex:
 
     def __init__(self) -> None:
         self._by_node: dict[str, tuple[UnrecordedVm, ...]] = {}
+        self._nics_by_vm: dict[str, UnrecordedVm] = {}
         # Built at the first lookup after a change.
         self._holders: dict[tuple[str, ...], dict[str, UnrecordedVm]] | None = None
 
     def __bool__(self) -> bool:
-        return bool(self._by_node)
+        return bool(self._by_node or self._nics_by_vm)
 
     def note(self, node_id: str, node: Node | None) -> None:
         """Apply a node's record; None if it was deleted."""
@@ -32,6 +38,16 @@ class UnrecordedIndex:
             self._by_node[node_id], self._holders = vms, None
             if not vms:
                 del self._by_node[node_id]
+
+    def note_vm(self, vm_id: str, vm: Vm | None) -> None:
+        """Apply a VM's record; None if it was deleted."""
+        if vm is not None and (nics := vm.status.unrecorded_nics) is not None:
+            attempt = vm.status.attempt
+            has_guest = attempt is not None and attempt.state is not AttemptState.ENDED
+            is_running = has_guest or vm.status.unproven is not None
+            self._nics_by_vm[vm_id], self._holders = replace(nics, is_running=is_running), None
+        elif self._nics_by_vm.pop(vm_id, None) is not None:
+            self._holders = None
 
     def vms(self) -> Iterator[tuple[str, UnrecordedVm]]:
         """Yield each VM after the id of a node that reports it."""
@@ -61,7 +77,8 @@ class UnrecordedIndex:
         if self._holders is None:
             self._holders = {}
             # Of a VM on two nodes, the report of a running guest comes last and counts.
-            for _, vm in sorted(self.vms(), key=lambda found: (found[1].is_running, found[0])):
+            reported = sorted(self.vms(), key=lambda found: (found[1].is_running, found[0]))
+            for _, vm in (*reported, *sorted(self._nics_by_vm.items())):
                 for held in _keys_of(vm):
                     self._holders.setdefault(held, {})[vm.id] = vm
         return list(self._holders.get(key, {}).values())

@@ -41,7 +41,7 @@ from shared.parts.nic_places import NicPlaces
 from shared.parts.node_faults import NodeFault, NodeFaultKind
 from shared.parts.node_power import NodeOff, NodePower, ended_boot
 from shared.parts.operation_spans import OperationSpans
-from shared.parts.restores import NodeRecovery, Unproven
+from shared.parts.restores import NodeRecovery, Unproven, UnrecordedVm
 from shared.parts.schedule_marks import ScheduleMarks
 from shared.parts.spec_parts import (
     CDROMS_MAX,
@@ -369,6 +369,9 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     earlier_sizes: tuple[EarlierSize, ...] = ()
     # With this, a missing record of its TPM is a loss, and no first start.
     had_tpm: bool = False
+    # The NICs that its guest has and a restored record lacks, reserved until the next start. Like
+    # ``NodeRecovery.vms``, this is written at every schema level: release 0.7 ignores it.
+    unrecorded_nics: UnrecordedVm | None = None
     program: ProgramStatus | None = None
 
 

@@ -8,6 +8,7 @@ from controlplane.commands.shared_objects import Records
 from controlplane.unrecorded_index import UnrecordedIndex, address_key
 from shared.errors import StateConflict
 from shared.model import Vm
+from shared.parts.restores import UnrecordedVm
 from shared.records.cluster import Cluster
 from shared.records.identity import Tenant
 from shared.records.networks import Network
@@ -34,12 +35,28 @@ def tenant_name(records: Records, tenant_id: str) -> str:
     return tenant_id if tenant is None else tenant.name
 
 
-def is_reserved(records: Reservations, network: Network, address: str) -> bool:
-    """Return whether a VM without a record has an address."""
+def holder_name(records: Records, tenant: str, vm_id: str) -> str:
+    """Return what a message to a tenant calls the VM that has something; others' are secret."""
+    vm = records.find(Vm, vm_id)
+    return repr(vm.name) if vm is not None and vm.tenant == tenant else "another VM"
+
+
+def reserved_by(records: Records, tenant: str, holder: UnrecordedVm) -> str:
+    """Return what a message to a tenant calls the holder of a reserved address or MAC."""
+    if records.find(Vm, holder.id) is None:
+        return UNRECORDED_VM
+    return (
+        f"{holder_name(records, tenant, holder.id)}, whose NIC is newer than the restored cluster "
+        "backup: use another address, or stop and start that VM, which removes the NIC"
+    )
+
+
+def address_holders(records: Reservations, network: Network, address: str) -> list[UnrecordedVm]:
+    """Return the VMs that have an address without a record of it."""
     if not records.unrecorded:
-        return False
+        return []
     tenant = tenant_name(records, network.tenant) if network.ovn else ""
-    return bool(records.unrecorded.with_address(tenant, network.name, address))
+    return records.unrecorded.with_address(tenant, network.name, address)
 
 
 def check_volume_unreserved(records: Reservations, volume_id: str, name: str) -> None:
@@ -69,8 +86,8 @@ def check_start_unreserved(records: Reservations, vm: Vm) -> None:
     for port in vm.ports:
         holders = unrecorded.with_mac(port.mac)
         holders += unrecorded.with_address(*address_key(tenant_name(records, vm.tenant), port))
-        if any(holder.is_running and holder.id != vm.id for holder in holders):
+        if running := [holder for holder in holders if holder.is_running and holder.id != vm.id]:
             raise StateConflict(
                 f"{vm.name!r} must not start: its address in network {port.network!r} is used by "
-                f"{UNRECORDED_VM}"
+                f"{reserved_by(records, vm.tenant, running[0])}"
             )

@@ -13,18 +13,24 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.vm_properties import attempt_generation, ports_of
 from shared.model import Vm
+from shared.parts.restores import UnrecordedVm
 
 
 def keep_added_nics(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author) -> None:
-    """Give a running VM the copy's NICs if one is new, unless a network or address is unavailable.
+    """Give a running VM the copy's NICs if one is new.
 
-    New NICs have no security groups yet: call ``keep_filters`` next, which creates missing ones.
+    If a network or address is unavailable, the new NICs are only reserved. They have no security
+    groups yet: call ``keep_filters`` next, which creates missing ones.
     """
     newer = copy.vm
     # NICs change only while a VM is stopped.
     has_started = attempt_generation(newer) > attempt_generation(vm)
     if not has_started or vm.adoption is not None or vm.deleting or newer.deleting:
         return
+    # The guest may still have NICs that an earlier restore could only reserve.
+    reserved = newer.status.unrecorded_nics
+    if reserved != vm.status.unrecorded_nics:
+        vm = _reserve(transaction, vm, reserved)
     recorded = {
         (port.mac, port.network, port.address): nic
         for nic, port in zip(vm.spec.nics, ports_of(vm.id, vm.spec, vm.ports), strict=True)
@@ -43,6 +49,14 @@ def keep_added_nics(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Auth
     found = NicRecovery(transaction, by, obstacles, []).with_ports(found)
     if obstacles:
         transaction.rollback(savepoint)
+        ports = (port for key, port in zip(keys, newer.ports, strict=True) if key not in recorded)
+        reserved = reserved or UnrecordedVm(id=vm.id, tenant_name=copy.tenant, has_copy=True)
+        _reserve(transaction, vm, replace(reserved, ports=(*reserved.ports, *ports)))
         return
     transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["nics"])
     put_vm(transaction, found)
+
+
+def _reserve(transaction: Transaction, vm: Vm, nics: UnrecordedVm | None) -> Vm:
+    put_vm(transaction, replace(vm, status=replace(vm.status, unrecorded_nics=nics)))
+    return transaction.vm(vm.id)

@@ -7,11 +7,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.operations import put_vm
-from controlplane.commands.reservations import check_volume_unreserved
+from controlplane.commands.reservations import check_volume_unreserved, holder_name
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
-from controlplane.commands.vm.vm_allocation import holder_name
 from shared.derived.problems import named
 from shared.errors import NotFound, StateConflict
 from shared.model import Node, Vm

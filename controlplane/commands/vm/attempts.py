@@ -138,6 +138,7 @@ class PermitStart(Struct, frozen=True, kw_only=True):
             power_seen=_before_start(vm.status.power_seen),
             # An earlier fault that held the start up is checked again.
             fault=None if waits_for_people(vm) else vm.status.fault,
+            unrecorded_nics=None,
             virtualization="",
             cpu=model_to_start(transaction, vm, node),
         )

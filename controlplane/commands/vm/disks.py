@@ -23,13 +23,13 @@ from controlplane.commands.operations import (
     put_vm,
     record_done,
 )
-from controlplane.commands.reservations import check_volume_unreserved
+from controlplane.commands.reservations import check_volume_unreserved, holder_name
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.tpm import replace_firmware, undo_replacement
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
 from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
-from controlplane.commands.vm.vm_allocation import cdrom_of, holder_name
+from controlplane.commands.vm.vm_allocation import cdrom_of
 from shared.derived.ceph_images import ceph_pools_of
 from shared.derived.vm_properties import (
     all_files,

@@ -15,11 +15,16 @@ from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import group_faults
 from controlplane.commands.network.routing import is_in_range
-from controlplane.commands.reservations import UNRECORDED_VM, Reservations, is_reserved
+from controlplane.commands.reservations import (
+    Reservations,
+    address_holders,
+    holder_name,
+    reserved_by,
+)
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.shared_objects import Records, usable
 from shared.errors import FieldError
-from shared.model import DiskSpec, NicSpec, Vm, VmSpec
+from shared.model import DiskSpec, NicSpec, VmSpec
 from shared.parts.attachments import DiskOrigin, NatFacts, Port, bare_address
 from shared.parts.ovn import OVN_NICS_MAX, OvnPort
 from shared.parts.spec_parts import Cdrom
@@ -135,8 +140,9 @@ def port_of(
                 f"{holder_name(library, tenant, holder)} already has {mac}",
             )
         )
-    elif nic.mac is not None and library.unrecorded and library.unrecorded.with_mac(mac):
-        faults.append(FieldError(f"{pointer}/mac", "duplicate", f"is used by {UNRECORDED_VM}"))
+    elif nic.mac is not None and library.unrecorded and (found := library.unrecorded.with_mac(mac)):
+        message = f"is used by {reserved_by(library, tenant, found[0])}"
+        faults.append(FieldError(f"{pointer}/mac", "duplicate", message))
     if network is None:
         if nic.address is not None:
             message = (
@@ -290,7 +296,7 @@ def free_address(
         if mine or library.vm_id_by_address(network.key, candidate) is not None:
             continue
         is_held = _is_for_routers(library, network, candidate)
-        if not is_held and not is_reserved(library, network, candidate):
+        if not is_held and not address_holders(library, network, candidate):
             return f"{candidate}/{ipaddress.ip_network(network.subnet or '').prefixlen}"
     return None
 
@@ -319,8 +325,8 @@ def _why_not(
     holder = library.vm_id_by_address(network.key, str(address))
     if holder is not None:
         return "duplicate", f"{holder_name(library, tenant, holder)} already has it"
-    if is_reserved(library, network, str(address)):
-        return "duplicate", f"is used by {UNRECORDED_VM}"
+    if holders := address_holders(library, network, str(address)):
+        return "duplicate", f"is used by {reserved_by(library, tenant, holders[0])}"
     if (network.key, str(address)) in in_use:
         return "duplicate", "another NIC of this VM already has it"
     return None
@@ -331,12 +337,6 @@ def _is_for_routers(library: Library, network: Network, address: str) -> bool:
     if network.ovn is not None:
         return False
     return any(is_in_range(outside, address) for outside in library.outside_networks())
-
-
-def holder_name(records: Records, tenant: str, vm_id: str) -> str:
-    """Return what a message to a tenant calls the VM that has something; others' are secret."""
-    vm = records.find(Vm, vm_id)
-    return repr(vm.name) if vm is not None and vm.tenant == tenant else "another VM"
 
 
 def given_out(network: Network) -> Iterator[str]:

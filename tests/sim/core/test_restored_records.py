@@ -33,6 +33,7 @@ from tests.sim.observers.events import SaidOff
 from tests.sim.recovery_bench import RecoveryBench, run
 
 WEB = NewSecurityGroup(name="web", allow=("tcp:443",))
+DB = NewNetwork(name="db", subnet="10.0.5.0/24", bridge="br0")
 
 
 @pytest.mark.parametrize("is_stopped", [False, True], ids=["running", "stopped"])
@@ -93,7 +94,7 @@ def test_a_vm_that_a_late_node_reports_keeps_its_newer_group() -> None:
 @pytest.mark.parametrize("case", ["added", "replaced", "address of a deleted VM"])
 def test_a_running_vm_keeps_the_nic_that_it_got_after_the_backup(case: str) -> None:
     async def story(bench: RecoveryBench) -> None:
-        await bench.call(NETWORKS.create, NewNetwork(name="db", subnet="10.0.5.0/24", bridge="br0"))
+        await bench.call(NETWORKS.create, DB)
         await bench.call(create_group, WEB)
         on_db = NicSpec(network="db", groups=("web",))
         await bench.create("web-1", nics=(NicSpec(network="lan", groups=("web",)),))
@@ -120,18 +121,53 @@ def test_a_running_vm_keeps_the_nic_that_it_got_after_the_backup(case: str) -> N
     run(story)
 
 
-def test_a_nic_in_a_network_that_the_backup_lacks_is_not_recorded() -> None:
+@pytest.mark.parametrize("restores", [1, 2])
+def test_an_address_in_a_network_that_the_backup_lacks_is_reserved(restores: int) -> None:
     async def story(bench: RecoveryBench) -> None:
         vm = await bench.create("web-1", nics=(NicSpec(network="lan"),))
         await bench.back_up()
-        await bench.call(NETWORKS.create, NewNetwork(name="db", subnet="10.0.5.0/24", bridge="br0"))
+        await bench.call(NETWORKS.create, DB)
         await bench.call(act_on_vm, "web-1", VmAction.STOP)
         await bench.call(add_nic, "web-1", NicSpec(network="db"))
         await bench.call(act_on_vm, "web-1", VmAction.START)
+        address = bench.vm("web-1").ports[-1].address
+
+        for _ in range(restores):
+            await bench.restore()
+        await bench.call(NETWORKS.create, DB)
+
+        assert (bench.vm("web-1").ports, bench.vm("web-1").status.unproven) == (vm.ports, None)
+        new = await bench.create("new", nics=(NicSpec(network="db"),))
+        assert new.ports[0].address != address
+        await bench.call(act_on_vm, "web-1", VmAction.STOP)
+        await bench.call(act_on_vm, "web-1", VmAction.START)
+        later = await bench.create("later", nics=(NicSpec(network="db"),))
+        assert later.ports[0].address == address
+
+    run(story)
+
+
+def test_an_address_that_has_passed_between_two_vms_of_the_backup_is_reserved() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.call(NETWORKS.create, DB)
+        await bench.create("web-1", nics=(NicSpec(network="lan"),))
+        old = await bench.create("old", nics=(NicSpec(network="db"),))
+        for name in ("old", "web-1"):
+            await bench.call(act_on_vm, name, VmAction.STOP)
+        await bench.back_up()
+        await bench.call(remove_nic, "old", "db")
+        await bench.call(add_nic, "web-1", NicSpec(network="db"))
+        await bench.call(act_on_vm, "web-1", VmAction.START)
+        assert bench.vm("web-1").ports[-1].address == old.ports[0].address
 
         await bench.restore()
 
-        assert (bench.vm("web-1").ports, bench.vm("web-1").status.unproven) == (vm.ports, None)
+        with pytest.raises(StateConflict, match="network 'db' is used by 'web-1'"):
+            await bench.call(act_on_vm, "old", VmAction.START)
+        await bench.call(remove_nic, "old", "db")
+        await bench.call(add_nic, "old", NicSpec(network="db"))
+        await bench.call(act_on_vm, "old", VmAction.START)
+        assert bench.vm("old").ports[0].address != old.ports[0].address
 
     run(story)
 

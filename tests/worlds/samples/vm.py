@@ -160,6 +160,7 @@ VM = model.Vm(
             ended_at=AT,
         ),
         had_tpm=True,
+        unrecorded_nics=restores.UnrecordedVm(id=VM_ID, tenant_name="acme", ports=(PORT,)),
         program=PROGRAM,
         earlier_sizes=(EarlierSize(generation=6, size=NEXT_SIZE, has_room=True),),
         rests_on="node-k3f9q2000000000000000000bb",
