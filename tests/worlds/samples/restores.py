@@ -15,7 +15,7 @@ from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.volumes import Volume
 from tests.worlds.samples.history import VM_ID
 from tests.worlds.samples.images import IMAGES
-from tests.worlds.samples.library import LIBRARY
+from tests.worlds.samples.library import AT, LIBRARY
 from tests.worlds.samples.routers import ROUTING
 from tests.worlds.samples.tpm import TPM_RECORDS
 from tests.worlds.samples.vm import PORT, TERM, VM
@@ -67,5 +67,6 @@ RECORD_COPIES = (
         version=VM_GROUP.current,
         security_groups=(_RECORDS[SecurityGroup],),
         as_of=(2, 918842),
+        gaps=((AT, AT),),
     ),
 )
