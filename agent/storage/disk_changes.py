@@ -214,10 +214,12 @@ class DiskChanges:
         except (HypervisorUnavailable, PoolAtWork):
             raise
         except HypervisorError as error:
-            if await self._steps.may_be_applied(desired, runs=runs):
+            if not await self._steps.may_be_applied(desired, runs=runs):
+                self._end(desired, problem_of(error))
+                return True
+            # With its new files in place, another disk's lost file must not block a deletion.
+            if runs or desired.intent is not Intent.REMOVE:
                 raise HypervisorUnavailable(f"its disks will be checked again: {error}") from error
-            self._end(desired, problem_of(error))
-            return True
         retained_files = await self._delete(desired, discarded)
         if not desired.disks_final:
             await self._fence.ask_for_disks(desired.vm_id, ())

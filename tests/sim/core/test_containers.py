@@ -12,7 +12,7 @@ from controlplane.services.schemas.requests import NewSnapshot, VmOrder
 from controlplane.services.spec.vm_defaults import whole_vm
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disks import revert_vm, take_snapshot
-from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm
+from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm, delete_vm
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import all_files, program_of
 from shared.parts.containers import ContainerPatch, Mount
@@ -21,6 +21,7 @@ from shared.records.spec_patch import SpecParts
 from tests.sim.bench import ADMIN
 from tests.sim.components.images import add_container_image
 from tests.sim.components.node import SHARED_POOL
+from tests.sim.observers.events import DeleteAsked
 from tests.sim.standby_bench import run
 from tests.worlds.sim.node_loss import lose
 
@@ -84,6 +85,23 @@ def test_update_survives_a_fault_in_its_start(pool, fault, after_s):
         assert bench.data()[-1] == data
 
     run(story, nodes=2)
+
+
+def test_vm_whose_update_fails_for_a_lost_disk_can_be_deleted():
+    async def story(bench):
+        await begin(bench)
+        context, storage = bench.cluster.context(), bench.node.state.storage
+        await bench.succeeds(take_snapshot(context, ADMIN, "web-1", NewSnapshot(name="before")))
+        await bench.succeeds(act(bench, VmAction.STOP))
+        for name in reversed(bench.vm.disks.files[1].files):
+            storage.delete_volume("default", name)
+        await act(bench, VmAction.START)
+        await asyncio.sleep(30)
+        bench.cluster.observe(DeleteAsked(bench.vm_id))
+        await bench.succeeds(delete_vm(context, ADMIN, "web-1"))
+        assert not [name for name in storage.pool("default") if bench.vm_id in name]
+
+    run(story)
 
 
 def test_ha_restart_applies_the_next_image():
