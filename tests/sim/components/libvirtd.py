@@ -21,6 +21,7 @@ from agent.simulated.node import SimulatedNodeState
 from shared.derived.ceph_images import base_volume, image_of_volume
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.model import ObservedPower
+from shared.parts.attachments import PoolFile
 from tests.sim.components.process import Process, later, never_mind, outside
 from tests.sim.observers.events import (
     Arrived,
@@ -264,7 +265,13 @@ class Libvirtd:
             return
         merged = (pool, volume) in self._state.fabric.merged
         shared = any(each.name == pool and each.shared for each in self._state.facts.pools)
-        self._observe(Erased(self.node, volume.rpartition("-")[0], volume, shared, merged))
+        attached = any(
+            PoolFile(pool=pool, name=volume) in domain.disks.values()
+            for domain in self._state.domains.values()
+            if domain.is_active()
+        )
+        vm_id = volume.rpartition("-")[0]
+        self._observe(Erased(self.node, vm_id, volume, shared, merged, attached))
 
     def note_act(self, kind: type[Restarting] | type[Pausing], name: str, generation: int) -> None:
         """Note that an agent has a guest do something."""

@@ -184,8 +184,8 @@ def _is_needed(replay: Replay, vm: Vm, erased: Erased) -> bool:
     """Return whether the guest or a snapshot needs the volume that was erased."""
     if vm.status.backup is not None and vm.status.backup.restores and not may_have_disks(vm):
         return False  # It is still being fetched from a backup.
-    if (erased.node, vm.id) not in replay.running and _is_followed_into(vm, erased.volume):
-        return False  # Its guest has ended meanwhile: the node copies the disk again, at rest.
+    if not erased.attached and _is_followed_into(vm, erased.volume):
+        return False  # No guest has switched to that partial copy, and the node makes another.
     files = {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
     return erased.volume in files and not erased.merged
 

@@ -103,7 +103,8 @@ class Ended(Struct, frozen=True):
 class Erased(Struct, frozen=True):
     """A domain of a VM was removed from its node; or its volume, from a pool that others share.
 
-    ``merged``: all that it held is in the one that it lay over.
+    ``merged``: all that it held is in the one that it lay over. ``attached``: a guest on that
+    node writes to it.
     """
 
     node: str
@@ -111,6 +112,7 @@ class Erased(Struct, frozen=True):
     volume: str = ""
     shared: bool = False
     merged: bool = False
+    attached: bool = False
 
 
 class Restarting(Struct, frozen=True):
