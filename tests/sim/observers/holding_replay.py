@@ -221,6 +221,12 @@ class HoldingReplay:
 
     def _head(self, head: LedgerHead, date_s: int, at_s: int) -> None:
         before, self.head = self.head, head
+        if not date_s:
+            # Days that were closed since the backup are open again, and wait for later proofs.
+            for day in [day for day in self.closed if head.day is None or day > head.day]:
+                del self.closed[day]
+                for outage in self._outages:
+                    outage.too_late_for.pop(day, None)
         if not date_s or not head.begun_s:
             return  # by a restore, or amid the first balance
         if before is None or not before.begun_s:
