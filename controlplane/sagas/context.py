@@ -151,6 +151,8 @@ class SagaDependencies(Struct, frozen=True):
     cpu_use: CpuUse = NoCpuUse()
     encryptor: Encryptor | None = None
     current_queue: CurrentQueue = field(default_factory=CurrentQueue)
+    # Dates that a wrong clock has put in the future, with the time when this term first saw them.
+    future_dates: dict[datetime, datetime] = field(default_factory=dict)
 
     @property
     def limits(self) -> MigrationLimits:
@@ -195,10 +197,14 @@ class StepContext(Struct, frozen=True):
     def is_over_limit(self, limit: timedelta) -> bool:
         """Return whether the current step, or its undo, has run for longer than ``limit``.
 
-        Time without a leader does not count.
+        Time without a leader does not count. After a correction of the clock, the time starts again.
         """
-        began = max(step.at for step in self.operation.steps if step.at is not None)
-        return self.parts.clock.now() - max(began, self.parts.since) > limit
+        now, first_seen = self.parts.clock.now(), self.parts.future_dates
+        dates = [self.parts.since, *(step.at for step in self.operation.steps if step.at)]
+        for date in dates:
+            if date > now:
+                first_seen.setdefault(date, now)
+        return now - max(first_seen.get(date, date) for date in dates) > limit
 
     def unconnected(self) -> str:
         """Return the names of ready nodes whose agents have not connected to this leader yet.
