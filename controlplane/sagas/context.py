@@ -197,7 +197,7 @@ class StepContext(Struct, frozen=True):
     def is_over_limit(self, limit: timedelta) -> bool:
         """Return whether the current step, or its undo, has run for longer than ``limit``.
 
-        Time without a leader does not count. After a correction of the clock, the time starts again.
+        Time without a leader does not count. After a clock correction, the time starts again.
         """
         now, first_seen = self.parts.clock.now(), self.parts.future_dates
         dates = [self.parts.since, *(step.at for step in self.operation.steps if step.at)]
