@@ -127,6 +127,8 @@ class DecisionReplay:
         self.deleted_snapshots: set[str] = set()
         self.erased: set[str] = set()
         self.erased_before_loss: set[str] = set()
+        # VM and node of each cleanup after a migration whose record was lost.
+        self.lost_cleanups: set[tuple[str, str]] = set()
         # The files that records have named since the last restore.
         self.recorded_files: set[str] = set()
         self._delete_asked_s: dict[str, float] = {}
@@ -194,6 +196,10 @@ class DecisionReplay:
     def lose(self, vms: dict[str, Vm]) -> None:
         self.lost |= vms
         self.erased_before_loss = set(self.erased)
+        for vm in vms.values():
+            sources = () if vm.status.migration is None else (vm.status.migration.source,)
+            nodes = {*sources, *(left.node for left in vm.status.leftovers)} - {vm.status.node}
+            self.lost_cleanups.update((vm.id, node_id) for node_id in nodes)
         self.lost_s = true_time_s()
         self.older_snapshots |= {
             snapshot.id for vm in vms.values() for snapshot in vm.disks.snapshots

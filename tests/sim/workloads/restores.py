@@ -106,6 +106,11 @@ class Restores:
             *STRAYS,
             *self._unrecovered,
             *drains,
+            *(
+                f"{self._replay.names[node_id]} has a stray domain of {vm_id}"
+                for vm_id, node_id in self._replay.decisions.lost_cleanups
+                if node_id in self._replay.names
+            ),
             *(it for vm in vms for it in (vm.name, vm.id)),
         ]
         excused = re.compile(rf"\b(?:{'|'.join(left)})\b")
