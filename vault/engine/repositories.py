@@ -28,7 +28,7 @@ from borg.helpers.manifest import NoManifestError
 from borg.remote import RemoteRepository
 from borg.repository import Repository
 
-from vault.engine import free_space
+from vault.engine import counters, free_space
 from vault.engine.faults import Fault
 from vault.engine.free_space import DirectoryRepository
 from vault.engine.settings import settings
@@ -111,6 +111,7 @@ def writing(
             # A process that was killed just after it had created this one has left it.
             _creation_mark(url).unlink(missing_ok=True)
         stack.enter_context(_heartbeat(repository))
+        counters.move_once(key)
         Cache.break_lock(repository)
         yield Opened(
             repository, manifest, key, stack.enter_context(_open_cache(repository, key, manifest))
@@ -162,7 +163,10 @@ def compact(place: Place, name: str) -> None:
 
 
 def forget_history(place: Place, name: str) -> None:
-    """Forget what this vault knows of a repository, which another one has written to since."""
+    """Forget what this vault knows of a repository, which another one has written to since.
+
+    Its next write then moves the repository's encryption counter.
+    """
     with _open(place.repository(name), writes=False) as repository:
         SecurityManager.destroy(repository)
         Cache.destroy(repository)
