@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import TypeVar
@@ -50,6 +51,13 @@ _LIFE_ATTRIBUTES = (
 )
 # Here the raw value counts down, and the normalized one stays at 100.
 _RAW_LIFE_ATTRIBUTE = (169, "Remaining_Lifetime_Perc")
+_ERROR_COUNTERS = (MEDIA_ERRORS, PENDING_SECTORS, REALLOCATED_SECTORS, UNCORRECTABLE_SECTORS)
+# The models that RAID controllers give their volumes. Some let the owner choose any name.
+_RAID_VOLUME = re.compile(
+    r"logical ?(volume|drv|drive)|virtual disk|\b(mega|serve)?raid\b|\bperc\b|\bmr9\d{3}"
+    r"|\barc-1\d{3}|boss[ -](vd|n1)|\bmarvell vd\b|\bns204i",
+    re.IGNORECASE,
+)
 
 
 def field(data: object, kind: type[Value], *path: str) -> Value | None:
@@ -80,6 +88,8 @@ def parse_disk(device: str, output: object) -> PartReading:
     state, note = ReadState.READ, ""
     if SMART_FAILURES not in counters:
         state, note = _why_no_verdict(output, model)
+    elif doubt := _why_verdict_is_void(output, model, counters):
+        state, note = ReadState.UNSUPPORTED, doubt  # Its counters can still raise an alert.
     elif (field(output, int, "smart_status", "nvme", "value") or 0) & NVME_TEMPERATURE:
         note = "its temperature is out of range"
     return PartReading(
@@ -93,6 +103,20 @@ def parse_disk(device: str, output: object) -> PartReading:
         counters=counters,
         as_of=time_at(output, "local_time", "time_t"),
     )
+
+
+def _why_verdict_is_void(output: object, model: str, counters: dict[str, int]) -> str:
+    """Return why a good verdict proves nothing; empty if it counts.
+
+    A controller answers "OK" for its volume, whatever the state of the disks behind it.
+    """
+    if _RAID_VOLUME.search(model):
+        return "a RAID volume: check the disks behind it with the controller's tool"
+    protocol = field(output, str, "device", "protocol")
+    is_scsi = protocol == "SCSI" if protocol else bool(field(output, str, "scsi_model_name"))
+    if is_scsi and counters.keys().isdisjoint(_ERROR_COUNTERS):
+        return "no error counters: probably a RAID volume, virtual disk or USB bridge"
+    return ""
 
 
 def _why_no_verdict(output: object, model: str) -> tuple[ReadState, str]:

@@ -91,6 +91,8 @@ def _disk(line: object) -> PartReading:
     match field(line, str, "state"):
         case "read":
             return disk
+        case "asleep" if disk.state is ReadState.UNSUPPORTED:
+            return disk
         case "asleep":
             return replace(disk, state=ReadState.ASLEEP, note="asleep, and not woken")
     return replace(disk, state=ReadState.FAILED, note="smartctl timed out", counters={})

@@ -80,6 +80,41 @@ def test_sas_disk_has_defects_and_uncorrected_errors() -> None:
     assert parse_disk("/dev/sda", output).counters == expected
 
 
+DEFECTS = {"scsi_grown_defect_list": 0}
+
+
+@pytest.mark.parametrize(
+    ("output", "note"),
+    [
+        ({"scsi_model_name": "HPE LOGICAL VOLUME"}, "a RAID volume"),
+        ({"scsi_model_name": "LSI Logical Volume", **DEFECTS}, "a RAID volume"),
+        ({"scsi_model_name": "DELL PERC H730P Mini", **DEFECTS}, "a RAID volume"),
+        ({"scsi_model_name": "AVAGO MR9361-8i", **DEFECTS}, "a RAID volume"),
+        ({"scsi_model_name": "Areca ARC-1883-VOL#000", **DEFECTS}, "a RAID volume"),
+        ({"model_name": "DELLBOSS VD"}, "a RAID volume"),
+        (nvme("A") | {"model_name": "HPE NS204i-p Gen10+ Boot Controller"}, "a RAID volume"),
+        ({"scsi_model_name": "Adaptec data"}, "no error counters"),
+        ({"model_name": "LIO-ORG lun0", "device": {"protocol": "SCSI"}}, "no error counters"),
+        ({"scsi_model_name": "SEAGATE ST600MM0006", **DEFECTS}, ""),
+        ({"model_name": "SuperCache SSD", "device": {"protocol": "ATA"}}, ""),
+    ],
+)
+@pytest.mark.parametrize("state", ["read", "asleep"])
+def test_controllers_verdict_on_a_volume_counts_only_if_it_is_bad(
+    files: HardwareFiles, output: dict, note: str, state: str
+) -> None:
+    files.disks(
+        *(
+            (state, output | {"serial_number": str(passed), "smart_status": {"passed": passed}})
+            for passed in (True, False)
+        )
+    )
+    good, bad = files.read().parts
+    assert good.state == ("unsupported" if note else state)
+    assert good.note.startswith(note)
+    assert bad.counters["smart_failures"] == 1
+
+
 def test_sleeping_hanging_virtual_and_broken_disks_hide_no_other(files: HardwareFiles) -> None:
     old = sata("A", pending=2) | {"local_time": {"time_t": 1_700_000_000}}
     virtual = {"smartctl": {"exit_status": 4}, "model_name": "PERC H730"}
