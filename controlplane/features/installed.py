@@ -141,6 +141,7 @@ INSTALLED: dict[str, OnFirstUse | None] = {
         figures=(
             "novacron_cloud_unreachable",
             "novacron_cloud_limit_used_percent",
+            "novacron_cloud_creations_unconfirmed",
             "novacron_cloud_deletions_stuck",
         ),
     ),

@@ -169,6 +169,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("cloud", "tenant"),
         "The cost of a tenant's VMs at a cloud, if all run, in percent of its monthly limit.",
     ),
+    "novacron_cloud_creations_unconfirmed": (
+        ("cloud",),
+        "Creations of VMs that may have left unrecorded instances at a cloud provider.",
+    ),
     "novacron_cloud_deletions_stuck": (
         ("cloud",),
         "VMs whose deletion a cloud provider has not confirmed after an hour.",

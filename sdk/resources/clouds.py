@@ -5,7 +5,7 @@ Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Unpack
 
 from msgspec import UNSET, UnsetType
@@ -117,6 +117,7 @@ class CloudsResource(Resource):
         flavors: Mapping[str, str | None] | UnsetType = UNSET,
         networks: Mapping[str, str | None] | UnsetType = UNSET,
         limits: Mapping[str, str | None] | UnsetType = UNSET,
+        clear_unconfirmed: Sequence[str] | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> CloudView:
         """Change a cloud's credentials, maps or limits, or make it read-only.
@@ -124,7 +125,8 @@ class CloudsResource(Resource):
         Changes to a cloud; null removes an entry. A new ``key`` must be of the same account.
         ``images`` and ``flavors`` map the cluster's names to the provider's images and instance
         types, and ``networks`` to ``NETWORK[/SECURITY-GROUP…][/public]``. ``limits`` are
-        monthly, by tenant.
+        monthly, by tenant. ``clear_unconfirmed`` has the VM ids of unconfirmed creations that
+        were checked at the provider.
 
         ``PATCH /api/v1/clouds/{cloud}``
         """
@@ -139,6 +141,7 @@ class CloudsResource(Resource):
                 "flavors": flavors,
                 "networks": networks,
                 "limits": limits,
+                "clear_unconfirmed": clear_unconfirmed,
             },
             **options,
         ).decode(CloudView)
@@ -153,13 +156,15 @@ class CloudsResource(Resource):
         flavors: Mapping[str, str | None] | UnsetType = UNSET,
         networks: Mapping[str, str | None] | UnsetType = UNSET,
         limits: Mapping[str, str | None] | UnsetType = UNSET,
+        clear_unconfirmed: Sequence[str] | UnsetType = UNSET,
     ) -> CloudPlan:
         """Return what ``update`` would do, and change nothing.
 
         Changes to a cloud; null removes an entry. A new ``key`` must be of the same account.
         ``images`` and ``flavors`` map the cluster's names to the provider's images and instance
         types, and ``networks`` to ``NETWORK[/SECURITY-GROUP…][/public]``. ``limits`` are
-        monthly, by tenant.
+        monthly, by tenant. ``clear_unconfirmed`` has the VM ids of unconfirmed creations that
+        were checked at the provider.
 
         ``PATCH /api/v1/clouds/{cloud}``
         """
@@ -174,6 +179,7 @@ class CloudsResource(Resource):
                 "flavors": flavors,
                 "networks": networks,
                 "limits": limits,
+                "clear_unconfirmed": clear_unconfirmed,
             },
         ).decode(CloudPlan)
 

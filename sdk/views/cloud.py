@@ -22,6 +22,15 @@ class CloudLimitView(Struct, frozen=True):
     unpriced: tuple[str, ...] = ()
 
 
+class UnconfirmedCreationView(Struct, frozen=True):
+    vm: str = ""
+    vm_name: str = ""
+    tenant: str = ""
+    tag: str = ""
+    since: datetime | None = None
+    instances: int = 0
+
+
 class CloudView(Struct, frozen=True):
     id: str = ""
     name: str = ""
@@ -42,6 +51,7 @@ class CloudView(Struct, frozen=True):
     listed_at: datetime | None = None
     problem: str = ""
     problem_since: datetime | None = None
+    unconfirmed: tuple[UnconfirmedCreationView, ...] = ()
     warnings: tuple[str, ...] = ()
 
 

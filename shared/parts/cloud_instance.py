@@ -63,7 +63,8 @@ class Launch(Struct, frozen=True, kw_only=True, gc=False):
     """The parameters of a creation, fixed so that every attempt sends the same request.
 
     ``disks_gib`` begins with the root disk. ``attempts`` counts the calls that may have created an
-    instance; it is raised before each call. A VM from before 0.8 has no ``requested``.
+    instance; it is raised before each call, and lowered if the call certainly had no effect. A VM
+    from before 0.8 has no ``requested``.
     """
 
     image: str

@@ -7,11 +7,16 @@ from datetime import datetime
 from msgspec import Struct, field
 
 from shared.model import Record
+from shared.records.ledger import Holding
 
 # Each one is polled by a process of its own, of about 60 MiB.
 CLOUDS_MAX = 16
 # A creation adds up the prices of a tenant's VMs there in the leader's transaction.
 VMS_PER_CLOUD_MAX = 1000
+# Calls that may have created a VM's instance. Each can leave one that no listing shows.
+CREATION_ATTEMPTS_MAX = 2
+# Bounds the cloud's record: with so many unconfirmed creations, no further one begins.
+UNCONFIRMED_MAX = 200
 # The most entries in each map of a cloud.
 MAPPINGS_MAX = 200
 # The part of a limit from which people are told.
@@ -49,6 +54,18 @@ class Orphan(Struct, frozen=True, kw_only=True, gc=False):
     size_gib: int = 0
 
 
+class UnconfirmedCreation(Struct, frozen=True, kw_only=True, gc=False):
+    """Up to ``instances`` instances with ``tag`` may have run ``since`` then, without a record.
+
+    ``holding`` is what each has, with the id, tenant and name of the VM that they were for.
+    """
+
+    holding: Holding
+    tag: str
+    since: datetime
+    instances: int
+
+
 class CloudStatus(Struct, frozen=True, kw_only=True, gc=False):
     """``listed_at`` is when the instances were last listed, to within ten minutes.
 
@@ -69,7 +86,7 @@ class Cloud(Record, frozen=True, kw_only=True):
     ``account`` is the AWS account or the OpenStack project of the credentials in ``secret``, and
     never changes. ``limits`` and ``spent`` are by tenant id. ``owners`` has, by ``KIND:NAME``, the
     tenant whose image or network a mapping was made for. While it is ``read_only``, nothing is
-    changed at the provider.
+    changed at the provider. ``unconfirmed`` creations count against limits until they are cleared.
     """
 
     name: str
@@ -88,8 +105,14 @@ class Cloud(Record, frozen=True, kw_only=True):
     owners: dict[str, str] = field(default_factory=dict)
     limits: dict[str, str] = field(default_factory=dict)
     spent: dict[str, Spent] = field(default_factory=dict)
+    unconfirmed: tuple[UnconfirmedCreation, ...] = ()
     status: CloudStatus = CloudStatus()
 
     @property
     def provider(self) -> str:
         return self.url.partition(":")[0]
+
+    @property
+    def has_creation_tokens(self) -> bool:
+        """Whether all attempts at a creation make at most one instance."""
+        return self.provider == "aws"

@@ -109,6 +109,12 @@ def create_cloud(
     callback=once_each,
     help="A tenant's monthly spending limit; repeatable. Without one, it cannot create VMs there.",
 )
+@click.option(
+    "--clear-unconfirmed",
+    metavar="ID",
+    multiple=True,
+    help="Stop counting a VM's unconfirmed creation, after a check at the provider; repeatable.",
+)
 @_read_only_option
 @_dry_run_option
 @output_option
@@ -120,6 +126,7 @@ def set_cloud(
     maps: tuple[tuple[str, str], ...],
     unmap: tuple[str, ...],
     limits: tuple[tuple[str, str], ...],
+    clear_unconfirmed: tuple[str, ...],
     read_only: str | None,
     dry_run: bool,
     form: str | None,
@@ -130,9 +137,10 @@ def set_cloud(
         key=None if key_file is None else _read_key(key_file),
         read_only=None if read_only is None else read_only == "on",
         limits={tenant: amount or None for tenant, amount in limits} or None,
+        clear_unconfirmed=list(clear_unconfirmed) or None,
     )
     places = {f"limits/{tenant}": f"--limit {tenant}" for tenant, _ in limits}
-    places |= {"key": "--key-file", "limits": "--limit"}
+    places |= {"key": "--key-file", "limits": "--limit", "clear_unconfirmed": "--clear-unconfirmed"}
     if both := sorted(set(unmap) & {source for source, target in maps if target}):
         raise click.UsageError(f"{', '.join(both)}: specify either --map or --unmap")
     for source, target in (*maps, *((source, "") for source in unmap)):
@@ -143,7 +151,8 @@ def set_cloud(
         places |= {f"{kind}s": "--map", f"{kind}s/{local}": f"--map {source}"}
     if not (patch or dry_run):
         raise click.UsageError(
-            "nothing to change: specify --key-file, --map, --unmap, --limit or --read-only"
+            "nothing to change: specify --key-file, --map, --unmap, --limit, --clear-unconfirmed "
+            "or --read-only"
         )
     with naming_fields(patch, **places):
         answer = invocation.client.patch(path_of("clouds", name), patch, DRY_RUN if dry_run else ())
@@ -151,6 +160,7 @@ def set_cloud(
         _show_login(output, answer)
         return
     words = {"key": "credentials", "read_only": f"read-only {read_only}"}
+    words["clear_unconfirmed"] = "unconfirmed creations cleared"
     show_changed(output, answer, CloudView, lambda _: ", ".join(words.get(f, f) for f in patch))
     warn(invocation, answer.decode(CloudView).warnings)
 

@@ -52,6 +52,10 @@ def cloud_fields(cloud: CloudView) -> list[tuple[str, str]]:
         for name, target in sorted(getattr(cloud, f"{kind}s").items())
     ]
     problem = f"{cloud.problem} (since {out.stamp(cloud.problem_since)})"
+    unconfirmed = (
+        f"{one.vm} ({one.vm_name}): up to {one.instances} instances with the tag novacron={one.tag}"
+        for one in cloud.unconfirmed
+    )
     fields = [
         ("Name", cloud.name),
         ("Id", cloud.id),
@@ -64,6 +68,7 @@ def cloud_fields(cloud: CloudView) -> list[tuple[str, str]]:
         ("Account", cloud.account),
         ("Tag", f"novacron={cloud.tag_prefix}…" if cloud.account else ""),
         ("Maps", "\n".join(maps) or NOTHING),
+        ("Unconfirmed", "\n".join(unconfirmed)),
         ("Limits", "" if cloud.limits else "none, so no VM can be created there"),
     ]
     return [(label, value) for label, value in fields if value]

@@ -515,6 +515,15 @@ RULES: tuple[AlertRule, ...] = (
         summary="The VMs of tenant {tenant} at cloud {cloud} need {value} % of its monthly limit",
     ),
     AlertRule(
+        name="cloud_creation_unconfirmed",
+        figure="novacron_cloud_creations_unconfirmed",
+        by=("cloud",),
+        above=0,
+        for_s=0,
+        severity=Severity.WARNING,
+        summary="{value} creations at cloud {cloud} got no answer: look for unrecorded instances",
+    ),
+    AlertRule(
         name="cloud_deletion_stuck",
         figure="novacron_cloud_deletions_stuck",
         by=("cloud",),

@@ -43,7 +43,8 @@ _KINDS = {
 class Outlook(Struct, frozen=True, kw_only=True):
     """What a tenant has ``spent`` at a cloud, and what both months cost if all its VMs run on.
 
-    ``unpriced`` names the VMs whose cost is not fully known, and so not fully counted.
+    Instances that unconfirmed creations may have made count as running. ``unpriced`` names the VMs
+    whose cost is not fully known, and so not fully counted.
     """
 
     limit: Fraction
@@ -93,7 +94,7 @@ def _in_month_s(since: datetime, now: datetime) -> int:
     return max(0, int((now - max(since, _month_start(now))).total_seconds()))
 
 
-def _while_running(vm: Vm) -> Holding:
+def while_running(vm: Vm) -> Holding:
     return replace(holding_of(vm), addresses=instance_of(vm).address_count)
 
 
@@ -132,12 +133,12 @@ class Billing:
 
     def unpriced(self, vm: Vm) -> tuple[str, ...]:
         """Return what a VM has that lacks a price in this month or the next."""
-        holding = _while_running(vm)
+        holding = while_running(vm)
         both = (*_unpriced(self._this, holding), *_unpriced(self._next, holding))
         return tuple(dict.fromkeys(both))
 
     def price(self, vm: Vm) -> CloudPriceView:
-        tariff, instance, running = self._this, instance_of(vm), _while_running(vm)
+        tariff, instance, running = self._this, instance_of(vm), while_running(vm)
         # The address that an instance is created with is released by a stop.
         stopped = running if instance.launch is None else replace(running, addresses=0)
         unpriced, month_s = _unpriced(tariff, running), tariff.month_s
@@ -174,6 +175,12 @@ class Billing:
                 spent += self._spent(vm, rates)
                 running, running_next = running + rates.running, running_next + rates.running_next
                 unpriced += [vm.name] if rates.is_unpriced else []
+        for creation in cloud.unconfirmed:
+            if creation.holding.tenant == tenant:
+                rate = creation.instances * sum(self._this.rates(creation.holding))
+                spent += rate * _in_month_s(creation.since, self._now)
+                running += rate
+                running_next += creation.instances * sum(self._next.rates(creation.holding))
         so_far = self._of_removed(cloud, tenant) + Fraction(spent, self._this.ticks_in_one)
         return Outlook(
             limit=Fraction(cloud.limits.get(tenant, "0")),
@@ -207,7 +214,7 @@ class Billing:
         disks = tuple((disk.type, disk.size_gib) for disk in own.disks)
         key = own.cloud, own.type, disks, own.address_count, len(own.public_addresses)
         if key not in self._rates:
-            running = _while_running(vm)
+            running = while_running(vm)
             self._rates[key] = _Rates(
                 *self._this.rates(holding_of(vm)),
                 running=sum(self._this.rates(running)),

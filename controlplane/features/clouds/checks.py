@@ -8,7 +8,7 @@ from functools import partial
 
 from controlplane.commands.operations import ADOPT
 from controlplane.features.clouds.billing import NOT_INCLUDED
-from controlplane.features.clouds.port import ResourceType
+from controlplane.features.clouds.port import TAG, ResourceType
 from controlplane.features.clouds.services.calls import billing_now
 from controlplane.features.clouds.services.clouds import limit_views
 from controlplane.services.context import Context, Principal, read_permission
@@ -49,6 +49,15 @@ def _of_cloud(context: Context, cloud: Cloud) -> Iterator[Issue]:
             code=FindingCode.CLOUD_READ_ONLY,
             detail="is read-only, so its VMs cannot be changed",
             remedy=f"unless this is a drill: novacron cloud set {NAME} --read-only off",
+        )
+    for creation in cloud.unconfirmed:
+        yield issue(
+            code=FindingCode.CLOUD_CREATION_UNCONFIRMED,
+            detail=f"may have up to {creation.instances} unrecorded instances from unanswered "
+            f"attempts to create VM {creation.holding.name}, with the tag {TAG}={creation.tag}",
+            remedy="delete those that are no VM's at the provider, then: novacron cloud set "
+            f"{NAME} --clear-unconfirmed {creation.holding.id}",
+            since=creation.since,
         )
     billing = billing_now(context)
     for orphan in status.orphans:
@@ -102,6 +111,7 @@ def cloud_figures(context: Context) -> dict[str, Rows]:
             for cloud in clouds
             for use in limit_views(context, cloud)
         },
+        "novacron_cloud_creations_unconfirmed": {(c.name,): len(c.unconfirmed) for c in clouds},
         "novacron_cloud_deletions_stuck": {
             (cloud.name,): sum(_is_stuck(context, vm) for vm in state.vms_at(cloud.id))
             for cloud in clouds

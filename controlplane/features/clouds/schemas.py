@@ -9,7 +9,7 @@ from msgspec import Meta, Struct
 
 from controlplane.features.clouds.port import ResourceType
 from shared.parts.cloud_instance import InstanceState
-from shared.records.clouds import MAPPINGS_MAX
+from shared.records.clouds import MAPPINGS_MAX, UNCONFIRMED_MAX
 from shared.records.price_lists import Money
 from shared.text.names import Name, OneLine, Reference
 from shared.text.units import KIB
@@ -46,6 +46,7 @@ class CloudPatch(Struct, frozen=True, kw_only=True):
 
     ``images`` and ``flavors`` map the cluster's names to the provider's images and instance types,
     and ``networks`` to ``NETWORK[/SECURITY-GROUP…][/public]``. ``limits`` are monthly, by tenant.
+    ``clear_unconfirmed`` has the VM ids of unconfirmed creations that were checked at the provider.
     """
 
     key: KeyText | None = None
@@ -54,6 +55,7 @@ class CloudPatch(Struct, frozen=True, kw_only=True):
     flavors: Mappings = {}
     networks: Mappings = {}
     limits: Annotated[dict[Reference, Money | None], Meta(max_length=MAPPINGS_MAX)] = {}
+    clear_unconfirmed: Annotated[tuple[Reference, ...], Meta(max_length=UNCONFIRMED_MAX)] = ()
 
 
 class CloudPlan(Struct, frozen=True, kw_only=True):
@@ -84,6 +86,19 @@ class CloudLimitView(Struct, frozen=True, kw_only=True):
     unpriced: tuple[str, ...]
 
 
+class UnconfirmedCreationView(Struct, frozen=True, kw_only=True):
+    """Attempts to create a VM that got no answer. Up to ``instances`` instances may exist without
+    a record, with ``tag`` as the value of the tag ``novacron``. They count against the limit.
+    """
+
+    vm: str
+    vm_name: str
+    tenant: str
+    tag: str
+    since: datetime
+    instances: int
+
+
 class CloudView(Struct, frozen=True, kw_only=True):
     """An account at a provider. Tenants see its maps and their own limit, and no ``account``.
 
@@ -112,6 +127,7 @@ class CloudView(Struct, frozen=True, kw_only=True):
     listed_at: datetime | None
     problem: str
     problem_since: datetime | None
+    unconfirmed: tuple[UnconfirmedCreationView, ...] = ()
     warnings: tuple[str, ...] = ()
 
 

@@ -153,6 +153,7 @@ class FindingCode(enum.StrEnum):
     CLOUD_ORPHAN = "cloud_orphan"
     CLOUD_LIMIT_USED = "cloud_limit_used"
     CLOUD_VM_FAULT = "cloud_vm_fault"
+    CLOUD_CREATION_UNCONFIRMED = "cloud_creation_unconfirmed"
     CLOUD_DELETION_STUCK = "cloud_deletion_stuck"
     EVENT_RULE_DISABLED = "event_rule_disabled"
     HUB_SILENT = "hub_silent"

@@ -86,6 +86,32 @@ def test_deletion_during_an_unanswered_creation_finds_and_deletes_the_instance()
     run(story)
 
 
+def test_creation_fails_after_two_unanswered_attempts_which_count_until_cleared() -> None:
+    async def story(bench: CloudBench) -> None:
+        await bench.change(limits={"default": "40"})
+        faults = iter(["throttled", "lost", "throttled", "throttled", "lost"])
+        bench.fault_of = lambda name: next(faults, None) if name == "create" else None
+        with (
+            patch.object(bench.cloud, "instances", tuple),
+            patch.object(bench, "_complaints", lambda before: ()),
+        ):
+            failed = await bench.done(bench.create(), "failed")
+        assert (failed.error.code, len(bench.cloud.created)) == ("outcome_unknown", 2)
+        tag = bench.cloud.created[0].tag
+        assert tag in failed.error.detail
+        assert tag in findings(bench)["cloud_creation_unconfirmed"]
+        with pytest.raises(CloudLimitExceeded):
+            await bench.create("web-2")
+
+        for instance_id in list(bench.cloud.machines):
+            bench.cloud.terminate(instance_id)
+        bench.cloud.created.clear()
+        await bench.change(clear_unconfirmed=(failed.target,))
+        await bench.done(bench.create("web-2"))
+
+    run(story)
+
+
 def test_refusals_end_operations_with_the_providers_message() -> None:
     async def story(bench: CloudBench) -> None:
         await bench.done(bench.create())

@@ -14,7 +14,7 @@ import yaml
 from msgspec.structs import replace
 
 from controlplane.cli.vm.commands import new_output
-from controlplane.features.clouds.commands.progress import MarkStale, ObserveInstance
+from controlplane.features.clouds.commands.progress import BeginRequest, MarkStale, ObserveInstance
 from controlplane.features.clouds.port import TAG
 from shared.errors import CloudUnreachable
 from shared.model import Vm
@@ -22,7 +22,7 @@ from tests.worlds.cli.fake_api import FakeTerminal, served
 from tests.worlds.cli.fixtures import cell
 from tests.worlds.cli.real_api import Person, RealApi
 from tests.worlds.core.world import ready_image
-from tests.worlds.features.clouds import KEY, connect_cloud
+from tests.worlds.features.clouds import KEY, connect_cloud, create_at_cloud
 
 __all__ = ["cell"]
 
@@ -130,6 +130,15 @@ def test_explain_compares_prices_and_its_command_creates_the_vm_there(admin, api
     command = shlex.split(explained[-1])[1:]
     assert "web-c would be created at cloud amazon" in admin.does(" ".join(command), "--dry-run")
     assert admin.stdout.count("Traffic and taxes are not included") == 1
+
+
+def test_unconfirmed_creation_is_shown_and_cleared(admin, api):
+    operation = api.loop.run_until_complete(create_at_cloud(api.world.context, "web"))
+    api.world.apply(BeginRequest(operation_id=operation.id))
+    api.loop.run_until_complete(api.world.call("POST vms/web/actions/release"))
+    assert f"{operation.target} (web): up to 1 instances" in admin.does("cloud show amazon")
+    admin.does(f"cloud set amazon --clear-unconfirmed {operation.target}")
+    assert "Unconfirmed" not in admin.does("cloud show amazon")
 
 
 def test_price_list_takes_the_providers_names_and_is_exported_without_cloud_vms(

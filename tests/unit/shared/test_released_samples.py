@@ -36,7 +36,7 @@ RELEASES = ROOT / "tests" / "data" / "samples"
 INSIDE_OTHERS = frozenset(
     {"Record", "Term", "BootSpec", "DiskSpec", "NicSpec", "GroupRule", "PlacementSpec", "HaSpec"}
     | {"GroupStatus", "GroupTimes", "GroupVersion", "Scaling"}
-    | {"CloudStatus", "InstanceType", "Orphan", "Spent"}
+    | {"CloudStatus", "InstanceType", "Orphan", "Spent", "UnconfirmedCreation"}
     | {"EventRuleStatus", "Exemption", "RuleLogEntry"}
     | {"MigrationSpec", "VmSpec", "Condition", "GuestRequest", "Attempt", "Problem", "VmStatus"}
     | {"CpuFacts", "NumaCell", "PoolFacts", "VersionFacts", "Inventory", "OperationStep", "Sample"}

@@ -13,7 +13,15 @@ from shared.parts.cloud_instance import (
     MappedName,
     Requested,
 )
-from shared.records.clouds import Cloud, CloudStatus, InstanceType, Orphan, Spent
+from shared.records.clouds import (
+    Cloud,
+    CloudStatus,
+    InstanceType,
+    Orphan,
+    Spent,
+    UnconfirmedCreation,
+)
+from shared.records.ledger import Holding
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
 INSTANCE = CloudInstance(
@@ -71,6 +79,14 @@ CLOUD = Cloud(
     owners={"image:debian-13": "tenant-1"},
     limits={"tenant-1": "200"},
     spent={"tenant-1": Spent("2026-01", "1.5")},
+    unconfirmed=(
+        UnconfirmedCreation(
+            holding=Holding(id="vm-2", tenant="tenant-1", name="web-2", flavor="amazon/m5d.large"),
+            tag="cluster-1/vm-2",
+            since=AT,
+            instances=2,
+        ),
+    ),
     status=CloudStatus(
         listed_at=AT,
         problem="timed out",

@@ -80,6 +80,8 @@ groups:
         expr: max by (cloud) (last_over_time(novacron_cloud_unreachable[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:cloud_limit_used_percent
         expr: max by (cloud, tenant) (last_over_time(novacron_cloud_limit_used_percent[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:cloud_creations_unconfirmed
+        expr: max by (cloud) (last_over_time(novacron_cloud_creations_unconfirmed[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:cloud_deletions_stuck
         expr: max by (cloud) (last_over_time(novacron_cloud_deletions_stuck[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:event_rule_disabled
@@ -405,6 +407,13 @@ groups:
         annotations:
           summary: "The VMs of tenant {{ $labels.tenant }} at cloud {{ $labels.cloud }} need {{ $value | printf `%.0f` }} % of its monthly limit"
           runbook_url: docs/runbooks/cloud-limit-used.md
+      - alert: NovaCronCloudCreationUnconfirmed
+        expr: novacron:cloud_creations_unconfirmed > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value | printf `%.0f` }} creations at cloud {{ $labels.cloud }} got no answer: look for unrecorded instances"
+          runbook_url: docs/runbooks/cloud-creation-unconfirmed.md
       - alert: NovaCronCloudDeletionStuck
         expr: novacron:cloud_deletions_stuck > 0
         labels:

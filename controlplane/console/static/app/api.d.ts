@@ -1536,6 +1536,7 @@ export interface CloudOffer {
  * Changes to a cloud; null removes an entry. A new `key` must be of the same account. `images`
  * and `flavors` map the cluster's names to the provider's images and instance types, and
  * `networks` to `NETWORK[/SECURITY-GROUP…][/public]`. `limits` are monthly, by tenant.
+ * `clear_unconfirmed` has the VM ids of unconfirmed creations that were checked at the provider.
  */
 export interface CloudPatchInput {
   key?: string | null;
@@ -1544,6 +1545,7 @@ export interface CloudPatchInput {
   flavors?: Record<string, string | null>;
   networks?: Record<string, string | null>;
   limits?: Record<string, string | null>;
+  clear_unconfirmed?: string[];
 }
 
 /**
@@ -1625,6 +1627,7 @@ export interface CloudView {
   listed_at: string | null;
   problem: string;
   problem_since: string | null;
+  unconfirmed: UnconfirmedCreationView[];
   warnings: string[];
 }
 
@@ -7208,6 +7211,19 @@ export interface TrustView {
 export interface Unanswered {
   node: string;
   since: string;
+}
+
+/**
+ * Attempts to create a VM that got no answer. Up to `instances` instances may exist without a
+ * record, with `tag` as the value of the tag `novacron`. They count against the limit.
+ */
+export interface UnconfirmedCreationView {
+  vm: string;
+  vm_name: string;
+  tenant: string;
+  tag: string;
+  since: string;
+  instances: number;
 }
 
 /**

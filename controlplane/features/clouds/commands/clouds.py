@@ -66,6 +66,7 @@ class ChangeCloud(Struct, frozen=True, kw_only=True, tag="change_cloud"):
     flavors: dict[str, InstanceType | None] = {}
     networks: dict[str, str | None] = {}
     limits: dict[str, str | None] = {}
+    clear_unconfirmed: tuple[str, ...] = ()
 
     def decide(self, transaction: Transaction) -> str:
         cloud = transaction.resource(Cloud, self.cloud_id)
@@ -78,6 +79,11 @@ class ChangeCloud(Struct, frozen=True, kw_only=True, tag="change_cloud"):
             flavors=_merged("flavors", cloud.flavors, self.flavors),
             networks=_merged("networks", cloud.networks, self.networks),
             limits=_merged("limits", cloud.limits, self.limits),
+            unconfirmed=tuple(
+                creation
+                for creation in cloud.unconfirmed
+                if creation.holding.id not in self.clear_unconfirmed
+            ),
         )
         owners = dict(cloud.owners)
         for word, changes in (("image", self.images), ("network", self.networks)):

@@ -17,7 +17,14 @@ from controlplane.commands.operations import (
     vm_removed,
 )
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.features.clouds.billing import NOT_INCLUDED, Billing, instance_of, run_s_of
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
+from controlplane.features.clouds.billing import (
+    NOT_INCLUDED,
+    Billing,
+    instance_of,
+    run_s_of,
+    while_running,
+)
 from controlplane.features.clouds.commands.clouds import check_writable
 from controlplane.features.clouds.port import TAG, Instance
 from shared.derived.problems import problem
@@ -27,7 +34,7 @@ from shared.model import Operation, Problem, StepState, Vm, VmSpec
 from shared.parts.cloud_instance import CloudInstance, InstanceState
 from shared.parts.spec_parts import MEMORY_MIB_MAX, MEMORY_MIB_MIN, VCPUS_MAX
 from shared.records.cloud_init import SealedSeed
-from shared.records.clouds import Cloud
+from shared.records.clouds import Cloud, UnconfirmedCreation
 from shared.records.price_lists import PriceList, month_of
 
 # The provider accepts the request; then the result is seen there.
@@ -109,6 +116,7 @@ def cost_note(billing: Billing, vm: Vm) -> str:
 def remove_vm(transaction: Transaction, vm: Vm, event: str, notes: tuple[str, ...] = ()) -> None:
     """Delete a VM's record; its deletion or release succeeds."""
     _keep_cost(transaction, vm)
+    _keep_attempts(transaction, vm, is_found=False)
     transaction.event(event, vm.id, _BY, tenant=vm.tenant, name=vm.name)
     end_last_operations(transaction, vm, notes)
     vm_removed(transaction, vm)
@@ -119,6 +127,26 @@ def _keep_cost(transaction: Transaction, vm: Vm) -> None:
         billing = Billing(transaction.all_of(PriceList), transaction.now)
         cloud = transaction.resource(Cloud, instance_of(vm).cloud)
         transaction.put(billing.with_removed(cloud, vm))
+
+
+def _keep_attempts(transaction: Transaction, vm: Vm, *, is_found: bool) -> None:
+    """Record the attempts that no instance accounts for, as a VM gets its instance or is removed.
+
+    A listing cannot prove that they have created nothing, so only a person clears them.
+    """
+    instance = instance_of(vm)
+    if instance.id or instance.launch is None or not has_level(transaction, REVIEW_LEVEL):
+        return
+    cloud = transaction.resource(Cloud, instance.cloud)
+    count = instance.launch.attempts - is_found
+    if count > 0 and not (is_found and cloud.has_creation_tokens):
+        creation = UnconfirmedCreation(
+            holding=replace(while_running(vm), labels={}),
+            tag=instance.tag,
+            since=vm.created_at,
+            instances=count,
+        )
+        transaction.put(replace(cloud, unconfirmed=(*cloud.unconfirmed, creation)))
 
 
 def _with_request(transaction: Transaction, operation: Operation, state: StepState) -> Operation:
@@ -160,6 +188,8 @@ class ObserveInstance(Struct, frozen=True, kw_only=True):
         instance = instance_of(vm)
         if not instance.exists:
             _keep_cost(transaction, before)
+        if instance.id:
+            _keep_attempts(transaction, before, is_found=True)
         if vm.seed is not None and instance.id:
             transaction.delete(SealedSeed, vm.seed)
             vm = replace(vm, seed=None)
@@ -217,9 +247,25 @@ class BeginRequest(Struct, frozen=True, kw_only=True):
         check_writable(transaction.resource(Cloud, instance.cloud))
         operation = replace(operation, notes=tuple(dict.fromkeys((*operation.notes, *self.notes))))
         transaction.put(_with_request(transaction, operation, StepState.RUNNING))
-        if operation.kind == CREATE and instance.launch is not None:
-            launch = replace(instance.launch, attempts=instance.launch.attempts + 1)
-            put_vm(transaction, replace(vm, cloud=replace(instance, launch=launch)))
+        if operation.kind == CREATE:
+            _add_attempts(transaction, vm, 1)
+
+
+def _add_attempts(transaction: Transaction, vm: Vm, count: int) -> None:
+    instance = instance_of(vm)
+    if instance.launch is not None:
+        launch = replace(instance.launch, attempts=instance.launch.attempts + count)
+        put_vm(transaction, replace(vm, cloud=replace(instance, launch=launch)))
+
+
+class CreationUnsent(Struct, frozen=True, kw_only=True):
+    """Takes back an attempt that certainly had no effect, even if its operation has ended."""
+
+    vm_id: str
+
+    def decide(self, transaction: Transaction) -> None:
+        if (vm := transaction.find(Vm, self.vm_id)) is not None:
+            _add_attempts(transaction, vm, -1)
 
 
 class RequestUnsent(Struct, frozen=True, kw_only=True):
@@ -242,6 +288,7 @@ class RequestAccepted(Struct, frozen=True, kw_only=True):
     def decide(self, transaction: Transaction) -> None:
         vm = transaction.find(Vm, self.vm_id)
         if vm is not None and self.instance_id and not instance_of(vm).id:
+            _keep_attempts(transaction, vm, is_found=True)
             put_vm(transaction, replace(vm, cloud=replace(instance_of(vm), id=self.instance_id)))
         if (operation := transaction.find(Operation, self.operation_id)) is not None:
             transaction.put(_with_request(transaction, operation, StepState.DONE))

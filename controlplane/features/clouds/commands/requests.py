@@ -52,7 +52,7 @@ from shared.model import Operation, OperationStep, Power, StepState, Vm, VmPhase
 from shared.parts.cloud_instance import CloudInstance
 from shared.parts.spec_parts import GuestSpec, HaSpec
 from shared.records.cloud_init import SealedSeed
-from shared.records.clouds import VMS_PER_CLOUD_MAX, Cloud
+from shared.records.clouds import UNCONFIRMED_MAX, VMS_PER_CLOUD_MAX, Cloud
 from shared.records.price_lists import PriceList
 from shared.runtime.ids import domain_uuid, looks_like_id
 from shared.text.names import LABELS_MAX
@@ -102,6 +102,11 @@ def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> Outlook:
     """
     check_writable(cloud)
     others = _with_room(transaction, cloud)
+    if len(cloud.unconfirmed) >= UNCONFIRMED_MAX:
+        raise StateConflict(
+            f"cloud {cloud.name} has {len(cloud.unconfirmed)} unconfirmed creations: have an "
+            f"administrator check and clear them (novacron cloud show {cloud.name})"
+        )
     billing = Billing(transaction.all_of(PriceList), transaction.now)
     if unpriced := billing.unpriced(vm):
         remedy = f"novacron price-list create --cloud {cloud.name}"
@@ -111,12 +116,15 @@ def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> Outlook:
         raise ValidationFailed(tuple(faults))
     outlook = billing.outlook(cloud, vm.tenant, (*others, vm))
     if outlook.needed > outlook.limit or not outlook.limit:
+        unconfirmed = sum(c.instances for c in cloud.unconfirmed if c.holding.tenant == vm.tenant)
+        included = f". This includes {unconfirmed} instances whose creation is unconfirmed"
         raise CloudLimitExceeded(
             f"with this VM, and all of them running, the tenant's VMs at cloud {cloud.name} would "
             f"cost {billing.text(outlook.this_month)} {billing.currency} this month and "
             f"{billing.text(outlook.next_month)} next month, but its limit is "
             f"{billing.text(outlook.limit)}: delete VMs there, or have an administrator raise the "
             f"limit (novacron cloud set {cloud.name} --limit TENANT=AMOUNT)"
+            f"{included if unconfirmed else ''}"
         )
     return outlook
 

@@ -76,10 +76,6 @@ class Inventory:
             self._settles[vm.id] = attempts, now_s() + self._pace.settle_s
         return not attempts or self.listed_s >= self._settles[vm.id][1]
 
-    def note_unsent(self, vm: Vm, attempts: int) -> None:
-        """Note that a creation attempt certainly had no effect, so one search is enough."""
-        self._settles[vm.id] = attempts, now_s()
-
     async def poll(self, api: CloudApi) -> tuple[Instance, ...]:
         """List the instances, and record what has changed."""
         began_s, instances = now_s(), await api.instances()

@@ -15,6 +15,7 @@ from controlplane.features.clouds.billing import Billing, instance_of
 from controlplane.features.clouds.commands.progress import (
     TAG_STAYS,
     BeginRequest,
+    CreationUnsent,
     FailRequest,
     RemoveCloudVm,
     RequestAccepted,
@@ -39,7 +40,7 @@ from shared.errors import CloudNotAsked, CloudRefused, Overloaded
 from shared.model import Operation, StepState, Vm
 from shared.parts.cloud_instance import InstanceState
 from shared.records.cloud_init import SealedSeed, Seed, owner_of
-from shared.records.clouds import Cloud
+from shared.records.clouds import CREATION_ATTEMPTS_MAX, Cloud
 from shared.records.price_lists import PriceList
 from shared.runtime.codec import unpack
 
@@ -78,6 +79,14 @@ class RequestSender:
         known = instance_of(vm)
         if known.id or known.launch is None or not self._inventory.is_absent(vm):
             return
+        if known.launch.attempts >= CREATION_ATTEMPTS_MAX:
+            detail = (
+                f"cloud {self._cloud.name} has not answered {known.launch.attempts} attempts to "
+                "create the instance, and lists none. Each may have created one: before you "
+                f"retry, have the provider's account searched for the tag {TAG}={known.tag}"
+            )
+            await self._fail(operation, "outcome_unknown", detail)
+            return
         new = NewInstance(
             name=vm.name,
             tag=known.tag,
@@ -94,11 +103,11 @@ class RequestSender:
         try:
             instance_id = await self._api.create(new)
         except CloudRefused as refusal:
-            self._inventory.note_unsent(vm, known.launch.attempts + 1)
+            await self._term.applier.submit(CreationUnsent(vm_id=vm.id))
             earlier = "; if an earlier attempt has created an instance, that becomes a finding"
             await self._refused(operation, refusal, earlier if known.launch.attempts else "")
         except (CloudNotAsked, Overloaded):
-            self._inventory.note_unsent(vm, known.launch.attempts + 1)
+            await self._term.applier.submit(CreationUnsent(vm_id=vm.id))
             raise
         else:
             await self._accepted(operation, instance_id)

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.features.clouds.commands.clouds import (
     ChangeCloud,
     CreateCloud,
@@ -22,6 +23,7 @@ from controlplane.features.clouds.schemas import (
     CloudPlan,
     CloudView,
     NewCloud,
+    UnconfirmedCreationView,
 )
 from controlplane.features.clouds.secret import account_of, with_key
 from controlplane.features.clouds.services.calls import billing_now, calling
@@ -127,6 +129,16 @@ async def _change(
         for name, target in patch.networks.items()
         if target is not None and (why := nic_error(cloud.provider, nic_of(target)))
     ]
+    if patch.clear_unconfirmed:
+        require_level(context.state, REVIEW_LEVEL, "clearing unconfirmed creations")
+    unconfirmed = {creation.holding.id for creation in cloud.unconfirmed}
+    for index, vm_id in enumerate(patch.clear_unconfirmed):
+        if vm_id not in unconfirmed:
+            message = (
+                f"no unconfirmed creation has the VM id {vm_id!r}: see novacron cloud show "
+                f"{cloud.name}"
+            )
+            faults.append(FieldError(f"/clear_unconfirmed/{index}", "not_found", message))
     limits = dict(_limits(context, cloud, patch, faults))
     if patch.key is not None:
         try:
@@ -154,6 +166,7 @@ async def _change(
         flavors=flavors,
         networks=patch.networks,
         limits=limits,
+        clear_unconfirmed=patch.clear_unconfirmed,
     )
     return command, identity
 
@@ -240,6 +253,17 @@ def _view(context: Context, stored: Versioned[Cloud]) -> CloudView:
         listed_at=status.listed_at,
         problem=status.problem and f"{status.summary}: {status.problem}",
         problem_since=status.problem_since,
+        unconfirmed=tuple(
+            UnconfirmedCreationView(
+                vm=creation.holding.id,
+                vm_name=creation.holding.name,
+                tenant=creation.holding.tenant,
+                tag=creation.tag,
+                since=creation.since,
+                instances=creation.instances,
+            )
+            for creation in cloud.unconfirmed
+        ),
     )
 
 
@@ -261,6 +285,7 @@ def _narrowed(context: Context, principal: Principal, view: CloudView) -> CloudV
         images=only_open("image", view.images),
         networks=only_open("network", view.networks),
         limits=tuple(limit for limit in view.limits if limit.tenant == tenant),
+        unconfirmed=tuple(one for one in view.unconfirmed if one.tenant == tenant),
         problem=view.problem.partition(":")[0],
     )
 

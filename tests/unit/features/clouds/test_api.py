@@ -12,7 +12,15 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.holdings import held_by
-from controlplane.features.clouds.commands.progress import ObserveInstance, RemoveCloudVm
+from controlplane.commands.upgrade import REVIEW_LEVEL
+from controlplane.features.clouds.checks import cloud_figures
+from controlplane.features.clouds.commands.progress import (
+    BeginRequest,
+    CreationUnsent,
+    ObserveInstance,
+    RemoveCloudVm,
+    RequestAccepted,
+)
 from controlplane.features.clouds.port import TAG
 from controlplane.features.clouds.services.clouds import CLOUDS
 from controlplane.features.clouds.user_data import user_data_of
@@ -169,6 +177,78 @@ async def test_limit_counts_what_deleted_vms_have_cost_in_this_month(world: Clou
     assert (await world.limit("20"))["this_month"] == "2.00"
     world.clock.at += timedelta(days=30)
     assert (await world.limit("20"))["this_month"] == "0.00"
+
+
+async def attempted(world: CloudWorld, attempts: int) -> tuple[str, str]:
+    """Return a new VM's id and operation, after a throttled call and some without an answer."""
+    operation = await world.create("web")
+    for _ in range(attempts + 1):
+        world.apply(BeginRequest(operation_id=operation["id"]))
+    world.apply(CreationUnsent(vm_id=operation["target"]))
+    return operation["target"], operation["id"]
+
+
+@pytest.mark.parametrize(
+    ("provider", "attempts", "end", "unconfirmed"),
+    [
+        ("openstack", 0, "deleted", 0),
+        ("openstack", 1, "deleted", 1),
+        ("openstack", 2, "released", 2),
+        ("openstack", 1, "accepted", 0),
+        ("openstack", 1, "listed", 0),
+        ("openstack", 2, "accepted", 1),
+        ("openstack", 2, "listed", 1),
+        ("aws", 2, "accepted", 0),
+        ("aws", 1, "deleted", 1),
+    ],
+)
+async def test_attempts_that_no_instance_accounts_for_count_against_the_limit(
+    world: CloudWorld, provider: str, attempts: int, end: str, unconfirmed: int
+) -> None:
+    (stored,) = world.state.all_of(Cloud)
+    world.state.put(replace(stored.record, url=f"{provider}://x"), stored.revision)
+    vm_id, operation_id = await attempted(world, attempts)
+    if end in ("accepted", "listed"):
+        found = world.cloud.add("web", "t3.small", (10,))
+        if end == "accepted":
+            world.apply(
+                RequestAccepted(vm_id=vm_id, operation_id=operation_id, instance_id=found.id)
+            )
+        world.apply(ObserveInstance(vm_id=vm_id, seen=found))
+    if end == "released":
+        await world.call("POST vms/web/actions/release")
+    else:
+        world.apply(RemoveCloudVm(operation_id=(await world.call("DELETE vms/web"))["id"]))
+
+    cloud = await world.call("GET clouds/amazon")
+    assert sum(creation["instances"] for creation in cloud["unconfirmed"]) == unconfirmed
+    assert cloud["limits"][0]["next_month"] == ("0.00", "15.88", "31.76")[unconfirmed]
+
+
+async def test_unconfirmed_creation_costs_and_alerts_until_it_is_cleared(world: CloudWorld) -> None:
+    vm_id, _ = await attempted(world, 2)
+    await world.call("POST vms/web/actions/release")
+    world.clock.at += timedelta(days=3)
+    assert (await world.limit("40"))["spent"] == "3.08"
+    assert "includes 2 instances whose" in (await world.create("next", 409))["detail"]
+    assert cloud_figures(world.context)["novacron_cloud_creations_unconfirmed"] == {("amazon",): 1}
+    stranger = Principal("other", frozenset({CLOUDS.reads}), Scope(tenant="tenant-other"))
+    assert (await get_item(world.context, stranger, CLOUDS, "amazon")).unconfirmed == ()
+    assert await world.errors("PATCH clouds/amazon", {"clear_unconfirmed": [vm_id, "web"]}) == {
+        "/clear_unconfirmed/1": "not_found"
+    }
+    cleared = await world.call("PATCH clouds/amazon", {"clear_unconfirmed": [vm_id]})
+    assert (cleared["unconfirmed"], cleared["limits"][0]["this_month"]) == ([], "0.00")
+
+
+async def test_attempts_are_not_recorded_before_the_upgrade_is_finalized(world: CloudWorld) -> None:
+    (stored,) = world.state.all_of(Cluster)
+    world.state.put(replace(stored.record, schema_level=REVIEW_LEVEL - 1), stored.revision)
+    vm_id, _ = await attempted(world, 2)
+    await world.call("POST vms/web/actions/release")
+    assert world.state.named(Cloud, "amazon").unconfirmed == ()
+    refused = await world.call("PATCH clouds/amazon", {"clear_unconfirmed": [vm_id]}, 409)
+    assert refused["code"] == "upgrade_unfinished"
 
 
 async def test_what_has_no_price_is_not_created_and_is_never_free(world: CloudWorld) -> None:

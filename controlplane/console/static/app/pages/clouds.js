@@ -110,6 +110,21 @@ function Cloud({ cloud }) {
         { look: "warn", actions: action("End read-only", () => actions.setReadOnly(cloud, false)) },
         "This cloud is read-only: nothing is changed at the provider.",
       ),
+    cloud.unconfirmed.map((creation) =>
+      h(
+        Band,
+        {
+          look: "warn",
+          actions: action(
+            "Clear",
+            () => actions.clearUnconfirmed(cloud, creation),
+            `Clear the creation of ${creation.vm_name}`,
+          ),
+        },
+        `Attempts to create ${creation.vm_name} got no answer. Up to ${creation.instances} ` +
+          `unrecorded instances with the tag novacron=${creation.tag} count against the limit.`,
+      ),
+    ),
     h(Limits, { cloud }),
     may("cluster:read") && h(Resources, { cloud }),
     h(

@@ -151,6 +151,16 @@ export function setReadOnly(cloud, isReadOnly) {
   });
 }
 
+/** @param {CloudView} cloud @param {CloudView["unconfirmed"][number]} creation */
+export function clearUnconfirmed(cloud, { vm, vm_name: name, tag }) {
+  ask({
+    title: `Clear the unconfirmed creation of ${name}?`,
+    text: `First search the provider's account for the tag novacron=${tag}, and delete the instances that are no VM's.`,
+    verb: "Clear",
+    run: () => change(cloud, { clear_unconfirmed: [vm] }),
+  });
+}
+
 /** @param {CloudView} cloud */
 export function remove(cloud) {
   ask({
