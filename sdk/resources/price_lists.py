@@ -61,6 +61,7 @@ class PriceListsResource(Resource):
         backdate: bool | UnsetType = UNSET,
         cloud: str | UnsetType | None = UNSET,
         bills_stopped: bool | UnsetType | None = UNSET,
+        billing_unit_s: int | UnsetType | None = UNSET,
         **options: Unpack[WriteOptions],
     ) -> PriceListView:
         """Create a price list for VMs and volumes, effective from a given month.
@@ -72,7 +73,9 @@ class PriceListsResource(Resource):
         those of surcharges by a label with its value, as ``os=windows``. A list for a ``cloud``
         has the provider's instance types as flavors, its disk types as pools, the snapshot
         price as ``default``, and public addresses. ``bills_stopped``: stopped instances cost as
-        much as running ones; by default they do at OpenStack, and not at AWS.
+        much as running ones; by default they do at OpenStack, and not at AWS. Each instance's
+        time is rounded up to ``billing_unit_s``: by default an hour at OpenStack, and a minute
+        at AWS.
 
         ``POST /api/v1/price-lists``
         """
@@ -97,6 +100,7 @@ class PriceListsResource(Resource):
                 "backdate": backdate,
                 "cloud": cloud,
                 "bills_stopped": bills_stopped,
+                "billing_unit_s": billing_unit_s,
             },
             **options,
         ).decode(PriceListView)

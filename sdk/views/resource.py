@@ -172,6 +172,7 @@ class PriceListView(Struct, frozen=True):
     label_month: dict[str, str] = {}
     cloud: str | None = None
     bills_stopped: bool = False
+    billing_unit_s: int | None = None
     warnings: tuple[str, ...] = ()
 
 

@@ -113,6 +113,11 @@ class Cloud(Record, frozen=True, kw_only=True):
         return self.url.partition(":")[0]
 
     @property
+    def usual_billing_unit_s(self) -> int:
+        """The billing unit of a price list that states none."""
+        return 60 if self.provider == "aws" else 3600
+
+    @property
     def has_creation_tokens(self) -> bool:
         """Whether all attempts at a creation make at most one instance."""
         return self.provider == "aws"

@@ -35,6 +35,8 @@ Month = Annotated[
         max_length=7, pattern=r"^2[0-9]{3}-(0[1-9]|1[0-2])$", description="a month, such as 2027-01"
     ),
 ]
+# No provider's prices by the hour have a longer unit than a day.
+BillingUnit = Annotated[int, Meta(ge=1, le=86_400)]
 Currency = Annotated[
     str, Meta(max_length=3, pattern=r"^[A-Z]{3}$", description="three capital letters, such as EUR")
 ]
@@ -79,6 +81,7 @@ class PriceList(Record, frozen=True, kw_only=True):
 
     A list for a ``cloud``, by name, prices the provider's instance types as flavors and its disk
     types as pools. ``bills_stopped``: a stopped instance there costs as much as a running one.
+    The provider bills each begun ``billing_unit_s``; a list from before 0.8 has none.
     """
 
     name: str
@@ -98,6 +101,7 @@ class PriceList(Record, frozen=True, kw_only=True):
     label_month: dict[str, str] = field(default_factory=dict)
     cloud: str = ""
     bills_stopped: bool = False
+    billing_unit_s: int | None = None
 
 
 def price_key(name: str) -> str:

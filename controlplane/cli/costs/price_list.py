@@ -58,11 +58,13 @@ _HELP = {
     "label_hour": "Hourly surcharge for a running VM with this label; repeatable.",
     "label_month": "Monthly surcharge for a VM with this label, even if stopped; repeatable.",
 }
+_BILLING_UNITS_S = {"second": 1, "minute": 60, "hour": 3600, "day": 86_400}
 _OPTION_OF_POINTER = {f"/{field}": f"--{field.replace('_', '-')}" for field in _PRICES} | {
     "/first_month": "--from",
     "/currency": "--currency",
     "/cloud": "--cloud",
     "/bills_stopped": "--bills-stopped",
+    "/billing_unit_s": "--billing-unit",
     "/description": "--description",
 }
 
@@ -99,6 +101,11 @@ def _price_options(command: Callable[..., None]) -> Callable[..., None]:
     type=click.Choice(["on", "off"]),
     help="Stopped instances cost as much as running ones.  [default: on at OpenStack, off at AWS]",
 )
+@click.option(
+    "--billing-unit",
+    type=click.Choice(list(_BILLING_UNITS_S)),
+    help="Round each instance's time up to this.  [default: hour at OpenStack, minute at AWS]",
+)
 @_price_options
 @click.option("--description", default="", help="Description, such as what has changed.")
 @yes_option
@@ -112,6 +119,7 @@ def create_price_list(
     currency: str,
     cloud: str | None,
     bills_stopped: str | None,
+    billing_unit: str | None,
     description: str,
     yes: bool,
     form: str | None,
@@ -132,6 +140,7 @@ def create_price_list(
     body: dict[str, Any] = {"name": name, "first_month": first_month, "currency": currency.upper()}
     body |= {"description": description} | _given(prices)
     body |= given(cloud=cloud, bills_stopped=bills_stopped and bills_stopped == "on")
+    body |= given(billing_unit_s=_BILLING_UNITS_S.get(billing_unit or ""))
     with naming_options(_OPTION_OF_POINTER):
         try:
             answer = invocation.client.post(path_of("price-lists"), body)
@@ -229,6 +238,8 @@ def _fields(seen: PriceListView) -> list[tuple[str, str]]:
     if seen.cloud:
         billed = "cost as much as running ones" if seen.bills_stopped else "cost only their disks"
         fields += [("Cloud", f"{seen.cloud}\n{NOT_INCLUDED}"), ("Stopped VMs", billed)]
+        if seen.billing_unit_s:
+            fields.append(("Billing unit", f"{seen.billing_unit_s} s"))
     for field, (key, own_subject, unit) in _PRICES.items():
         subject, prices = _AT_CLOUD.get(field) if seen.cloud else own_subject, getattr(seen, field)
         if subject is None:

@@ -20,6 +20,7 @@ from controlplane.features.costs.prices import (
     Item,
     ItemKind,
     Tariff,
+    billed_s,
     decimal_text,
     item_name,
     rounded,
@@ -172,13 +173,13 @@ class Billing:
         for vm in vms:
             if vm.tenant == tenant and instance_of(vm).state is not InstanceState.GONE:
                 rates = self._rates_of(vm)
-                spent += self._spent(vm, rates)
+                spent += self._spent(cloud, vm, rates)
                 running, running_next = running + rates.running, running_next + rates.running_next
                 unpriced += [vm.name] if rates.is_unpriced else []
         for creation in cloud.unconfirmed:
             if creation.holding.tenant == tenant:
                 rate = creation.instances * sum(self._this.rates(creation.holding))
-                spent += rate * _in_month_s(creation.since, self._now)
+                spent += rate * self._billed_s(cloud, _in_month_s(creation.since, self._now))
                 running += rate
                 running_next += creation.instances * sum(self._next.rates(creation.holding))
         so_far = self._of_removed(cloud, tenant) + Fraction(spent, self._this.ticks_in_one)
@@ -193,7 +194,7 @@ class Billing:
     def with_removed(self, cloud: Cloud, vm: Vm) -> Cloud:
         """Return a cloud that remembers what a VM, which is leaving it, has cost in this month."""
         amount = self._of_removed(cloud, vm.tenant) + Fraction(
-            self._spent(vm, self._rates_of(vm)), self._this.ticks_in_one
+            self._spent(cloud, vm, self._rates_of(vm)), self._this.ticks_in_one
         )
         spent = {tenant: past for tenant, past in cloud.spent.items() if past.month == self.month}
         text = decimal_text(rounded(amount, PRICE_DECIMALS), PRICE_DECIMALS)
@@ -203,10 +204,16 @@ class Billing:
         past = cloud.spent.get(tenant)
         return Fraction(past.amount if past is not None and past.month == self.month else 0)
 
-    def _spent(self, vm: Vm, rates: _Rates) -> int:
+    def _spent(self, cloud: Cloud, vm: Vm, rates: _Rates) -> int:
+        """A unit is billed from its first moment, so what exists or runs has at least a second."""
         instance = instance_of(vm)
-        held_s = _in_month_s(vm.created_at, self._now) if instance.exists else 0
-        return rates.held * held_s + rates.run * run_s_of(instance, self._now)
+        held_s = max(1, _in_month_s(vm.created_at, self._now)) if instance.exists else 0
+        run_s = max(int(instance.running_since is not None), run_s_of(instance, self._now))
+        return rates.held * self._billed_s(cloud, held_s) + rates.run * self._billed_s(cloud, run_s)
+
+    def _billed_s(self, cloud: Cloud, used_s: int) -> int:
+        unit_s = self._this.billing_units_s.get(cloud.name)
+        return billed_s(used_s, unit_s or cloud.usual_billing_unit_s)
 
     def _rates_of(self, vm: Vm) -> _Rates:
         """Most VMs are alike, and pricing one takes 0.1 ms of the event loop."""

@@ -15,10 +15,10 @@ from msgspec import Struct, msgpack
 from msgspec.structs import astuple, replace
 
 from controlplane.features.costs.coverage import Coverage, NotCounted
-from controlplane.features.costs.prices import Item, ItemKind, Tariff
+from controlplane.features.costs.prices import Item, ItemKind, Tariff, billed_s
 from controlplane.features.costs.shares import share_out
 from controlplane.features.costs.unused import UnusedCapacity
-from shared.records.ledger import Day, Holding
+from shared.records.ledger import Day, Holding, Line
 
 BY_TENANT, BY_VM, BY_FLAVOR, BY_DAY, BY_LABEL = "tenant", "vm", "flavor", "day", "label:"
 _pack = msgpack.Encoder().encode
@@ -196,6 +196,7 @@ class _Size(Struct, gc=False):
     disk_gib: int
     snapshot_gib: int
     unpriced: frozenset[Item]
+    billing_unit_s: int | None
     held_s: int = 0
     run_s: int = 0
 
@@ -227,6 +228,8 @@ class _Sums:
         # By packed holdings without their nodes, since a move changes no costs.
         self._known: dict[bytes, _Count] = {}
         self._lasting: set[str] = set()
+        # The seconds so far for which each VM with a billing unit has existed, and has run.
+        self._used_s: dict[str, tuple[int, int]] = {}
 
     def add(self, day: Day) -> None:
         lines, last = day.lines, self._last
@@ -238,8 +241,11 @@ class _Sums:
             if known is None or known[0] != packed:
                 known = last[holding.id] = packed, self._count_of(holding)
             count = known[1]
-            count.held_s += line.held_s
-            count.run_s += line.run_s
+            if unit_s := count.size.billing_unit_s:
+                self._add_begun_units(count, line, unit_s)
+            else:
+                count.held_s += line.held_s
+                count.run_s += line.run_s
             count.lost_s += line.lost_s
         if self._by == BY_DAY:
             self._empty_counts(day.day.isoformat())
@@ -260,7 +266,16 @@ class _Sums:
     def holdings(self) -> list[tuple[Holding, int, int]]:
         """Return a holding of each size, with the ``held_s`` and ``run_s`` of them all."""
         sizes = self._sizes.values()
-        return [(size.holding, size.held_s, size.run_s) for size in sizes if size.held_s]
+        return [
+            (size.holding, size.held_s, size.run_s) for size in sizes if size.held_s or size.run_s
+        ]
+
+    def _add_begun_units(self, count: _Count, line: Line, unit_s: int) -> None:
+        """Add the whole of each billing unit that begins in a line."""
+        held_s, run_s = self._used_s.get(line.holding.id, (0, 0))
+        self._used_s[line.holding.id] = held_s + line.held_s, run_s + line.run_s
+        count.held_s += billed_s(held_s + line.held_s, unit_s) - billed_s(held_s, unit_s)
+        count.run_s += billed_s(run_s + line.run_s, unit_s) - billed_s(run_s, unit_s)
 
     def _note_lasting(self, day: Day) -> None:
         if any(gap.end_s >= day.end_s for gap in day.gaps):
@@ -273,7 +288,7 @@ class _Sums:
         """Move the seconds so far to their lines; what was held for no second has no line."""
         for count in self._counts.values():
             size, held_s, run_s, lost_s = count.size, count.held_s, count.run_s, count.lost_s
-            if not (held_s or lost_s):
+            if not (held_s or run_s or lost_s):
                 continue
             count.held_s = count.run_s = count.lost_s = 0
             holding, key = size.holding, day or count.key
@@ -330,6 +345,7 @@ def _size_of(tariff: Tariff, holding: Holding) -> _Size:
         disk_gib=sum(holding.disk_gib.values()),
         snapshot_gib=sum(holding.snapshot_gib.values()),
         unpriced=frozenset(charge.item for charge in charges if charge.ticks is None),
+        billing_unit_s=tariff.billing_units_s.get(holding.cloud),
     )
 
 

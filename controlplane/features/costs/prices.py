@@ -134,6 +134,11 @@ def rounded(exact: Fraction, decimals: int) -> int:
     return int(exact * 10**decimals + Fraction(1, 2))
 
 
+def billed_s(used_s: int, unit_s: int) -> int:
+    """Return a time rounded up to whole billing units."""
+    return -(-used_s // unit_s) * unit_s
+
+
 class Tariff:
     """The prices in the month of ``day``. Without a list, nothing has a price.
 
@@ -146,6 +151,7 @@ class Tariff:
         self.lists = [one for one in lists if one.currency == lists[0].currency]
         self.price_list = price_list = next(iter(lists), None)
         self._bills_stopped = {one.cloud for one in self.lists if one.bills_stopped}
+        self.billing_units_s = {one.cloud: one.billing_unit_s for one in self.lists}
         self.decimals = 2 if price_list is None else price_list.decimals
         self.month_s = seconds_in_month(day)
         self.ticks_in_one: int = 10**PRICE_DECIMALS * _MIB_IN_GIB * _PARTS_OF_DEVICE * self.month_s

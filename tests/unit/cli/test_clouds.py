@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from controlplane.cli.vm.commands import new_output
 from controlplane.features.clouds.commands.progress import BeginRequest, MarkStale, ObserveInstance
 from controlplane.features.clouds.port import TAG
+from sdk.objects.kinds import without
 from shared.errors import CloudUnreachable
 from shared.model import Vm
 from tests.worlds.cli.fake_api import FakeTerminal, served
@@ -146,10 +147,16 @@ def test_price_list_takes_the_providers_names_and_is_exported_without_cloud_vms(
 ):
     adopt(admin, api.world.cloud.add("shop"))
     options = "--flavor-hour SCS-2V:4=0.03 --snapshot-gib-month 0.05 --bills-stopped off"
+    options += " --billing-unit hour"
     admin.does(f"price-list create later --cloud amazon --from 2099-01 --currency EUR {options}")
     admin.does(f"apply --write {tmp_path}/infra")
     *_, later = yaml.safe_load_all((tmp_path / "infra/price-lists.yaml").read_text())
     assert (later["cloud"], later["bills_stopped"]) == ("amazon", False)
+    assert later["billing_unit_s"] == 3600
+    assert "Billing unit: 3600 s" in lines(admin.does("price-list show later"))
+    # Files from before 0.8 state no unit.
+    (old := tmp_path / "old.yaml").write_text(yaml.safe_dump(without(later, "billing_unit_s")))
+    assert "No changes" in admin.does(f"apply -f {old} --dry-run")
     assert later["flavor_hour"] == {"scs-2v-4": "0.03"}
     assert later["snapshot_gib_month"] == {"default": "0.05"}
     assert not {"vms.yaml", "clouds.yaml"} & {path.name for path in tmp_path.glob("infra/*")}

@@ -413,6 +413,7 @@ LIBRARY: tuple[Struct, ...] = (
         label_month={"support=gold": "2000"},
         cloud="amazon",
         bills_stopped=True,
+        billing_unit_s=3600,
     ),
     templates.Template(
         id="template-1",

@@ -4407,7 +4407,8 @@ export interface NewPowerDeviceInput {
  * label with its value, as `os=windows`. A list for a `cloud` has the provider's instance types
  * as flavors, its disk types as pools, the snapshot price as `default`, and public addresses.
  * `bills_stopped`: stopped instances cost as much as running ones; by default they do at
- * OpenStack, and not at AWS.
+ * OpenStack, and not at AWS. Each instance's time is rounded up to `billing_unit_s`: by default
+ * an hour at OpenStack, and a minute at AWS.
  */
 export interface NewPriceListInput {
   name: string;
@@ -4426,6 +4427,7 @@ export interface NewPriceListInput {
   backdate?: boolean;
   cloud?: string | null;
   bills_stopped?: boolean | null;
+  billing_unit_s?: number | null;
 }
 
 /**
@@ -5581,6 +5583,7 @@ export interface PriceListView {
   label_month: Record<string, string>;
   cloud: string | null;
   bills_stopped: boolean;
+  billing_unit_s: number | null;
   warnings: string[];
 }
 

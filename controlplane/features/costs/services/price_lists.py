@@ -10,7 +10,13 @@ from msgspec.structs import asdict, replace
 
 from controlplane.commands.holdings import holding_of
 from controlplane.commands.shared_objects import may_use_pool, usable
-from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import (
+    REVIEW_LEVEL,
+    STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
+    has_level,
+    require_level,
+)
 from controlplane.features.costs.commands import CreatePriceList, DeletePriceList, unknown_names
 from controlplane.features.costs.prices import Tariff, item_name, prices_in, tariff_of
 from controlplane.services.context import Context, Principal, write_permission
@@ -25,6 +31,7 @@ from shared.model import Node, Vm
 from shared.records.clouds import Cloud
 from shared.records.flavors import Flavor
 from shared.records.price_lists import (
+    BillingUnit,
     Currency,
     Money,
     Month,
@@ -49,7 +56,8 @@ class NewPriceList(Struct, frozen=True, kw_only=True):
 
     A list for a ``cloud`` has the provider's instance types as flavors, its disk types as pools,
     the snapshot price as ``default``, and public addresses. ``bills_stopped``: stopped instances
-    cost as much as running ones; by default they do at OpenStack, and not at AWS.
+    cost as much as running ones; by default they do at OpenStack, and not at AWS. Each instance's
+    time is rounded up to ``billing_unit_s``: by default an hour at OpenStack, and a minute at AWS.
     """
 
     name: Name
@@ -68,6 +76,7 @@ class NewPriceList(Struct, frozen=True, kw_only=True):
     backdate: bool = False
     cloud: Name | None = None
     bills_stopped: bool | None = None
+    billing_unit_s: BillingUnit | None = None
 
 
 class PriceListView(Struct, frozen=True, kw_only=True):
@@ -94,6 +103,7 @@ class PriceListView(Struct, frozen=True, kw_only=True):
     label_month: dict[str, str]
     cloud: str | None
     bills_stopped: bool
+    billing_unit_s: int | None
     warnings: tuple[str, ...] = ()
 
 
@@ -120,6 +130,10 @@ async def create_price_list(
     fields["cloud"] = cloud.name if cloud else new.cloud or ""
     if new.bills_stopped is None:
         fields["bills_stopped"] = cloud is not None and cloud.provider == "openstack"
+    if new.billing_unit_s is not None:
+        require_level(context.state, REVIEW_LEVEL, "a billing unit")
+    elif cloud is not None and has_level(context.state, REVIEW_LEVEL):
+        fields["billing_unit_s"] = cloud.usual_billing_unit_s
     price_list = PriceList(
         id="", created_at=context.clock.now(), decimals=decimals_of(new.currency), **fields
     )
@@ -135,8 +149,9 @@ async def create_price_list(
 
 def _cloud_faults(new: NewPriceList, cloud: Cloud | None) -> Iterator[FieldError]:
     if new.cloud is None:
-        if new.bills_stopped:
-            yield FieldError("/bills_stopped", "not_allowed", "is only for the list of a cloud")
+        for name in ("bills_stopped", "billing_unit_s"):
+            if getattr(new, name):
+                yield FieldError(f"/{name}", "not_allowed", "is only for the list of a cloud")
         return
     if cloud is None:
         yield FieldError("/cloud", "not_found", f"there is no cloud {new.cloud!r}")

@@ -35,7 +35,7 @@ from shared.parts.cloud_instance import InstanceState
 from shared.records.cloud_init import Seed
 from shared.records.clouds import Cloud
 from shared.records.cluster import Cluster
-from shared.records.ledger import DAY_S, Day, Line, start_of
+from shared.records.ledger import DAY_S, Day, Line, days_from, start_of
 from shared.runtime.codec import pack
 from tests.worlds.api.authorization_rules import BODIES
 from tests.worlds.api.world import SPEC, World
@@ -177,6 +177,72 @@ async def test_limit_counts_what_deleted_vms_have_cost_in_this_month(world: Clou
     assert (await world.limit("20"))["this_month"] == "2.00"
     world.clock.at += timedelta(days=30)
     assert (await world.limit("20"))["this_month"] == "0.00"
+
+
+async def reprice(world: CloudWorld, provider: str, level: int, **fields: Any) -> Any:
+    """Replace the price list by one in which a second of an instance costs 1."""
+    (cloud,), (cluster,) = world.state.all_of(Cloud), world.state.all_of(Cluster)
+    world.state.put(replace(cloud.record, url=f"{provider}://x"), cloud.revision)
+    world.state.put(replace(cluster.record, schema_level=level), cluster.revision)
+    await world.call("DELETE price-lists/amazon")
+    new = {"name": "new", "cloud": "amazon", "first_month": "2026-11", "currency": "EUR"}
+    return await world.call(
+        "POST price-lists", new | {"flavor_hour": {"t3.small": "3600"}} | fields
+    )
+
+
+@pytest.mark.parametrize(
+    ("provider", "level", "fields", "lived_s", "billed_s"),
+    [
+        ("openstack", REVIEW_LEVEL, {}, 0, 3600),
+        ("openstack", REVIEW_LEVEL, {}, 3600, 3600),
+        ("openstack", REVIEW_LEVEL, {}, 3601, 7200),
+        ("openstack", REVIEW_LEVEL, {"billing_unit_s": 1}, 22, 22),
+        ("openstack", REVIEW_LEVEL - 1, {}, 22, 3600),
+        ("aws", REVIEW_LEVEL, {}, 22, 60),
+    ],
+)
+async def test_limit_counts_each_begun_billing_unit(
+    world: CloudWorld, provider: str, level: int, fields: dict, lived_s: int, billed_s: int
+) -> None:
+    await reprice(world, provider, level, **fields)
+    for number in (1, 2):
+        vm = await world.adopt("job", "t3.small", ())
+        world.clock.at += timedelta(seconds=lived_s)
+        assert (await world.limit("1"))["spent"] == f"{number * billed_s}.00"
+        world.apply(ObserveInstance(vm_id=vm.id, seen=None))
+        assert (await world.limit("1"))["spent"] == f"{number * billed_s}.00"
+
+
+@pytest.mark.parametrize("by", ["vm", "day", "tenant"])
+@pytest.mark.parametrize(("level", "billed_s"), [(REVIEW_LEVEL, 10800), (REVIEW_LEVEL - 1, 3624)])
+async def test_report_rounds_each_instances_month_up_once(
+    world: CloudWorld, by: str, level: int, billed_s: int
+) -> None:
+    await reprice(world, "openstack", level, bills_stopped=False)
+    job, web = [held_by(world.state, await world.adopt(n, "t3.small", ()))[0] for n in "ab"]
+    renamed, first = replace(web, name="c"), date(2026, 11, 1)
+    lines = (
+        (Line(holding=job, held_s=22, run_s=22), Line(holding=web, held_s=3700, run_s=1)),
+        (Line(holding=renamed, held_s=1, run_s=1),),
+        (Line(holding=renamed, held_s=1800, run_s=1800),) * 2,
+    )
+    days = [
+        Day(day=day, start_s=start_of(day), end_s=start_of(day) + DAY_S, lines=of_day)
+        for day, of_day in zip(days_from(first, date(2026, 11, 3)), lines, strict=True)
+    ]
+    costs = month_costs(days, tariff_in(world.state, first), first, days[-1].end_s, by=by)
+    assert costs.totals == {"default": 100 * billed_s}
+    assert [charge.used for charge in costs.charges] == [billed_s]
+
+
+async def test_billing_unit_needs_a_cloud_and_a_finalized_upgrade(world: CloudWorld) -> None:
+    new = {"name": "x", "first_month": "2027-01", "currency": "EUR", "address_month": "1"}
+    new |= {"billing_unit_s": 60}
+    assert await world.errors("POST price-lists", new) == {"/billing_unit_s": "not_allowed"}
+    assert (await reprice(world, "aws", REVIEW_LEVEL - 1))["billing_unit_s"] is None
+    refused = await world.call("POST price-lists", new | {"cloud": "amazon"}, 409)
+    assert refused["code"] == "upgrade_unfinished"
 
 
 async def attempted(world: CloudWorld, attempts: int) -> tuple[str, str]:

@@ -106,7 +106,9 @@ function List({ list, isCurrent, reload }) {
       h(
         "p",
         { class: "quiet" },
-        `For the cloud ${list.cloud}, which bills ${list.bills_stopped ? "also stopped" : "only running"} instances. ${NOT_INCLUDED}`,
+        `For the cloud ${list.cloud}, which bills ${list.bills_stopped ? "also stopped" : "only running"} instances. `,
+        list.billing_unit_s ? `Their time is rounded up to ${list.billing_unit_s} s. ` : "",
+        NOT_INCLUDED,
       ),
     h(
       Table,
