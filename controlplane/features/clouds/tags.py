@@ -42,7 +42,10 @@ def created_for(vm: Vm, instances: Iterable[Instance]) -> Instance | None:
 def orphans(
     prefix: str, vms: list[Vm], instances: Iterable[Instance], resources: Iterable[Resource]
 ) -> Iterator[Orphan]:
-    """Yield what has this cluster's tag and belongs to no VM."""
+    """Yield the instances and disks that have this cluster's tag and belong to no VM.
+
+    NovaCron creates nothing else. A snapshot with the tag is a backup that has copied it.
+    """
     known = [instance_of(vm) for vm in vms]
     ids = {i for own in known for i in (own.id, *(disk.id for disk in own.disks)) if i}
     changing = {
@@ -58,5 +61,6 @@ def orphans(
         if not instance.is_ending and is_orphan(instance.id, instance.tags.get(TAG, "")):
             yield Orphan(kind=ResourceType.INSTANCE.value, id=instance.id, type=instance.type)
     for item in resources:
-        if is_orphan(item.id, item.tag) and item.instance not in ids:
+        is_disk = item.kind is ResourceType.DISK
+        if is_disk and is_orphan(item.id, item.tag) and item.instance not in ids:
             yield Orphan(kind=item.kind.value, id=item.id, type=item.type, size_gib=item.size_gib)

@@ -14,7 +14,7 @@ from controlplane.commands.operations import RELEASE
 from controlplane.features.clouds.billing import instance_of
 from controlplane.features.clouds.commands.clouds import NoteCloud
 from controlplane.features.clouds.commands.progress import TAG_STAYS, MarkStale, RemoveCloudVm
-from controlplane.features.clouds.port import CloudApi, Instance, Providers
+from controlplane.features.clouds.port import CloudApi, Instance, Providers, ResourceType
 from controlplane.features.clouds.reconcilers.inventory import (
     VMS_AT_ONCE,
     Inventory,
@@ -168,7 +168,8 @@ class CloudLoop:
         except (CloudUnreachable, CloudRefused):
             return status  # Instances can still be managed, and the last findings stay.
         found = [*orphans(prefix, vms, instances, resources.items)]
-        found += [orphan for orphan in status.orphans if orphan.kind in resources.unlisted]
+        if ResourceType.DISK in resources.unlisted:
+            found += [orphan for orphan in status.orphans if orphan.kind == ResourceType.DISK.value]
         return replace(status, orphans=tuple(sorted(found, key=lambda o: o.id)[:ORPHANS_MAX]))
 
     async def _advance(self, cloud: Cloud, api: CloudApi) -> None:

@@ -61,6 +61,7 @@ def _views(
     billing, prefix = billing_now(context), tag_prefix(context.state.cluster())
     vms = list(context.state.vms_at(cloud.id))
     by_instance = {instance_of(vm).id: vm for vm in vms if instance_of(vm).id}
+    by_tag = {instance_of(vm).tag: vm for vm in vms}
     unconfirmed = [vm for vm in vms if not instance_of(vm).id]
     orphan_ids = {orphan.id for orphan in orphans(prefix, vms, instances, resources.items)}
     for found in instances:
@@ -79,7 +80,8 @@ def _views(
                 refusal=adoption_refusal(found, prefix, [vm] if vm else unconfirmed),
             )
     for item in resources.items:
-        vm = by_instance.get(item.instance)
+        is_snapshot = item.kind is ResourceType.SNAPSHOT
+        vm = by_tag.get(item.tag) if is_snapshot else by_instance.get(item.instance)
         yield CloudResourceView(
             kind=item.kind,
             id=item.id,

@@ -21,7 +21,7 @@ from controlplane.features.clouds.commands.progress import (
     RemoveCloudVm,
     RequestAccepted,
 )
-from controlplane.features.clouds.port import TAG
+from controlplane.features.clouds.port import TAG, Resource, ResourceType
 from controlplane.features.clouds.services.clouds import CLOUDS
 from controlplane.features.clouds.user_data import user_data_of
 from controlplane.features.costs.month import month_costs
@@ -340,6 +340,24 @@ async def test_what_has_no_price_is_not_created_and_is_never_free(world: CloudWo
         "even": "0.51",
         "odd": None,
     }
+
+
+@pytest.mark.parametrize(
+    ("kind", "has_vm", "shown"),
+    [
+        (ResourceType.SNAPSHOT, True, (False, "db")),
+        (ResourceType.SNAPSHOT, False, (False, None)),
+        (ResourceType.ADDRESS, True, (False, None)),
+        (ResourceType.DISK, True, (True, None)),
+    ],
+)
+async def test_only_kinds_that_novacron_creates_are_orphans(
+    world: CloudWorld, kind: ResourceType, has_vm: bool, shown: tuple[bool, str | None]
+) -> None:
+    tag = (await world.adopt("db")).cloud.tag + ("" if has_vm else "-deleted")
+    world.cloud.others["copy"] = Resource(kind=kind, id="copy", tag=tag)
+    items = (await world.call("GET clouds/amazon/resources"))["items"]
+    assert [(item["orphan"], item["vm_name"]) for item in items if item["id"] == "copy"] == [shown]
 
 
 async def test_cloud_that_bills_stopped_instances_says_so_in_the_plan(world: CloudWorld) -> None:
