@@ -42,6 +42,7 @@ STEPS = ("request", "confirm")
 TAG_STAYS = f"its instance, if it has one, keeps the tag {TAG}: that could not be removed"
 _BY = Author("leader")
 _DETAIL_CHARS_MAX = 300
+_ENDING_STATES = (InstanceState.ERROR, InstanceState.TERMINATING, InstanceState.GONE)
 _GOALS = {
     CREATE: (InstanceState.RUNNING, InstanceState.STOPPED),
     "vm.start": (InstanceState.RUNNING,),
@@ -69,7 +70,12 @@ def observed(vm: Vm, seen: Instance | None, now: datetime) -> Vm:
     if seen is None or seen.is_ending:
         # Such an instance no longer lists the disks whose deletion has to be confirmed.
         state = InstanceState.GONE if seen is None else seen.state
-        instance = replace(known, id=known.id if seen is None else seen.id, state=state, detail="")
+        # The reason for a termination outlasts the provider's record of it.
+        detail = known.detail if known.state in _ENDING_STATES else ""
+        instance = replace(known, state=state, detail=detail)
+        if seen is not None:
+            detail = seen.detail[:_DETAIL_CHARS_MAX] or detail
+            instance = replace(instance, id=seen.id, detail=detail)
         addresses = () if state is InstanceState.GONE else addresses
     else:
         # A new instance may not list its disks yet, and the limit has to count them.
@@ -97,7 +103,8 @@ def observed(vm: Vm, seen: Instance | None, now: datetime) -> Vm:
 
 def _fault(instance: CloudInstance) -> Problem | None:
     if instance.state is InstanceState.GONE:
-        detail = "its instance does not exist at the provider, and is not created again"
+        reason = f" (last reported: {instance.detail})" if instance.detail else ""
+        detail = f"its instance does not exist at the provider{reason}, and is not created again"
         return problem("instance_gone", f"{detail}: remove the VM (novacron vm rm)")
     if instance.state is InstanceState.ERROR:
         return problem("instance_failed", f"the provider reports an error: {instance.detail}")

@@ -360,6 +360,24 @@ async def test_only_kinds_that_novacron_creates_are_orphans(
     assert [(item["orphan"], item["vm_name"]) for item in items if item["id"] == "copy"] == [shown]
 
 
+@pytest.mark.parametrize(
+    ("state", "is_kept"),
+    [(InstanceState.GONE, True), (InstanceState.TERMINATING, True), (InstanceState.PENDING, False)],
+)
+async def test_providers_reason_for_a_termination_outlasts_the_instance(
+    world: CloudWorld, state: InstanceState, is_kept: bool
+) -> None:
+    reason = "Client.InvalidKMSKey.InvalidState: The key is in an incorrect state"
+    vm_id, operation_id = await attempted(world, 1)
+    for seen in (world.cloud.add("web", state=state, detail=reason), None, None):
+        world.apply(ObserveInstance(vm_id=vm_id, seen=seen))
+    error = (await world.call(f"GET operations/{operation_id}"))["error"]
+    fault = (await world.call("GET vms/web"))["status"]["fault"]
+    events = (await world.call("GET events"))["items"]
+    (event,) = (event for event in events if event["kind"] == "vm.gone")
+    assert [reason in json.dumps(shown) for shown in (error, fault, event)] == [is_kept] * 3
+
+
 async def test_cloud_that_bills_stopped_instances_says_so_in_the_plan(world: CloudWorld) -> None:
     await world.adopt("web", "t3.small", ())
     await world.call("DELETE price-lists/amazon")
