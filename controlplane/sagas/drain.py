@@ -184,11 +184,8 @@ def _report_remaining(
     staying = [vm for vm, action in chosen if action.kind is DrainActionKind.STAY]
     if staying and (unconnected := context.unconnected()):
         return Waits(f"{unconnected} may still connect, and take the remaining VMs")
-    libvirt_down = [
-        node
-        for stored in context.state.nodes.values()
-        if (node := stored.record).libvirt_down_since
-    ]
+    nodes = (stored.record for stored in context.state.nodes.values())
+    libvirt_down = [other for other in nodes if other.libvirt_down_since]
     if staying and any(_libvirt_may_be_restarting(context, node) for node in libvirt_down):
         return Waits("libvirt on another node may be back soon, and take the remaining VMs")
     names = ", ".join(node.name for node in libvirt_down[:NAMES_MAX])

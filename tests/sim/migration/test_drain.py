@@ -308,6 +308,8 @@ def test_a_drain_empties_a_node_and_tells_beforehand_below_the_level_of_storage(
         assert ended.state is OperationState.FAILED
         assert ended.error is not None
         assert (ended.error.code, len(ended.error.errors)) == ("drain_incomplete", 1)
+        assert node_name != list(bench.cluster.nodes)[-1]
+        assert ended.error.detail == f"1 VM could not leave {node_name!r}, which stays cordoned"
         assert (await get_node(context, ADMIN, node_name)).cordoned, "it stays closed"
         left = await get_vm(context, ADMIN, "rest-2")
         bench.cluster.observe(DeleteAsked(left.id))
