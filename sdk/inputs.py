@@ -74,7 +74,7 @@ class Choices(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     """Overrides for an imported VM; null keeps the source's value. ``flavor`` gives it its
     vCPUs and memory. ``addresses`` are its guest's static addresses: each is recorded for the
     NIC in whose subnet it lies. ``nics`` are added after its existing NICs; a bare disk has
-    none.
+    none. ``groups`` are the security groups of all its NICs.
     """
 
     flavor: str | UnsetType | None = UNSET
@@ -87,6 +87,7 @@ class Choices(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     windows: bool | UnsetType | None = UNSET
     nics: Sequence[AddedNic] | UnsetType | None = UNSET
     boot_all_disks: bool | UnsetType | None = UNSET
+    groups: Sequence[str] | UnsetType | None = UNSET
 
 
 class CloudInit(Secret, frozen=True, kw_only=True, repr_omit_defaults=True):

@@ -97,7 +97,7 @@ class Vm(Kind):
                 yield replace(difference, reason=difference.reason or _loss(inventory, difference))
         yield from _compare_flavor(inventory, fields, live, view)
         yield from self._compare_disks(inventory, spec.get("disks"), live["spec"])
-        yield from self._compare_nics(inventory, spec.get("nics"), view)
+        yield from self._compare_nics(inventory, _declared_nics(inventory, fields), view)
         yield from self._compare_cds(inventory, spec.get("cdroms"), view)
         yield from _compare_power(inventory, spec.get("power"), view)
 
@@ -327,6 +327,23 @@ def _with_template_labels(inventory: Inventory, fields: Fields, live: Fields) ->
         inherited = [key for found in templates for key in found["labels"]] if templates else live
     labels = {key: live[key] for key in inherited if key in live} | fields["labels"]
     return {key: value for key, value in labels.items() if value is not None}
+
+
+def _declared_nics(inventory: Inventory, fields: Fields) -> list[Fields] | None:
+    """Return the declared NICs; one that chooses no filter keeps what it has from its template."""
+    nics: list[Fields] | None = value_at(fields, ("spec", "nics"))
+    if not nics or not fields.get("template"):
+        return nics
+    templates = inventory.named("template", fields["template"])
+    theirs = (nic for found in templates for nic in value_at(found, ("spec", "nics")) or ())
+    # Of a deleted template it is unknown which groups it had, so all stay.
+    if templates and not any(map(_chooses_filter, theirs)):
+        return nics
+    return [nic if _chooses_filter(nic) else without(nic, "groups", "unfiltered") for nic in nics]
+
+
+def _chooses_filter(nic: Fields) -> bool:
+    return bool(nic.get("groups") or nic.get("unfiltered"))
 
 
 def _compare_flavor(

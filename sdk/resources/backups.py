@@ -72,6 +72,8 @@ class BackupsResource(Resource):
         disk: str | UnsetType | None = UNSET,
         attach_to: str | UnsetType | None = UNSET,
         allow_damaged: bool | UnsetType = UNSET,
+        groups: Sequence[str] | UnsetType = UNSET,
+        unfiltered: bool | UnsetType = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Restore a backup: as a new VM, over the stopped VM, or one disk as a volume.
@@ -81,11 +83,13 @@ class BackupsResource(Resource):
         backed-up VM's spec, and ``labels`` over its labels. ``pool``: the storage pool for all
         disks. With ``start`` false, it stays stopped. With ``at_once``, the guest starts within
         seconds and reads from the backup, while its disks are copied to its node; until then it
-        cannot migrate. Over the same VM, which must be stopped, only ``disks`` are replaced, by
-        default all. Its current disks are kept as a snapshot until the guest has run for a
-        while. As a volume, one ``disk`` is restored, which is then attached to the VM
-        ``attach_to``. Damaged disks are rejected. With ``allow_damaged``, they are restored
-        with zeros in place of the lost data. ``name``: the name of the new VM or volume.
+        cannot migrate. NICs in ``spec`` keep the security groups of those that they replace.
+        ``groups`` gives all NICs other ones, and ``unfiltered`` none. Over the same VM, which
+        must be stopped, only ``disks`` are replaced, by default all. Its current disks are kept
+        as a snapshot until the guest has run for a while. As a volume, one ``disk`` is
+        restored, which is then attached to the VM ``attach_to``. Damaged disks are rejected.
+        With ``allow_damaged``, they are restored with zeros in place of the lost data.
+        ``name``: the name of the new VM or volume.
 
         ``POST /api/v1/backups/{backup}/actions/restore``
         """
@@ -106,6 +110,8 @@ class BackupsResource(Resource):
                 "disk": disk,
                 "attach_to": attach_to,
                 "allow_damaged": allow_damaged,
+                "groups": groups,
+                "unfiltered": unfiltered,
             },
             **options,
         )
@@ -126,6 +132,8 @@ class BackupsResource(Resource):
         disk: str | UnsetType | None = UNSET,
         attach_to: str | UnsetType | None = UNSET,
         allow_damaged: bool | UnsetType = UNSET,
+        groups: Sequence[str] | UnsetType = UNSET,
+        unfiltered: bool | UnsetType = UNSET,
     ) -> PlanView:
         """Return what ``restore`` would do, and change nothing.
 
@@ -134,11 +142,13 @@ class BackupsResource(Resource):
         backed-up VM's spec, and ``labels`` over its labels. ``pool``: the storage pool for all
         disks. With ``start`` false, it stays stopped. With ``at_once``, the guest starts within
         seconds and reads from the backup, while its disks are copied to its node; until then it
-        cannot migrate. Over the same VM, which must be stopped, only ``disks`` are replaced, by
-        default all. Its current disks are kept as a snapshot until the guest has run for a
-        while. As a volume, one ``disk`` is restored, which is then attached to the VM
-        ``attach_to``. Damaged disks are rejected. With ``allow_damaged``, they are restored
-        with zeros in place of the lost data. ``name``: the name of the new VM or volume.
+        cannot migrate. NICs in ``spec`` keep the security groups of those that they replace.
+        ``groups`` gives all NICs other ones, and ``unfiltered`` none. Over the same VM, which
+        must be stopped, only ``disks`` are replaced, by default all. Its current disks are kept
+        as a snapshot until the guest has run for a while. As a volume, one ``disk`` is
+        restored, which is then attached to the VM ``attach_to``. Damaged disks are rejected.
+        With ``allow_damaged``, they are restored with zeros in place of the lost data.
+        ``name``: the name of the new VM or volume.
 
         ``POST /api/v1/backups/{backup}/actions/restore``
         """
@@ -159,6 +169,8 @@ class BackupsResource(Resource):
                 "disk": disk,
                 "attach_to": attach_to,
                 "allow_damaged": allow_damaged,
+                "groups": groups,
+                "unfiltered": unfiltered,
             },
         ).decode(PlanView)
 

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 from msgspec import Meta, Struct, field
 
 from shared.model import NICS_MAX, Record, VmSpec
+from shared.parts.firewall import GroupNames
 from shared.parts.hardware import DiskBus, NicModel
 from shared.parts.import_sources import DiskToCopy
 from shared.parts.spec_parts import Firmware
@@ -69,7 +70,7 @@ class Choices(Struct, frozen=True, kw_only=True, gc=False):
 
     ``flavor`` gives it its vCPUs and memory. ``addresses`` are its guest's static addresses: each
     is recorded for the NIC in whose subnet it lies. ``nics`` are added after its existing NICs; a
-    bare disk has none.
+    bare disk has none. ``groups`` are the security groups of all its NICs.
     """
 
     flavor: Reference | None = None
@@ -80,6 +81,7 @@ class Choices(Struct, frozen=True, kw_only=True, gc=False):
     windows: bool | None = None
     nics: Annotated[tuple[AddedNic, ...], Meta(max_length=NICS_MAX)] | None = None
     boot_all_disks: bool | None = None
+    groups: GroupNames | None = None
 
 
 class Blueprint(Struct, frozen=True, kw_only=True, gc=False):

@@ -19,6 +19,7 @@ from controlplane.cli.core.invocation import (
     wait_options,
     yes_option,
 )
+from controlplane.cli.network.firewall import chosen_filter, group_option, unfiltered_option
 from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import (
     HUGEPAGES_MIB,
@@ -39,6 +40,8 @@ _OPTION_OF_POINTER = {
     "/at_once": "--at-once",
     "/keep_addresses": "--keep-addresses",
     "/spec/nics": "--nic",
+    "/spec/nics/groups": "--group",
+    "/groups": "--group",
     "/spec/cpu": "--cpu",
     "/spec/placement/node_labels": "--node-label, --no-node-labels",
     "/spec/placement/node_rules": "--node-rule, --no-node-rules",
@@ -50,6 +53,8 @@ NONE = "none"
 # What only a new VM can have otherwise than the one that was backed up.
 _FOR_NEW = {
     "nics": "--nic",
+    "groups": "--group",
+    "unfiltered": "--unfiltered",
     "cpu": "--cpu",
     "node_labels": "--node-label",
     "no_node_labels": "--no-node-labels",
@@ -82,6 +87,8 @@ _FOR_NEW = {
     multiple=True,
     help="Replace the new VM's NICs with one on this network; repeatable.",
 )
+@group_option("Filter all NICs with this security group; repeatable.  [default: as in the backup]")
+@unfiltered_option("Allow all traffic on all NICs of the new VM.")
 @click.option(
     "--cpu",
     metavar="MODEL",
@@ -232,6 +239,7 @@ def _order(options: Document) -> tuple[Document, str]:
         raise click.UsageError("--disk requires --volume or --over: a new VM gets all disks")
     if options["keep_addresses"]:
         body["keep_addresses"] = True
+    body |= chosen_filter(options)
     if spec := _spec(options):
         body["spec"] = spec
     return {"into": "new-vm", "name": name, **body}, f"restored as {name}"

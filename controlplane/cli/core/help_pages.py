@@ -17,7 +17,8 @@ _VM_OPTIONS = {
     "CPU and memory": "--flavor --vcpus --sockets --memory --cpu --hugepages",
     "Disks and boot": "--image --disk --cdrom --boot --firmware --secure-boot --kernel --initrd "
     "--cmdline",
-    "Network and devices": "--nic --group --device --tpm --hardware --hot-plug-ports --no-display",
+    "Network and devices": "--nic --group --unfiltered --device --tpm --hardware --hot-plug-ports "
+    "--no-display",
     "Guest setup (cloud-init)": "--ssh-key --hostname --user-data --vendor-data --network-config",
     "Container image": _CONTAINER,
     "Placement": f"{_PLACEMENT} --rebalance",

@@ -32,6 +32,7 @@ from controlplane.cli.imports.options import (
 from controlplane.cli.imports.plans import duration, print_plans
 from controlplane.cli.imports.refusals import Refused, post_order
 from controlplane.cli.imports.source import fetch_vms
+from controlplane.cli.network.firewall import group_option
 from controlplane.cli.vm.hardware import HardwareOption
 from sdk.errors import FieldError
 from sdk.transport import Page
@@ -68,6 +69,7 @@ _OF_ONE_VM = (HTTPStatus.NOT_FOUND, HTTPStatus.UNPROCESSABLE_ENTITY)
     help="Add a NIC on this network, optionally with its original MAC; repeatable. "
     "A bare disk has no NICs.",
 )
+@group_option("Filter all NICs with this security group; repeatable.")
 @click.option(
     "--address",
     "addresses",
@@ -262,6 +264,7 @@ def _body(source: str, options: dict[str, Any]) -> dict[str, Any]:
         addresses=options["addresses"] or None,
         firmware=options["firmware"],
         nics=options["nics"] or None,
+        groups=options["groups"] or None,
         **_devices(options["hardware"] or {}),
     )
     disks = options["disks"] or None

@@ -19,6 +19,7 @@ _OPTION_OF_POINTER = {
     "/choices/addresses": "--address",
     "/disks": "--disk",
     "/choices/nics": "--nic",
+    "/choices/groups": "--group",
     "/choices/boot_all_disks": "--hardware",
     "/choices/firmware": "--firmware",
     "/choices/disk_bus": "--hardware",

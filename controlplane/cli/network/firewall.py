@@ -24,6 +24,18 @@ def group_option(help_text: str) -> Callable[[Function], Function]:
     )
 
 
+def unfiltered_option(help_text: str) -> Callable[[Function], Function]:
+    return click.option("--unfiltered", is_flag=True, help=help_text)
+
+
+def chosen_filter(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields for ``--group`` or ``--unfiltered``, if one is given. Raises UsageError."""
+    groups, unfiltered = list(options["groups"]), options["unfiltered"]
+    if groups and unfiltered:
+        raise click.UsageError("--group and --unfiltered are mutually exclusive")
+    return {"groups": groups, "unfiltered": unfiltered} if groups or unfiltered else {}
+
+
 def rules_text(rules: Sequence[str] | None) -> str:
     """Describe the rules of one direction; None stands for an unfiltered NIC."""
     if rules is None:

@@ -18,9 +18,7 @@ from controlplane.cli.vm.options import Document, NicOption
 from sdk.views.vm import NicList, NicView, VmView
 from shared.errors import NotFound
 
-_unfiltered_option = click.option(
-    "--unfiltered", is_flag=True, help="Allow all traffic, also in an overlay network."
-)
+_unfiltered_option = firewall.unfiltered_option("Allow all traffic, also in an overlay network.")
 
 
 @click.group()
@@ -142,11 +140,13 @@ def remove_nic(invocation: Invocation, vm: str, reference: str, form: str | None
 
 
 def firewall_fields(invocation: Invocation, vm: VmView) -> list[tuple[str, str]]:
-    """Return the floating IP and the open ports of a VM, if it has a floating IP or a group."""
+    """Return a VM's floating IP, security groups and open ports, or that it is unfiltered."""
+    # The provider's own firewall filters a VM at a cloud.
+    unfiltered = [("Filter", "none (unfiltered)")] if vm.spec.nics and not vm.cloud else []
     # Only a NIC with an assigned address can have a floating IP.
     has_address = any(status.address for status in vm.status.nics)
     if not has_address and not any(spec.groups for spec in vm.spec.nics):
-        return []
+        return unfiltered
     try:
         nics = invocation.client.get_as(NicList, path_of("vms", vm.id, "nics")).items
     except ApiProblem as error:
@@ -155,7 +155,7 @@ def firewall_fields(invocation: Invocation, vm: VmView) -> list[tuple[str, str]]
         return []  # a replica before 0.6
     fields = [("Floating IP", seen.floating_ip) for seen in nics if seen.floating_ip]
     if not fields and not any(seen.groups for seen in nics):
-        return []
+        return unfiltered
     groups = (f"{seen.network}: {', '.join(seen.groups) or 'none'}" for seen in nics)
     inbound = [f"{seen.network}: {firewall.rules_text(seen.allowed)}" for seen in nics]
     inbound += filter(None, map(_hint, nics))

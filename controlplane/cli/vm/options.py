@@ -17,7 +17,7 @@ import click
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import Function, Invocation, KeyValue, once_each
-from controlplane.cli.network.firewall import group_option
+from controlplane.cli.network.firewall import chosen_filter, group_option, unfiltered_option
 from controlplane.cli.vm.containers import CONTAINER_OF_POINTER
 from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER, pop_expiry
 from controlplane.cli.vm.hardware import BootOrderOption, HardwareOption
@@ -252,6 +252,7 @@ _OPTIONS = (
         help="Add a NIC on this network; lan@ens192 also sets its interface name in Linux.",
     ),
     group_option("Filter all NICs with this security group; repeatable."),
+    unfiltered_option("Allow all traffic on all NICs, despite a template's or the default group."),
     click.option(
         "--ssh-key",
         "ssh_keys",
@@ -379,19 +380,21 @@ def vm_options(function: Function) -> Function:
 def body_of(file: Path | None, options: Document, invocation: Invocation | None = None) -> Document:
     """Return the body from a file, overridden by the options. Raises UsageError.
 
-    With an ``invocation``, ``--group`` applies to the template's NICs if the body has none.
+    With an ``invocation``, ``--group`` and ``--unfiltered`` apply to the template's NICs if the
+    body has none.
     """
     body = read_body(file) if file is not None else {}
     merge(body, body_from_options(options))
-    if groups := list(options["groups"]):
+    if chosen := chosen_filter(options):
         spec, template = body["spec"], body.get("template")
         nics = spec.get("nics")
         if "nics" not in spec and invocation is not None and isinstance(template, str):
             path = path_of("templates", template)
             nics = invocation.client.get_as(TemplateView, path).spec.get("nics")
         if not (isinstance(nics, list) and nics and all(isinstance(nic, dict) for nic in nics)):
-            raise click.UsageError("--group needs a NIC to filter: add --nic NETWORK")
-        spec["nics"] = [nic | {"groups": groups, "unfiltered": False} for nic in nics]
+            option = "--group" if chosen["groups"] else "--unfiltered"
+            raise click.UsageError(f"{option} needs a NIC: add --nic NETWORK")
+        spec["nics"] = [nic | chosen for nic in nics]
     return body
 
 

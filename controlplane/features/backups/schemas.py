@@ -12,6 +12,7 @@ from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import PageQuery
 from controlplane.state import ClusterState
 from shared.model import DISKS_MAX
+from shared.parts.firewall import GroupNames
 from shared.records.backups import (
     Backup,
     BackupFailure,
@@ -59,6 +60,9 @@ class RestoreOrder(Struct, frozen=True, kw_only=True):
     ``at_once``, the guest starts within seconds and reads from the backup, while its disks are
     copied to its node; until then it cannot migrate.
 
+    NICs in ``spec`` keep the security groups of those that they replace. ``groups`` gives all NICs
+    other ones, and ``unfiltered`` none.
+
     Over the same VM, which must be stopped, only ``disks`` are replaced, by default all. Its
     current disks are kept as a snapshot until the guest has run for a while.
 
@@ -82,6 +86,8 @@ class RestoreOrder(Struct, frozen=True, kw_only=True):
     disk: Name | None = None
     attach_to: Reference | None = None
     allow_damaged: bool = False
+    groups: GroupNames = ()
+    unfiltered: bool = False
 
 
 class BackupView(Struct, frozen=True, kw_only=True):

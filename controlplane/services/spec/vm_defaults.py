@@ -22,6 +22,7 @@ from controlplane.services.schemas.requests import NewVm, VmOrder
 from controlplane.services.spec.containers import as_container, given_env
 from controlplane.services.spec.image_cpu import windows_cpu_faults
 from controlplane.services.spec.os_presets import for_windows, has_windows_preset, setup_nics
+from controlplane.services.spec.replaced_nics import with_inherited_groups
 from controlplane.services.spec.user_data import as_guest_reads
 from controlplane.services.spec.validation import new_vm_faults, part_faults
 from controlplane.state import ClusterState
@@ -151,6 +152,8 @@ def _spec(
     spec = VmSpec(vcpus=sizes["vcpus"] or _ANY_SIZE, memory_mib=sizes["memory_mib"] or _ANY_SIZE)
     for parts in (beginning, own):
         spec = merged(spec, replace(parts, vcpus=UNSET, memory_mib=UNSET, disks=UNSET))
+    if own.nics and beginning.nics:
+        spec = replace(spec, nics=with_inherited_groups(own.nics, beginning.nics))
     if sizes["vcpus"] is None:
         spec = replace(spec, vcpus=spec.sockets or _ANY_SIZE)
     disks = beginning.disks if own.disks is UNSET else own.disks

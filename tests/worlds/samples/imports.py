@@ -92,6 +92,7 @@ IMPORTS = (
             windows=True,
             nics=(AddedNic(network="lan", mac="00:15:5d:01:02:03"),),
             boot_all_disks=True,
+            groups=("web",),
         ),
         runs=Runs.NEW,
         vm="vm-1",

@@ -1414,7 +1414,8 @@ export interface CheckView {
 /**
  * Overrides for an imported VM; null keeps the source's value. `flavor` gives it its vCPUs and
  * memory. `addresses` are its guest's static addresses: each is recorded for the NIC in whose
- * subnet it lies. `nics` are added after its existing NICs; a bare disk has none.
+ * subnet it lies. `nics` are added after its existing NICs; a bare disk has none. `groups` are
+ * the security groups of all its NICs.
  */
 export interface ChoicesInput {
   flavor?: string | null;
@@ -1425,6 +1426,7 @@ export interface ChoicesInput {
   windows?: boolean | null;
   nics?: AddedNicInput[] | null;
   boot_all_disks?: boolean | null;
+  groups?: string[] | null;
 }
 
 /**
@@ -6017,12 +6019,13 @@ export interface RestoreJournal {
  * `keep_addresses`, those of the backed-up one. `spec` is a merge patch over the backed-up VM's
  * spec, and `labels` over its labels. `pool`: the storage pool for all disks. With `start`
  * false, it stays stopped. With `at_once`, the guest starts within seconds and reads from the
- * backup, while its disks are copied to its node; until then it cannot migrate. Over the same
- * VM, which must be stopped, only `disks` are replaced, by default all. Its current disks are
- * kept as a snapshot until the guest has run for a while. As a volume, one `disk` is restored,
- * which is then attached to the VM `attach_to`. Damaged disks are rejected. With
- * `allow_damaged`, they are restored with zeros in place of the lost data. `name`: the name of
- * the new VM or volume.
+ * backup, while its disks are copied to its node; until then it cannot migrate. NICs in `spec`
+ * keep the security groups of those that they replace. `groups` gives all NICs other ones, and
+ * `unfiltered` none. Over the same VM, which must be stopped, only `disks` are replaced, by
+ * default all. Its current disks are kept as a snapshot until the guest has run for a while. As
+ * a volume, one `disk` is restored, which is then attached to the VM `attach_to`. Damaged disks
+ * are rejected. With `allow_damaged`, they are restored with zeros in place of the lost data.
+ * `name`: the name of the new VM or volume.
  */
 export interface RestoreOrderInput {
   into?: RestoreIntoInput;
@@ -6037,6 +6040,8 @@ export interface RestoreOrderInput {
   disk?: string | null;
   attach_to?: string | null;
   allow_damaged?: boolean;
+  groups?: string[];
+  unfiltered?: boolean;
 }
 
 /**

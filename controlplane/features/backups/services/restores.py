@@ -5,6 +5,7 @@ Each restore can be planned first, with the checks and the errors of the restore
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import msgspec
@@ -46,6 +47,7 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_vm, needs
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.containers import given_env
+from controlplane.services.spec.replaced_nics import with_inherited_groups
 from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults
 from controlplane.services.spec.vm_copies import (
     NO_FAULTS,
@@ -75,12 +77,14 @@ NAMES_TRIED = 20
 _FIELDS: dict[RestoreInto, frozenset[str]] = {
     RestoreInto.NEW_VM: frozenset(
         {"name", "spec", "labels", "pool", "keep_addresses", "start", "at_once"}
+        | {"groups", "unfiltered"}
     ),
     RestoreInto.SAME_VM: frozenset({"disks", "start", "at_once"}),
     RestoreInto.VOLUME: frozenset({"name", "pool", "disk", "attach_to"}),
 }
 _COMMON_FIELDS = ("into", "allow_damaged")
 _BY_POOL = "/spec/disks/"
+_OF_FILTER = re.compile(r"/spec/nics/[0-9]+(/groups.*|/unfiltered)")
 
 
 class _Found(Struct, frozen=True):
@@ -264,10 +268,17 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
         if order.spec.disks is not UNSET:
             message = "the disks come from the backup: use pool to choose another storage pool"
             faults.append(FieldError("/spec/disks", "not_allowed", message))
+        replaced = spec.nics
         spec = merged(spec, replace(order.spec, disks=UNSET))
+        spec = replace(spec, nics=with_inherited_groups(spec.nics, replaced))
         if (spec.container is None) != (archived.spec.container is None):
             message = "cannot be added or removed: the root disk comes from the backup"
             faults.append(FieldError("/spec/container", "not_allowed", message))
+    if order.groups or order.unfiltered:
+        nics = (replace(nic, groups=order.groups, unfiltered=order.unfiltered) for nic in spec.nics)
+        spec = replace(spec, nics=tuple(nics))
+    if order.groups and not spec.nics:
+        faults.append(FieldError("/groups", "not_allowed", "the VM has no NIC to filter"))
     if order.pool is not None:
         spec = replace(spec, disks=tuple(replace(disk, pool=order.pool) for disk in spec.disks))
     new = NewVm(
@@ -282,7 +293,7 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     gone = {nic.pointer: nic for nic in exposed_nics(state, tenant, archived) if keeps_nics}
     others = (fault for fault in new_vm_faults(state, tenant, new) if fault.pointer not in gone)
     faults += (_with_remedy(each, order) for each in (*gone.values(), *others))
-    faults = [fault for fault in faults if fault.code not in NO_FAULTS]
+    faults = [fault for fault in dict.fromkeys(faults) if fault.code not in NO_FAULTS]
     if faults:
         raise ValidationFailed(tuple(faults))
     return new
@@ -317,6 +328,11 @@ def _with_remedy(fault: FieldError, order: RestoreOrder) -> FieldError:
             return replace(fault, pointer="/pool")
         message = f"{fault.message}, which the backed-up VM used: specify another one"
         return replace(fault, pointer="/pool", message=message)
+    if of_filter := _OF_FILTER.fullmatch(fault.pointer):
+        if order.groups:
+            return replace(fault, pointer=of_filter[1])
+        message = f"{fault.message}; or restore with other groups (--group), or --unfiltered"
+        return replace(fault, message=message)
     field = fault.pointer.split("/")[2] if fault.pointer.startswith("/spec/") else ""
     if not field or (order.spec is not None and getattr(order.spec, field, UNSET) is not UNSET):
         return fault

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
@@ -205,6 +206,7 @@ class _Draft:
         nics = tuple(self._nic(number, nic) for number, nic in enumerate(found.nics))
         self.losses += _renamed(found.nics, nics, hardware.nic_model)
         nics += self._added_nics()
+        nics = tuple(replace(nic, groups=choices.groups or ()) for nic in nics)
         for address in self._addresses * (not self.unmapped):
             message = f"{address} is not in the subnet of any of its target networks"
             self._faults.append(FieldError("/choices/addresses", "not_allowed", message))
@@ -409,10 +411,13 @@ def _parts(found: FoundVm, blueprint: Blueprint, unmapped: tuple[int, ...]) -> I
     cards = (*found.nics, *(FoundNic(),) * (len(spec.nics) - len(found.nics)))
     for number, (card, nic, name) in enumerate(zip(cards, spec.nics, names, strict=True)):
         network = "no network yet" if number in unmapped else nic.network
+        groups = (f"group {group}" for group in nic.groups)
         yield PartView(
             part=f"NIC {number + 1}",
             was=_listed(card.card, card.network, card.mac, card.guest_name),
-            becomes=_listed(hardware.nic_model, network, nic.mac or "a new MAC", name, nic.address),
+            becomes=_listed(
+                hardware.nic_model, network, nic.mac or "a new MAC", name, nic.address, *groups
+            ),
         )
 
 
@@ -440,5 +445,7 @@ def _of_request(fault: FieldError, first_added: int) -> FieldError:
     nic = re.match(r"/spec/nics/([0-9]+)/(network|mac)", fault.pointer)
     if nic and int(nic[1]) >= first_added:
         pointer = f"/choices/nics/{int(nic[1]) - first_added}/{last}"
+    if re.match(r"/spec/nics/[0-9]+/groups", fault.pointer):
+        pointer = "/choices/groups"
     remedy = ": change the MAC of one of them" * (last == "mac" and fault.code == "duplicate")
     return FieldError(pointer, fault.code, fault.message + remedy)

@@ -12,7 +12,13 @@ from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import own_or_common
 from controlplane.commands.transaction import Author, Command
-from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
+from controlplane.commands.upgrade import (
+    REVIEW_LEVEL,
+    STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
+    has_level,
+    require_level,
+)
 from controlplane.features.backups.services.backup_list import ask_vault
 from controlplane.features.imports.commands.copies import RequestCopy
 from controlplane.features.imports.commands.old_guests import ConfirmOldOff, EndImport, is_confirmed
@@ -115,6 +121,8 @@ async def _copy(
     chosen = new.choices
     if new.disks or KEY_SEPARATOR in new.vm or (chosen.nics, chosen.boot_all_disks) != (None, None):
         require_level(context.state, TOPOLOGY_LEVEL, "additional disks, NICs or a boot order")
+    if chosen.groups is not None:
+        require_level(context.state, REVIEW_LEVEL, "security groups for an import")
     check_capacity(context)
     source = find_item(context, principal, IMPORT_SOURCES, new.source).record
     found, known = await find_vm_to_copy(context, source, new)

@@ -101,6 +101,17 @@ def test_groups_apply_to_the_nics_of_a_template(admin):
     assert "add --nic" in admin.fails(2, f"vm create a {SMALL} --group web")
 
 
+def test_vm_is_unfiltered_only_on_request_and_says_so(admin):
+    admin.does("security-group create web")
+    admin.does(f"template create small {SMALL} --nic app --group web")
+    create = "vm create a --template small --nic app"
+
+    assert "app (group web)" in admin.does(f"{create} --dry-run")
+    assert "mutually exclusive" in admin.fails(2, f"{create} --group web --unfiltered")
+    admin.does(f"{create} --unfiltered --no-wait")
+    assert "none (unfiltered)" in admin.does("vm show a")
+
+
 def test_routers_and_their_networks_are_shown_and_changed(admin):
     networks = admin.does("network ls")
     assert "outside, uplink wan, VLAN 20" in networks

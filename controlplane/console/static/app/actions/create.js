@@ -193,7 +193,7 @@ function Basics({ form, source, vm, fault, names, change }) {
   const groups = choices("security-group");
   const clouds = choices("cloud").map(({ value }) => ({ value, label: `Cloud ${value}` }));
   const inherited = (source.spec.nics ?? [])
-    .filter((nic) => nic.groups?.length && networks.includes(nic.network))
+    .filter((nic) => nic.groups?.length)
     .map((nic) => `${nic.groups?.join(", ")} on ${nic.network}`);
   const nameFault = errorAt(fault, ...POINTERS.name);
   return [

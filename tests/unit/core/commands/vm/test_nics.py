@@ -199,7 +199,10 @@ async def test_restore_does_not_put_a_private_vm_into_a_network_of_the_cell(
     restore = f"POST backups/{series.backups[0].id}/actions/restore"
 
     assert "--overlay" in (await world.faults(restore, {}))["/spec/nics/0/network"]
-    await world.call(f"{restore}?dry_run=true", {"spec": {"nics": [{"network": "app"}]}})
+    order = {"spec": {"nics": [{"network": "app"}]}}
+    # The group default cannot filter a bridge, and is not dropped unasked.
+    assert "--unfiltered" in (await world.faults(restore, order))["/spec/nics/0/groups/0"]
+    await world.call(f"{restore}?dry_run=true", order | {"unfiltered": True})
     await world.call("DELETE networks/app", by="default")
     network = await world.overlay()
     await world.call(restore, {"name": "again", "keep_addresses": True})

@@ -176,6 +176,19 @@ async def test_bare_disks_start_as_one_vm_with_a_nic() -> None:
     assert (spec.hardware.nic_model, spec.sockets) == ("e1000e", 1)
 
 
+async def test_security_groups_filter_every_nic_and_stay_for_later_copies() -> None:
+    world = await hyper_v_world()
+    choices = {"flavor": "two", "nics": [HYPER_V_NIC], "groups": ["web"]}
+    refused = await plan(world, vm="office", choices=choices)
+    assert ("/choices/groups", "not_found") in faults(refused)
+
+    await world.ask_api("POST", "/security-groups", {"name": "web"})
+    await world.copy(vm="office", choices=choices)
+    await world.copy(vm="office")
+
+    assert [nic.groups for nic in world.record.blueprint.spec.nics] == [("web",)]
+
+
 async def test_bad_disks_and_nics_have_all_their_faults() -> None:
     world = await hyper_v_world()
     world.there.add(FOUND)
@@ -198,6 +211,7 @@ async def test_bad_disks_and_nics_have_all_their_faults() -> None:
         {"vm": "office.vhdx//data.vhdx"},
         {"choices": {"nics": [HYPER_V_NIC]}},
         {"choices": {"boot_all_disks": False}},
+        {"choices": {"groups": ["web"]}},
     ],
 )
 async def test_further_disks_and_nics_wait_for_the_end_of_an_upgrade(more: dict[str, Any]) -> None:

@@ -6,7 +6,15 @@ import { ApiProblem, newKey, segment, send } from "../../core/api.js";
 import { fullTime } from "../../core/format.js";
 import { table } from "../../core/store.js";
 import { Button } from "../../parts/button.js";
-import { CheckField, errorAt, otherFaults, SelectField, TextField } from "../../parts/fields.js";
+import {
+  CheckField,
+  ChipsField,
+  errorAt,
+  otherFaults,
+  SelectField,
+  TextField,
+} from "../../parts/fields.js";
+import { choices } from "../../parts/form.js";
 import { notifyRequested } from "../../parts/notices.js";
 import { Dialog } from "../../parts/overlay.js";
 import { Band, ProblemBand } from "../../parts/page.js";
@@ -16,7 +24,7 @@ import { Band, ProblemBand } from "../../parts/page.js";
 const FORM = "restore";
 const FIELDS = ["/name", "/disk", "/attach_to"];
 
-/** @typedef {{into: string, name: string, atOnce: boolean, keeps: boolean, disk: string, attach: string}} Choice */
+/** @typedef {{into: string, name: string, atOnce: boolean, keeps: boolean, disk: string, attach: string, groups: string[]}} Choice */
 
 /** @param {{backup: BackupView, close: () => void}} props */
 export function RestoreDialog({ backup, close }) {
@@ -28,6 +36,7 @@ export function RestoreDialog({ backup, close }) {
       keeps: false,
       disk: backup.disks[0] ?? "",
       attach: "",
+      groups: [],
     }),
   );
   const key = useRef(newKey());
@@ -97,6 +106,7 @@ function waysOf(backup) {
  */
 function Details({ backup, choice, change, problem }) {
   const { into, name, atOnce, keeps, disk, attach } = choice;
+  const groups = choices("security-group");
   const vms =
     into === "volume"
       ? table("vm")
@@ -158,6 +168,16 @@ function Details({ backup, choice, change, problem }) {
         checked: keeps,
         onChange: (keeps) => change({ keeps }),
       }),
+    into === "new-vm" &&
+      groups.length > 0 &&
+      h(ChipsField, {
+        key: "groups",
+        label: "Security groups",
+        hint: "If empty, as in the backup.",
+        value: choice.groups,
+        options: groups,
+        onChange: (next) => change({ groups: next }),
+      }),
   ];
 }
 
@@ -188,16 +208,18 @@ function Preview({ answer }) {
 }
 
 /** @param {Choice} choice */
-function orderOf({ into, name, atOnce, keeps, disk, attach }) {
+function orderOf({ into, name, atOnce, keeps, disk, attach, groups }) {
   if (into === "volume") return { into, name, disk, attach_to: attach || null };
   const start = atOnce ? { at_once: true } : {};
-  return into === "same-vm" ? { into, ...start } : { into, name, ...start, keep_addresses: keeps };
+  if (into === "same-vm") return { into, ...start };
+  return { into, name, ...start, keep_addresses: keeps, ...(groups.length ? { groups } : {}) };
 }
 
 /** @param {BackupView} backup @param {Choice} choice */
-function commandOf(backup, { into, name, atOnce, keeps, disk, attach }) {
+function commandOf(backup, { into, name, atOnce, keeps, disk, attach, groups }) {
+  const filter = groups.map((group) => ` --group ${group}`).join("");
   const words = {
-    "new-vm": `--name ${name}${keeps ? " --keep-addresses" : ""}`,
+    "new-vm": `--name ${name}${keeps ? " --keep-addresses" : ""}${filter}`,
     "same-vm": `--over ${backup.vm_name}`,
     volume: `--volume ${name} --disk ${disk}${attach ? ` --attach ${attach}` : ""}`,
   };

@@ -5,7 +5,7 @@ import { usePlan } from "../../actions/plan.js";
 import { tenant as chosenTenant, send } from "../../core/api.js";
 import { useRead } from "../../core/read.js";
 import { Button } from "../../parts/button.js";
-import { SelectField, TextField } from "../../parts/fields.js";
+import { ChipsField, SelectField, TextField } from "../../parts/fields.js";
 import { choices } from "../../parts/form.js";
 import { networkChoices } from "../../parts/networks.js";
 import { Dialog, openDialog } from "../../parts/overlay.js";
@@ -73,6 +73,7 @@ function CopyDialog({ source, vm, record, close }) {
   // The fields stay while a fault in them leaves the dialog without a plan.
   const isBare = plan?.kind === "disk" || !!values.disks || !!values.nic;
   const tenants = choices("tenant").filter((each) => each.value !== "default");
+  const groups = choices("security-group");
   const form = h(
     "form",
     { onSubmit: (/** @type {Event} */ event) => event.preventDefault() },
@@ -110,6 +111,15 @@ function CopyDialog({ source, vm, record, close }) {
     isBare &&
       !!values.nic &&
       h(TextField, { label: "MAC address", hint: "The source VM's MAC address.", ...bound("mac") }),
+    // The store has only the groups of the tenant that is chosen above all pages.
+    (!!values.groups || (groups.length > 0 && tenant === (chosenTenant.value || "default"))) &&
+      h(ChipsField, {
+        label: "Security groups",
+        hint: record ? "If empty, as in the last copy." : "If empty, bridged NICs are unfiltered.",
+        value: values.groups ? values.groups.split(",") : [],
+        options: groups,
+        onChange: (next) => bound("groups").onChange(next.join(",")),
+      }),
     h(TextField, {
       label: "Storage pool",
       placeholder: plan?.spec?.disks[0]?.pool,
@@ -186,6 +196,7 @@ function orderOf(source, vm, values, networks) {
       .filter(Boolean),
     choices: {
       nics: values.nic ? [{ network: values.nic, mac: given("mac") }] : undefined,
+      groups: given("groups")?.split(","),
       flavor: given("flavor"),
       addresses: given("addresses")
         ?.split(/[\s,]+/)
