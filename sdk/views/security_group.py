@@ -30,6 +30,7 @@ class CutOffView(Struct, frozen=True):
     vms: tuple[str, ...] = ()
     floating_ips: tuple[str, ...] = ()
     load_balancers: tuple[str, ...] = ()
+    readiness_checks: tuple[str, ...] = ()
 
 
 class FirewallPlan(Struct, frozen=True):

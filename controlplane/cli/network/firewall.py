@@ -88,4 +88,5 @@ def _cut_off_text(cut: CutOffView) -> str:
     parts = [f"{rule} {'to' if cut.inbound else 'from'} {', '.join(shown)}{more}"]
     parts += [f"floating IP {address}" for address in cut.floating_ips]
     parts += [f"load balancer {name}" for name in cut.load_balancers]
+    parts += [f"may block the readiness check of VM group {name}" for name in cut.readiness_checks]
     return "; ".join(parts)

@@ -78,7 +78,8 @@ class CutOffView(Struct, frozen=True, kw_only=True):
     """A ``rule`` that would no longer apply to ``vm_count`` VMs, and that no other one includes.
 
     ``vms`` are the names of the first 100. ``floating_ips`` and ``load_balancers`` lead to ports of
-    these VMs that would close.
+    these VMs that would close. ``readiness_checks`` are those of VM groups whose port would no
+    longer be open to every address, and so perhaps not to the nodes.
     """
 
     inbound: bool
@@ -87,6 +88,7 @@ class CutOffView(Struct, frozen=True, kw_only=True):
     vms: tuple[str, ...]
     floating_ips: tuple[str, ...]
     load_balancers: tuple[str, ...]
+    readiness_checks: tuple[str, ...]
 
 
 class FirewallPlan(Struct, frozen=True, kw_only=True):

@@ -1859,7 +1859,8 @@ export interface CpuUseOfNodes {
 /**
  * A `rule` that would no longer apply to `vm_count` VMs, and that no other one includes. `vms`
  * are the names of the first 100. `floating_ips` and `load_balancers` lead to ports of these VMs
- * that would close.
+ * that would close. `readiness_checks` are those of VM groups whose port would no longer be open
+ * to every address, and so perhaps not to the nodes.
  */
 export interface CutOffView {
   inbound: boolean;
@@ -1868,6 +1869,7 @@ export interface CutOffView {
   vms: string[];
   floating_ips: string[];
   load_balancers: string[];
+  readiness_checks: string[];
 }
 
 /** Dead letters of the last 30 days, oldest first; at most the newest 1,000. */

@@ -11,8 +11,10 @@ from controlplane.commands.network.routing import default_route_port, router_of,
 from controlplane.features.security_groups.commands import Rules
 from controlplane.features.security_groups.schemas import CutOffView, FirewallPlan
 from controlplane.state import ClusterState
+from shared.derived.members import probe_of
 from shared.model import Vm
-from shared.parts.firewall import ALLOW_ALL, FirewallRule
+from shared.parts.attachments import bare_address
+from shared.parts.firewall import ALLOW_ALL, FirewallRule, IpProtocol
 from shared.records.network.routers import FloatingIp, LoadBalancer
 from shared.records.network.security_groups import SecurityGroup
 
@@ -66,6 +68,7 @@ def plan_of(
             for balancer in _balancers_of(state, nic)
             if _opens((rule,), balancer) and not _opens(rules(nic.groups, True, True), balancer)
         }
+        checks = {_blocked_check(nic, rule, rules(nic.groups, True, True)) for nic in exposed}
         view = CutOffView(
             inbound=inbound,
             rule=str(rule),
@@ -73,6 +76,7 @@ def plan_of(
             vms=tuple(names[:NAMES_MAX]),
             floating_ips=_floating_ips_of(state, exposed),
             load_balancers=tuple(sorted(balancers)),
+            readiness_checks=tuple(sorted(filter(None, checks))),
         )
         cut_off.append(view)
     return FirewallPlan(
@@ -92,6 +96,20 @@ def _unstored_default(state: ClusterState, tenant: str) -> SecurityGroup:
 def _opens(rules: Rules, balancer: LoadBalancer) -> bool:
     for_clients = (rule for rule in rules if not rule.group)
     return any(rule.covers_port(balancer.protocol, balancer.target_port) for rule in for_clients)
+
+
+def _blocked_check(nic: NicChange, lost: FirewallRule, kept: Rules) -> str:
+    """Return the VM group and the check that a NIC may stop passing; empty if there is none.
+
+    A node's routes choose the address that it checks from, so no subnet is certain to include it.
+    """
+    member, probe, address = nic.vm.member, probe_of(nic.vm), nic.vm.ports[nic.position].address
+    if member is None or probe is None or not address or bare_address(address) != probe.address:
+        return ""
+    needed = FirewallRule(protocol=IpProtocol.TCP, ports=(probe.check.port, probe.check.port))
+    was_open = lost.covers_port(IpProtocol.TCP, probe.check.port)
+    is_blocked = was_open and not any(rule.covers(needed) for rule in kept)
+    return f"{member.group_name} ({probe.check})" if is_blocked else ""
 
 
 def _balancers_of(state: ClusterState, nic: NicChange) -> list[LoadBalancer]:

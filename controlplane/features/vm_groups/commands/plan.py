@@ -19,7 +19,7 @@ from shared.derived.members import is_ready
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import PLACED, condition
 from shared.model import VmPhase
-from shared.parts.membership import CheckKind
+from shared.parts.membership import CheckKind, Health
 from shared.parts.restores import UnrecordedVm
 from shared.records.vm_groups import GroupVersion, VmGroup
 
@@ -111,6 +111,8 @@ class Planner:
         staying = [member for member in members if member.state is not MemberState.LEAVING]
         self.outdated = [m for m in staying if self.is_outdated(m) and not m.kept]
         self.stuck = [member for member in staying if self._is_stuck(member)]
+        self._failing = [member for member in members if member.state is MemberState.FAILING]
+        self._is_serving = any(map(self._carries_load, members))
         counted = [member for member in staying if self._counts(member)]
         self._absent = [m for m in staying if not (self._counts(m) or self._is_stuck(m))]
         unsettled = (m for m in counted if not self.is_outdated(m) and not self._is_settled(m))
@@ -118,12 +120,14 @@ class Planner:
         extra = None if group.old_first else self._canary
         self._pool = [member for member in counted if member is not extra]
         self._ready = sum(map(self._carries_load, self._pool))
-        self._failing = [member for member in members if member.state is MemberState.FAILING]
         overdue = (member for member in counted if member.membership.overdue)
         self._never_ready = [member for member in overdue if not member.membership.was_ready]
         checked = (MemberState.READY, MemberState.STARTING, MemberState.FAILING)
         self._checked = sum(member.state in checked for member in members)
         self._down = len(self._failing) + len(self._never_ready)
+        # This starts again after an outage of many, which do not all recover at once.
+        is_calm = self._failing and not self._fail_together()
+        self._calm_s = around.ages(Situation(group.id, group.created_at)) if is_calm else 0
 
     def steps(self) -> Iterator[Step]:
         """Yield the steps that are due. Each one may change which of the others still are."""
@@ -139,7 +143,8 @@ class Planner:
 
     def surplus(self) -> list[Member]:
         """Return the members beyond the wanted number, in the order in which they go."""
-        return self._removal_order()[: max(0, len(self._pool) - self._group.wanted)]
+        beyond = self._removal_order()[: max(0, len(self._pool) - self._group.wanted)]
+        return [member for member in beyond if not self._is_spared(member)]
 
     def removed_next(self) -> Member | None:
         """Return the member that goes first in a scale-in or an update."""
@@ -147,10 +152,7 @@ class Planner:
 
     def replaced_next(self) -> Member | None:
         """Return the member that is replaced if it keeps failing."""
-        if self._fail_together() or self._has_replaced_enough() or not self._version().proven:
-            return None
-        failing = (m for m in self._failing if not m.kept and not self._is_on_trial(m))
-        return max(failing, key=lambda member: member.age_s, default=None)
+        return None if self._fail_together() else self._longest_failing()
 
     def frees_capacity(self) -> bool:
         """Return whether a member is leaving, so that its quota and capacity are free soon."""
@@ -233,9 +235,21 @@ class Planner:
         is_trusted = member.membership.has_settled or self.is_outdated(member)
         return member.state is MemberState.READY and is_trusted
 
+    def _longest_failing(self) -> Member | None:
+        if self._has_replaced_enough() or not self._version().proven:
+            return None
+        failing = (m for m in self._failing if not m.kept and not self._is_on_trial(m))
+        return max(failing, key=lambda member: member.age_s, default=None)
+
+    def _awaits_successor(self, member: Member) -> bool:
+        """Return whether only a new member can show that the failure is this member's own."""
+        is_alone = len(self._failing) == 1 and not self._is_serving
+        is_due = member.age_s >= self._times.replace_after_s
+        return is_alone and is_due and member is self._longest_failing()
+
     def _counts(self, member: Member) -> bool:
         is_outdated = self.is_outdated(member)
-        if self._is_stuck(member):
+        if self._is_stuck(member) or self._awaits_successor(member):
             return False
         if member.state is MemberState.STOPPED:
             # An image whose guests power off while they boot must not look like a missing member.
@@ -271,7 +285,22 @@ class Planner:
         return self._is_restored and step.action in _DESTRUCTIVE
 
     def _fail_together(self) -> bool:
-        return self._down >= 2 and 2 * self._down >= self._checked
+        # Members beyond the wanted number must not make the failed ones a minority.
+        return self._down >= 2 and 2 * self._down >= min(self._checked, self._group.wanted)
+
+    def _blames_failed_members(self) -> bool:
+        """Return whether the cause lies in those that fail: few do, and another one serves."""
+        return self._is_serving and self._calm_s >= self._times.replace_after_s
+
+    def _is_spared(self, member: Member) -> bool:
+        """Return whether a member is no surplus, since its failure may have an outside cause."""
+        # A count of 0, and an update that makes progress, remove sound members too.
+        if not self._group.wanted or (self.is_outdated(member) and not self.stuck):
+            return False
+        if member.state is MemberState.FAILING:
+            return not self._blames_failed_members()
+        is_down = member.membership.overdue and not member.membership.was_ready
+        return is_down and self._fail_together()
 
     def _has_replaced_enough(self) -> bool:
         return len(recent_replacements(self._group, self._around.now)) >= max(self._group.wanted, 1)
@@ -287,13 +316,10 @@ class Planner:
             return
         for member in self._members:
             yield from self._follow(member)
-        if failed := self.replaced_next():
-            after_s = self._times.replace_after_s
-            # This starts again after an outage of many, which do not all recover at once.
-            calm_s = self._around.ages(Situation(self._group.id, self._group.created_at))
-            if min(failed.age_s, calm_s) >= after_s:
-                cause = f"{failed.vm.name} has failed for {after_s} s: {failed.membership.failure}"
-                yield Step(Action.REPLACE, failed.vm.id, cause=cause)
+        failed, after_s = self.replaced_next(), self._times.replace_after_s
+        if failed and failed.age_s >= after_s and self._blames_failed_members():
+            cause = f"{failed.vm.name} has failed for {after_s} s: {failed.membership.failure}"
+            yield Step(Action.REPLACE, failed.vm.id, cause=cause)
         if len(self._pool) > self._group.wanted:
             yield from self._shrink()
         elif self.missing() > 0:
@@ -332,6 +358,10 @@ class Planner:
             return True
         if removal.shut_down:
             return False
+        has_failed = member.membership.was_ready and member.membership.health is Health.FAILING
+        is_wanted = self._group.wanted > 0 and not self.is_outdated(member)
+        if has_failed and is_wanted and not self._is_serving:
+            return True
         makes_way = self._group.old_first and self.is_outdated(member)
         is_needed = is_ready(member.vm) and self._ready < self._group.wanted - makes_way
         return is_needed or not member.is_reachable

@@ -172,7 +172,7 @@ async def test_dry_run_names_what_no_other_rule_keeps_open(world: RoutingApiWorl
     plan = await world.call("PATCH security-groups/web?dry_run=true", {"remove": ["tcp:443"]})
 
     cut_off = {"inbound": True, "rule": "tcp:443", "vm_count": 1, "vms": ["a"]}
-    cut_off |= {"floating_ips": ["192.0.2.11"], "load_balancers": ["site"]}
+    cut_off |= {"floating_ips": ["192.0.2.11"], "load_balancers": ["site"], "readiness_checks": []}
     assert plan == {"allow": ["tcp:22"], "allow_out": ["any"], "cut_off": [cut_off]}
     assert (await world.call("GET security-groups/web"))["allow"] == ["tcp:443", "tcp:22"]
 

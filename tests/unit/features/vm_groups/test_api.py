@@ -172,11 +172,29 @@ async def test_dry_run_names_the_members_that_go_and_the_missing_quota(world: Gr
     )
 
 
+async def test_dry_run_of_a_rule_names_the_readiness_checks_that_it_may_block(
+    world: GroupWorld,
+) -> None:
+    await world.bridged("lan", subnet="10.0.4.0/24")
+    await world.group("web", "tcp:80", "tcp:22")
+    nics = [{"network": "lan", "groups": ["web"]}]
+    await world.call("POST templates", {"name": "lan", "spec": SPEC | {"nics": nics}})
+    await world.create_group(template="lan", ready="http:80/health")
+    world.take(world.steps()[-1], "web-1")
+
+    for allow, expected in (
+        (["tcp:80@10.0.0.0/8", "tcp:22"], [["web (http:80/health)"]]),
+        (["tcp:80"], [[]]),
+    ):
+        plan = await world.call("PATCH security-groups/web?dry_run=true", {"allow": allow})
+        assert [cut["readiness_checks"] for cut in plan["cut_off"]] == expected
+
+
 async def test_step_is_refused_if_its_member_was_protected_since_the_plan(
     world: GroupWorld,
 ) -> None:
-    await world.create_group()
-    world.add_ready("web-1")
+    await world.create_group(count=2)
+    world.add_ready("web-1", "web-2")
     world.report("web-1", failure="no answer")
     world.age_s = 600
     (step,) = world.steps()
@@ -215,12 +233,15 @@ async def test_crashing_member_is_replaced_at_most_once_an_hour(world: GroupWorl
     world.add_ready("web-1")
     world.report("web-1", ObservedPower.CRASHED)
     world.age_s = 600
-    world.take(*world.steps())
     world.add_ready("web-2")
+    assert world.actions()[0] is Action.REPLACE
+    world.take(world.steps()[0])
+    world.take(*world.steps())
 
     world.report("web-2", failure="no answer")
 
-    assert [step.action for step in world.steps()] == [Action.DELETE]
+    assert world.steps() == []
+    assert world.problem().startswith("members keep failing")
 
 
 async def test_crash_of_long_ago_is_no_evidence_of_a_failure(world: GroupWorld) -> None:

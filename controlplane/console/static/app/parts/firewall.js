@@ -86,7 +86,8 @@ export function useCutOff(path, patch) {
 }
 
 /** @param {CutOffView} cut */
-function cutOffText({ inbound, rule, vms, vm_count, floating_ips, load_balancers }) {
+function cutOffText(cut) {
+  const { inbound, rule, vms, vm_count, floating_ips, load_balancers, readiness_checks } = cut;
   const shown = vms.slice(0, VMS_SHOWN_MAX);
   const more = vm_count > shown.length ? ` and ${vm_count - shown.length} more` : "";
   const traffic = rule === "any" ? "all other traffic" : rule;
@@ -94,5 +95,6 @@ function cutOffText({ inbound, rule, vms, vm_count, floating_ips, load_balancers
     `${traffic} ${inbound ? "to" : "from"} ${shown.join(", ")}${more}`,
     ...floating_ips.map((address) => `floating IP ${address}`),
     ...load_balancers.map((name) => `load balancer ${name}`),
+    ...readiness_checks.map((name) => `may block the readiness check of VM group ${name}`),
   ].join("; ");
 }
