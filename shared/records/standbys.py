@@ -13,6 +13,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from shared.model import DEFAULT_TENANT, Record
+from shared.parts.containers import ContainerSpec
 from shared.parts.node_power import NodeLoss
 from shared.text.names import Labels, Name
 
@@ -27,6 +28,8 @@ EVERY_S = 300
 KEEP = 3
 # A copy that is older than so many intervals raises the alarm, and no VM starts from it unasked.
 INTERVALS_MAX = 4
+# Of a container's settings in each copy: all 24 copies are in one record.
+SETTINGS_IN_COPY_BYTES_MAX = 8192
 
 
 class Standby(Record, frozen=True, kw_only=True):
@@ -67,7 +70,8 @@ class StandbyCopy(Struct, frozen=True, kw_only=True, gc=False):
     ``at_rest``: the VM was stopped, so that the copy lacks nothing until one of the two changes.
     ``why_whole`` says why disks were copied whole; empty if only changes were.
     ``firmware`` is the id of that moment's ``SavedFirmware``, if the VM had a ``tpm`` or
-    ``secure_boot``.
+    ``secure_boot``. ``container`` has a container VM's settings then, unless they were too large,
+    and ``seed`` the id of their environment.
     """
 
     id: str
@@ -82,6 +86,8 @@ class StandbyCopy(Struct, frozen=True, kw_only=True, gc=False):
     firmware: str = ""
     tpm: bool = False
     secure_boot: bool = False
+    container: ContainerSpec | None = None
+    seed: str | None = None
 
 
 class StandbySeries(Record, frozen=True, kw_only=True):

@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from controlplane.commands.vm.vm_patch import VmPatch
+from controlplane.commands.vm.vm_patch import SpecPatch, VmPatch
 from controlplane.seeds import values_in
 from controlplane.services.schemas.requests import NewSnapshot, VmOrder
 from controlplane.services.spec.vm_defaults import whole_vm
@@ -156,5 +156,31 @@ def test_updated_vm_is_cloned_with_its_environment_and_starts_from_its_standby()
         await bench.lose_node()
         await bench.start_from()
         assert bench.data() == copied
+
+    run(story)
+
+
+@pytest.mark.parametrize("env", ["a", "changed"])
+def test_old_image_of_a_standby_copy_never_runs_with_the_new_settings(env):
+    async def story(bench):
+        await begin(bench)
+        await bench.add_standby(every_s=3600)
+        await bench.until(lambda: bench.copies)
+        old = bench.copies[0]
+        moved = ContainerPatch(env={"A": env}, mounts=(Mount(disk="data", path="/new"),))
+        patch = VmPatch(spec=SpecPatch(container=moved))
+        await change_vm(bench.cluster.context(), ADMIN, "web-1", patch)
+        for action in (VmAction.STOP, VmAction.START):
+            await bench.succeeds(act(bench, action))
+        await is_updated(bench)
+        await bench.lose_node()
+
+        await bench.start_from(old)
+
+        await asyncio.sleep(30)
+        assert [mount.path for mount in bench.vm.spec.container.mounts] == ["/data"]
+        assert bool(bench.node.found().running) == (env == "a")
+        if env != "a":
+            await bench.succeeds(act(bench, VmAction.START))
 
     run(story)

@@ -8,6 +8,7 @@ from typing import Any
 from shared.journals.standby_starts import Salvage, SalvagedOn, StandbyStart
 from shared.parts.node_power import NodeLoss
 from shared.records.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries
+from tests.worlds.samples.containers import CONTAINER
 
 AT = datetime(2026, 3, 1, 12, 0, tzinfo=UTC)
 _DISKS = (StandbyDisk(name="root", pool="fast", size_gib=5, volume="volume-1"),)
@@ -41,6 +42,8 @@ STANDBYS = (
                 firmware="tpm-1",
                 tpm=True,
                 secure_boot=True,
+                container=CONTAINER,
+                seed="seed-1",
                 id="copy-1",
                 at=AT,
                 disks=_DISKS,

@@ -58,6 +58,7 @@ from controlplane.services.spec.vm_copies import (
 )
 from controlplane.services.vm.disks import check_capacity
 from controlplane.state import ClusterState
+from shared.derived.container_settings import differing_settings, has_same_image, stays_stopped
 from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
 from shared.messages.vault import ReadRecord, RecordRead
 from shared.model import Vm, VmSpec
@@ -362,13 +363,14 @@ async def _restore_in_place(context: Context, found: _Found, order: RestoreOrder
     check_same_disks(vm, names, volumes, lambda found: context.state.find(Volume, found))
     boots = vm.spec.disks[0].name in names
     notes = check_same_firmware(vm, found.archived, has_state=bool(found.tpm)) if boots else ()
-    if vm.spec.container is not None and (
-        vm.spec.container != found.archived.spec.container or vm.seed != found.archived.seed
-    ):
-        notes += (
-            "the VM keeps its present command, mounts and environment, which differ from the "
-            "backup's: check them, or restore it as a new VM",
-        )
+    container = found.archived.spec.container
+    if container and (changed := differing_settings(container, found.archived.seed, vm)):
+        why = f"these settings differ from the backup's: {', '.join(changed)}"
+        if boots and not has_same_image(found.archived, vm):
+            order = replace(order, start=False, at_once=False)
+            notes += (stays_stopped(vm, why),)
+        else:
+            notes += (f"the VM keeps its present settings, but {why}",)
     needed: dict[str, int] = {}
     for disk in vm.spec.disks:
         if disk.name in names:

@@ -29,6 +29,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import without_backup_claim
 from controlplane.commands.vm.snapshots import with_new_overlays
 from controlplane.features.standbys.commands.salvage import salvage_disks
+from shared.derived.container_settings import differing_settings, settings_for_copy
 from shared.derived.standby_rules import (
     REWOUND,
     StandbyCopyRef,
@@ -167,9 +168,14 @@ def disk_notes(vm: Vm, own: Node, copy: StandbyCopy) -> list[str]:
         f"disk {name!r} is not in the copy: it is detached, and keeps its data"
         for name in missing_disks(copy, vm)
     ]
+    container, why_stopped = settings_for_copy(copy, vm)
+    if container is not None and (changed := differing_settings(container, vm.seed, vm)):
+        notes.append(f"these settings return with the copy's image: {', '.join(changed)}")
+    if why_stopped:
+        notes.append(why_stopped)
     notes += (
         f"the container cannot start without it: run novacron vm set {vm.name} --unmount {one.disk}"
-        for one in (() if vm.spec.container is None else vm.spec.container.mounts)
+        for one in (() if container is None else container.mounts)
         if one.disk in missing_disks(copy, vm)
     )
     if vm.disks.rewound > copy.change:
@@ -214,6 +220,9 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
         missing = missing_time(copy, vm, lost, transaction.now)
         salvaged = salvage_disks(transaction, vm, disks, by)
         started = _with_disks(transaction, vm, disks, confirmed)
+        container, why_stopped = settings_for_copy(copy, vm)
+        power = Power.STOPPED if why_stopped else started.spec.power
+        started = replace(started, spec=replace(started.spec, container=container, power=power))
         started = with_new_generation_id(transaction, started)
         started = replace_firmware(transaction, started, _firmware_of(transaction, vm, copy))
         status = replace(

@@ -16,8 +16,10 @@ import logging
 from collections.abc import Callable
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.tpm import current_firmware, require_tpm_state
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.encryption import encrypt_firmware
 from controlplane.features.standbys.commands.series import RecordCopy
 from controlplane.features.standbys.sagas.jobs import ask_standby_node
@@ -42,7 +44,8 @@ from shared.messages.standby_orders import (
 from shared.messages.vault import Stage
 from shared.model import AttemptState, Node, Problem, Vm
 from shared.parts.tpm import EncryptedFirmware, FirmwareState
-from shared.records.standbys import StandbyCopy, StandbySeries
+from shared.records.standbys import SETTINGS_IN_COPY_BYTES_MAX, StandbyCopy, StandbySeries
+from shared.runtime.codec import pack
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger("controlplane.reconcilers.standby.transfer")
@@ -210,6 +213,10 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> RecordCopy
         sent_bytes=received.bytes_total,
         took_s=round((term.clock.now() - began_at).total_seconds(), 3),
     )
+    container = vm.spec.container
+    is_recorded = container is not None and has_level(term.state, REVIEW_LEVEL)
+    if is_recorded and len(pack(container)) <= SETTINGS_IN_COPY_BYTES_MAX:
+        copy = replace(copy, container=container, seed=vm.seed)
     return RecordCopy(series_id=series.id, copy=copy, keep=transfer.keep, firmware=firmware)
 
 

@@ -11,7 +11,7 @@ from controlplane.commands.vm.reports import ObserveVm
 from controlplane.seeds import values_in
 from shared.messages.protocol import VmReport
 from shared.model import ObservedPower
-from shared.parts.containers import INITRD, KERNEL, ContainerImage, ProgramStatus
+from shared.parts.containers import INITRD, KERNEL, ContainerImage, Mount, ProgramStatus
 from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
 from shared.records.images import ImageFormat
@@ -106,6 +106,37 @@ async def test_backup_restores_its_environment_without_the_cluster_that_made_it(
         other.state.put(record, other.state.revision)
     await other.call(f"POST backups/{series.backups[0].id}/actions/restore", {})
     assert (other.env(), other.vm().spec.container) == (shop.env(), shop.vm().spec.container)
+
+
+@pytest.mark.parametrize(
+    ("image", "path", "disks", "starts"),
+    [
+        ("earlier", "/old", [], False),
+        ("earlier", "/old", ["data"], True),
+        ("earlier", "/data", [], True),
+        ("same", "/old", [], True),
+    ],
+)
+async def test_restore_in_place_starts_no_old_image_with_new_settings(
+    shop, image, path, disks, starts
+):
+    await shop.create(mounts=[MOUNT])
+    shop.report(ObservedPower.RUNNING, started=True)
+    await shop.call("POST vms/shop/actions/stop")
+    shop.report(ObservedPower.STOPPED)
+    vm = shop.vm()
+    container = replace(vm.spec.container, mounts=(Mount(disk="data", path=path),))
+    origins = vm.origins if image == "same" else (replace(vm.origins[0], image=image),)
+    then = replace(vm, spec=replace(vm.spec, container=container), origins=origins)
+    series = archive(shop.vaults, then, shop.ids.new("backup"), {})
+    for record in (VAULT, TARGET, series):
+        shop.state.put(record, shop.state.revision)
+
+    order = {"into": "same-vm", "disks": disks, "at_once": True}
+    restore = await shop.call(f"POST backups/{series.backups[0].id}/actions/restore", order)
+
+    assert (restore["details"]["power_on"], restore["details"]["follows"]) == (starts, starts)
+    assert ("mounts (then data:/old)" in " ".join(restore["notes"])) == (path == "/old")
 
 
 async def test_creation_warns_about_each_volume_without_a_mount(shop):
