@@ -38,6 +38,8 @@ MAKE_UP = timedelta(hours=5)
 SLOT_HOLD = timedelta(minutes=1)
 # Files that libvirt refuses to merge would lengthen a disk's backing chain for ever.
 UNMERGED_MAX = 8
+# Of a VM, after a schedule has taken its snapshot: a restore in place needs one more.
+SCHEDULED_SNAPSHOTS_MAX = SNAPSHOTS_MAX - 1
 
 
 class Action(enum.Enum):
@@ -159,6 +161,12 @@ class Planner:
         if unmerged >= UNMERGED_MAX:
             why = "files of deleted snapshots are not being merged: stop the VM once to merge them"
             return Step(Action.TAKE_SNAPSHOT, obstacle=why)
+        if len(vm.disks.snapshots) >= SCHEDULED_SNAPSHOTS_MAX:
+            hold = restore_hold(self._records.cluster())
+            # Its newest one stays: the next may never be taken.
+            for snapshot in own[:-1]:
+                if hold is None or hold.may_prune(snapshot):
+                    return Step(Action.DELETE_SNAPSHOT, snapshot.id)
         return Step(Action.TAKE_SNAPSHOT)
 
     def _surplus(self, vm: Vm, own: list[VmSnapshot]) -> list[VmSnapshot]:
@@ -220,7 +228,10 @@ class TakeStep(Struct, frozen=True, kw_only=True):
             by = author_of(schedule, "undoes what a wrong clock had caused")
         marks = vm.scheduled or ScheduleMarks()
         if action is Action.DELETE_SNAPSHOT:
-            by = author_of(schedule, f"keeps {schedule.keep} snapshots")
+            is_full = len(vm.disks.snapshots) >= SCHEDULED_SNAPSHOTS_MAX
+            is_early = is_full and len(own_snapshots(schedule, vm)) <= (schedule.keep or 0)
+            cause = f"keeps {schedule.keep} snapshots"
+            by = author_of(schedule, "the VM is at its limit of snapshots" if is_early else cause)
             DeleteSnapshot(vm_id=vm.id, snapshot_id=self.step.snapshot_id, by=by).decide(
                 transaction
             )

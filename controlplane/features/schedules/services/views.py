@@ -12,7 +12,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.schedule_marks import has_shutdown_mark, is_off_by_schedule
 from controlplane.features.schedules.commands.schedules import LISTED_VMS_MAX
-from controlplane.features.schedules.commands.steps import author_of, can_snapshot, selects
+from controlplane.features.schedules.commands.steps import (
+    SCHEDULED_SNAPSHOTS_MAX,
+    author_of,
+    can_snapshot,
+    selects,
+)
 from controlplane.features.schedules.commands.times import Time, next_times
 from controlplane.features.schedules.schemas import (
     ScheduledTime,
@@ -22,7 +27,7 @@ from controlplane.features.schedules.schemas import (
 )
 from controlplane.features.schedules.services.selection import vms_of_tenant
 from controlplane.services.context import Context
-from controlplane.services.issue import counted
+from controlplane.services.issue import counted, some
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.upcoming import UpcomingAction
 from controlplane.state import ClusterState
@@ -82,12 +87,17 @@ async def plan_of(context: Context, schedule: VmSchedule) -> SchedulePlan:
     notable = {*schedule.skips, *(schedule.run.waiting if schedule.run else ())}
     shown, labels = list[Vm](), set[tuple[str, str]]()
     count, members, overlaps = 0, 0, Counter[str]()
-    async for vm in vms_of_tenant(state, "" if schedule.vm_group else schedule.tenant, len(others)):
+    rivals, crowded = _snapshot_schedules(state, schedule), list[str]()
+    tenant = "" if schedule.vm_group else schedule.tenant
+    async for vm in vms_of_tenant(state, tenant, len(others) + len(rivals)):
         if len(labels) < _LABELS_MAX:
             labels.update(vm.labels.items())
         if selects(schedule, vm):
             count += 1
             overlaps.update(other.name for other in others if selects(other, vm))
+            kept = sum(other.keep or 0 for other in rivals if selects(other, vm))
+            if kept + (schedule.keep or 0) > SCHEDULED_SNAPSHOTS_MAX:
+                crowded.append(vm.name)
             if vm.id in notable or len(shown) < LISTED_VMS_MAX:
                 shown.append(vm)
         members += vm.member is not None and schedule.labels.items() <= vm.labels.items()
@@ -95,6 +105,12 @@ async def plan_of(context: Context, schedule: VmSchedule) -> SchedulePlan:
         f"schedule {name} also selects {counted(number, 'VM')}: the later action counts"
         for name, number in sorted(overlaps.items())
     ]
+    if crowded:
+        warnings.append(
+            f"schedules keep more than {SCHEDULED_SNAPSHOTS_MAX} snapshots of "
+            f"{counted(len(crowded), 'VM')} together ({some(sorted(crowded))}), so each deletes "
+            "its oldest early: lower --keep"
+        )
     if members:
         warnings.append(f"leaves out {counted(members, 'member')} of VM groups")
     if not count and schedule.vm_group is None:
@@ -114,6 +130,16 @@ async def plan_of(context: Context, schedule: VmSchedule) -> SchedulePlan:
     )
     view = replace(schedule_view(state, schedule, now), warnings=tuple(warnings))
     return SchedulePlan(schedule=view, vm_count=count, vms=tuple(vms))
+
+
+def _snapshot_schedules(state: ClusterState, schedule: VmSchedule) -> list[VmSchedule]:
+    """Return the tenant's other schedules that take snapshots, if this one does."""
+    others = (stored.record for stored in state.all_of(VmSchedule) if schedule.snapshot)
+    return [
+        other
+        for other in others
+        if other.snapshot and other.tenant == schedule.tenant and other.id != schedule.id
+    ]
 
 
 def _power_schedules(state: ClusterState, schedule: VmSchedule) -> list[VmSchedule]:

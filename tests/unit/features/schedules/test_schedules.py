@@ -19,7 +19,7 @@ from controlplane.features.vm_groups.peaks import Peak
 from shared.derived.states import vm_phase
 from shared.messages.protocol import VmReport
 from shared.model import DiskSpec, NodeState, ObservedPower, Vm, VmPhase
-from shared.parts.attachments import DiskFiles
+from shared.parts.attachments import DiskFiles, VmSnapshot
 from shared.parts.expiry import Expiry
 from shared.parts.restores import Restored
 from shared.parts.spec_parts import HaSpec
@@ -355,6 +355,45 @@ def test_snapshots_go_one_by_one_on_a_node_and_stop_when_files_are_not_merged(of
     office.put(replace(vm, disks=replace(vm.disks, files=(chain,))))
     assert office.at("14:00") == ["snapshot b"]
     assert "are not being merged" in office.findings()["schedule_delayed"]["detail"]
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "deleted"), [(20, 12, ["s0"]), (20, 11, ["s0"]), (20, 10, []), (1, 30, [])]
+)
+def test_schedule_at_the_limit_of_snapshots_deletes_its_oldest_first(office, own, others, deleted):
+    office.add("a", disks=(DiskSpec(name="root", size_gib=1),))
+    office.does(HOURLY.replace("--keep 2", "--keep 24"))
+    (hourly,) = (stored.record for stored in office.world.state.all_of(VmSchedule))
+    vm = office.vm("a")
+    names = [*(f"other{n}" for n in range(others)), *(f"s{n}" for n in range(own))]
+    files = (*names, "top")
+    snapshots = tuple(
+        VmSnapshot(
+            id=name,
+            name=name,
+            created_at=vm.created_at,
+            files=(DiskFiles(disk="root", files=files[: number + 1]),),
+            schedule=hourly.id if number >= others else "",
+        )
+        for number, name in enumerate(names)
+    )
+    disks = replace(vm.disks, files=(DiskFiles(disk="root", files=files),), snapshots=snapshots)
+    office.put(replace(vm, disks=disks))
+
+    office.at("13:00")
+    office.at("13:00:05")
+
+    left = {snapshot.name for snapshot in office.vm("a").disks.snapshots}
+    assert [name for name in names if name not in left] == deleted
+
+
+def test_schedules_that_keep_too_many_snapshots_together_get_a_warning(office):
+    office.add("a", disks=(DiskSpec(name="root", size_gib=1),))
+    office.does(HOURLY.replace("--keep 2", "--keep 24"))
+    daily = "schedule create daily --label env=dev --snapshot --every 24h --dry-run -o json --keep"
+
+    assert "together" not in office.does(f"{daily} 7")
+    assert "keep more than 31 snapshots of 2 VMs together (a, web)" in office.does(f"{daily} 8")
 
 
 def test_group_gets_the_highest_minimum_of_its_peaks(office):
