@@ -174,6 +174,18 @@ def test_nic_that_was_added_since_the_plan_is_not_removed(run: Run) -> None:
     assert len(run.api("GET", "/vms/wired")["spec"]["nics"]) == 2
 
 
+def test_nic_keeps_the_groups_of_its_template_in_a_later_apply(run: Run) -> None:
+    run.api("POST", "/security-groups", {"name": "inherited"})
+    filtered = STOPPED | {"nics": [{"network": "lan", "groups": ["inherited"]}]}
+    Instance(run, "template", name="filtered", spec=filtered).apply()
+    spec = STOPPED | {"nics": [{"network": "lan", "groups": []}]}
+    vm = new_vm(run, "heir", template="filtered", spec=spec).apply()
+
+    vm.apply(description="changed")
+
+    assert run.api("GET", "/vms/heir")["spec"]["nics"][0]["groups"] == ["inherited"]
+
+
 def test_volume_that_was_attached_since_the_plan_is_not_detached(run: Run) -> None:
     for name in ("planned", "actual"):
         new_vm(run, name).apply()
