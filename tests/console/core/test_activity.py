@@ -34,7 +34,7 @@ def test_operations_are_found_by_their_state(cell: ServedWorld, open_page: Open)
     expect(listed.first).to_contain_text("Migrate db-1 n2 →")
     search = page.get_by_role("searchbox", name="Search operations")
     expect(search).to_have_value("state:open")
-    search.fill("state:succeeded target:spare")
+    search.fill("state:succeeded target:spare-1")
     expect(listed).to_have_count(1)
     expect(listed).to_contain_text("Create spare-1")
 

@@ -18,7 +18,7 @@ def cells(page: Page, vm: str) -> Locator:
 def test_columns_tell_values_from_none_and_unknown(
     cell: ServedWorld, open_page: Open, expected: list[str]
 ) -> None:
-    page = open_page(cell, "/vms?q=name:web,spare&sort=-backup")
+    page = open_page(cell, "/vms?q=name:web*,spare*&sort=-backup")
     expect(cells(page, "web-2")).to_have_text([re.compile(r"^[1-9]\d? %$"), "6 h", "3 d ago"])
     expect(cells(page, "spare-1")).to_have_text(["\N{EN DASH}", "\N{EN DASH}", "none"])
     # Its node is unreachable.

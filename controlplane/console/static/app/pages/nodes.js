@@ -5,7 +5,7 @@ import { joinNode, nodeActions } from "../actions/node.js";
 import { counted, gib, mib } from "../core/format.js";
 import { useKeys } from "../core/keys.js";
 import { nodePath, place, setQuery } from "../core/router.js";
-import { filter, labelTexts } from "../core/search.js";
+import { filter, labelTexts, searchWarning } from "../core/search.js";
 import { forbidden, may } from "../core/session.js";
 import { table } from "../core/store.js";
 import { Labels, NodeState } from "../parts/badge.js";
@@ -155,6 +155,7 @@ export default function Nodes() {
         value: search,
         label: "Search nodes",
         hint: HINT,
+        warning: searchWarning(search, FIELDS, all),
         onChange: (q) => setQuery({ q }),
       }),
     all.length > 0 && h(Counts, { shown, total: all.length }),

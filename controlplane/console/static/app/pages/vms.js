@@ -8,12 +8,13 @@ import { counted, mib } from "../core/format.js";
 import { useKeys } from "../core/keys.js";
 import { choose, chosen } from "../core/prefs.js";
 import { consoleTab, go, place, setQuery, vmPath } from "../core/router.js";
-import { filter, labelTexts } from "../core/search.js";
+import { filter, labelTexts, searchWarning } from "../core/search.js";
 import { forbidden, may } from "../core/session.js";
-import { table } from "../core/store.js";
+import { table, tables } from "../core/store.js";
 import { progress } from "../core/stream.js";
 import { Labels, Phase } from "../parts/badge.js";
 import { Button } from "../parts/button.js";
+import { tenantOf } from "../parts/events.js";
 import { withValue } from "../parts/fields.js";
 import { grid, ListTools, sorted } from "../parts/grid.js";
 import { openMenu } from "../parts/overlay.js";
@@ -24,21 +25,25 @@ import { CPU_USE, LAST_BACKUP, UPTIME, useColumnData } from "./vms/live_columns.
 /** @import { VmRow } from "../api" */
 /** @typedef {import("../parts/grid.js").Column<VmRow>} Column */
 
+/** @param {VmRow} vm */
+const states = (vm) => (vm.migration ? ["Migrating", "Moving", vm.phase] : vm.phase);
+
 /** Fields that can be searched, by the word before the colon. */
 /** @type {Record<string, (vm: VmRow) => unknown>} */
 const FIELDS = {
   name: (vm) => vm.name,
   node: (vm) => vm.node_name,
   cloud: (vm) => vm.cloud,
-  phase: (vm) => (vm.migration ? ["Migrating", "Moving", vm.phase] : vm.phase),
+  state: states,
+  phase: states,
   label: (vm) => labelTexts(vm.labels),
   address: (vm) => vm.addresses,
   flavor: (vm) => vm.flavor,
   group: (vm) => vm.vm_group,
-  tenant: (vm) => vm.tenant,
+  tenant: (vm) => [vm.tenant, tenantOf(vm)],
   waits: (vm) => (vm.waits ? ["yes", vm.waits.code] : "no"),
 };
-const HINT = "Search, e.g. web node:n1 phase:running -label:tier=test";
+const HINT = "Search, e.g. web node:n1 state:running -label:tier=test";
 
 /** @type {Record<string, [string, (vm: VmRow) => string]>} */
 const GROUPS = {
@@ -135,7 +140,8 @@ export default function Vms() {
     );
     const found = sorted(all.filter(test), COLUMNS, sort);
     return group ? found.sort((one, other) => group[1](one).localeCompare(group[1](other))) : found;
-  }, [all, search, sort, group]);
+  }, [all, search, sort, group, tables.tenant.version.value]);
+  const warning = useMemo(() => searchWarning(search, FIELDS, all), [all, search]);
 
   // What the search hides is neither selected nor open: nobody would see what happens to it.
   const picked = shown.filter((vm) => selected.has(vm.id));
@@ -176,7 +182,7 @@ export default function Vms() {
     }),
     h(
       ListTools,
-      { value: search, label: "Search VMs", hint: HINT, onChange: (q) => setQuery({ q }) },
+      { value: search, label: "Search VMs", hint: HINT, warning, onChange: (q) => setQuery({ q }) },
       h(GroupPicker, { value: query.get("group") ?? "" }),
       h(ColumnPicker, { hidden }),
     ),

@@ -404,10 +404,10 @@ function keyOf(value) {
 /**
  * The box above a list: search, counts and buttons.
  * @param {{value: string, onChange: (value: string) => void, label: string, hint?: string,
- *   children?: Children}} props
+ *   warning?: string, children?: Children}} props `warning` is about the search
  */
-export function ListTools({ value, onChange, label, hint, children }) {
-  return h(
+export function ListTools({ value, onChange, label, hint, warning, children }) {
+  const tools = h(
     "div",
     { class: "list-tools" },
     h(
@@ -426,4 +426,9 @@ export function ListTools({ value, onChange, label, hint, children }) {
     ),
     children,
   );
+  return [
+    tools,
+    warning &&
+      h("p", { class: "list-counts", role: "status" }, h("strong", { class: "warn" }, warning)),
+  ];
 }

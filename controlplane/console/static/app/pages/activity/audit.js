@@ -4,7 +4,7 @@ import { h, useEffect, useMemo, useRef, useState } from "../../../vendor/ui.js";
 import { get, isAborted } from "../../core/api.js";
 import { counted, fullTime, time } from "../../core/format.js";
 import { place, setQuery } from "../../core/router.js";
-import { filter } from "../../core/search.js";
+import { filter, searchWarning, withGroup } from "../../core/search.js";
 import { forbidden } from "../../core/session.js";
 import { events } from "../../core/stream.js";
 import { Badge } from "../../parts/badge.js";
@@ -24,7 +24,7 @@ const CALM_MS = 1000;
 
 /** @type {Record<string, (record: AuditView) => unknown>} */
 const FIELDS = {
-  action: (record) => record.action,
+  action: (record) => withGroup(record.action),
   object: (record) => [record.object_name, record.object],
   by: (record) => record.by,
   from: (record) => record.address,
@@ -56,6 +56,7 @@ export function Audit() {
       ListTools,
       {
         value: search,
+        warning: searchWarning(search, FIELDS, listed ?? []),
         label: "Search audit records",
         hint: "Search, such as: by:ada action:vm.delete object:web-1 refused:yes",
         onChange: (q) => setQuery({ q }),

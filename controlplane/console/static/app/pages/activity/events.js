@@ -3,7 +3,7 @@
 import { h, useEffect, useMemo, useState } from "../../../vendor/ui.js";
 import { get, isAborted } from "../../core/api.js";
 import { place, setQuery } from "../../core/router.js";
-import { filter, parse } from "../../core/search.js";
+import { filter, parse, searchWarning, withGroup } from "../../core/search.js";
 import { EVENTS_MAX, events } from "../../core/stream.js";
 import { Button } from "../../parts/button.js";
 import { EventLine, eventText } from "../../parts/events.js";
@@ -19,7 +19,7 @@ const TYPING_MS = 300;
 
 /** @type {Record<string, (event: EventView) => unknown>} */
 const FIELDS = {
-  kind: (event) => [event.kind, event.object_kind],
+  kind: (event) => [...withGroup(event.kind), event.object_kind],
   object: (event) => [event.object_name, event.object],
   by: (event) => event.by,
 };
@@ -55,6 +55,7 @@ export function Events() {
       ListTools,
       {
         value: search,
+        warning: searchWarning(search, FIELDS, listed ?? []),
         label: "Search events",
         hint: "Search, such as: kind:vm.migrated object:web-1",
         onChange: (q) => setQuery({ q }),
@@ -133,7 +134,8 @@ export function conditions(search, kinds = "kind") {
     const isWhole = /^[a-z0-9_]+\.(\*|[a-z0-9_]+)$/.test(value);
     if (isNot || value.includes(",")) continue;
     if (field === kinds && isWhole) found[kinds] = [...(found[kinds] ?? []), value];
-    else if (field === "object") found.object = [...(found.object ?? []), value];
+    else if (field === "object" && !value.endsWith("*"))
+      found.object = [...(found.object ?? []), value];
   }
   return found;
 }

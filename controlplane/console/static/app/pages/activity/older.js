@@ -55,10 +55,11 @@ function conditions(search) {
   const found = {};
   for (const { field, value, isNot } of parse(search)) {
     const values = value.split(",");
-    if (isNot) continue;
+    // The page itself filters by prefixes.
+    if (isNot || value.includes("*")) continue;
     if (field === "state") {
       found.state = values.flatMap((each) =>
-        each === "open" ? OPEN : STATES.filter((state) => state.startsWith(each)),
+        each === "open" ? OPEN : STATES.filter((state) => state === each),
       );
     } else if (field === "kind") {
       found.kind = values.map((each) => (each.includes(".") ? each : `${each}.*`));

@@ -7,7 +7,7 @@ import { duration, fullTime, time } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { remedy } from "../../core/remedies.js";
 import { place, setQuery } from "../../core/router.js";
-import { filter } from "../../core/search.js";
+import { filter, searchWarning, withGroup } from "../../core/search.js";
 import { stepInWords } from "../../core/steps.js";
 import { table } from "../../core/store.js";
 import { isEnded, progress } from "../../core/stream.js";
@@ -28,7 +28,7 @@ const QUEUE = { state: "running", limit: 500 };
 /** @type {Record<string, (operation: OperationView) => unknown>} */
 const FIELDS = {
   state: (each) => (OPEN.includes(each.state) ? ["open", each.state] : each.state),
-  kind: (each) => each.kind,
+  kind: (each) => withGroup(each.kind),
   target: (each) => [each.target_name, each.target],
   by: (each) => each.by,
 };
@@ -50,6 +50,7 @@ export function Operations() {
     null,
     h(ListTools, {
       value: search,
+      warning: searchWarning(search, FIELDS, operations.all()),
       label: "Search operations",
       hint: "Search, such as: state:open,failed kind:vm.migrate target:web-1",
       onChange: (q) => {

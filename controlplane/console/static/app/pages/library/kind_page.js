@@ -5,13 +5,16 @@ import { segment, send } from "../../core/api.js";
 import { counted } from "../../core/format.js";
 import { useKeys } from "../../core/keys.js";
 import { place, setQuery } from "../../core/router.js";
-import { filter } from "../../core/search.js";
+import { filter, searchWarning } from "../../core/search.js";
 import { forbidden } from "../../core/session.js";
 import { table, tables } from "../../core/store.js";
 import { Button } from "../../parts/button.js";
 import { grid, ListTools, sorted } from "../../parts/grid.js";
 import { ask, openMenu } from "../../parts/overlay.js";
 import { Empty, Loading, PageHead, ProblemBand } from "../../parts/page.js";
+
+/** @type {Record<string, (row: {name: string}) => unknown>} */
+const FIELDS = { name: (row) => row.name };
 
 /** @typedef {{id: string, name: string, protected?: boolean}} Row */
 /** Each kind has its own rows. @typedef {import("./kind.js").Kind<any>} Kind */
@@ -65,7 +68,7 @@ function Objects({ kind }) {
   const all = objects.all();
   const columns = [...kind.columns, actionColumn(kind)];
   const shown = useMemo(() => {
-    const test = filter(search, { name: (row) => row.name }, (row) => JSON.stringify(row));
+    const test = filter(search, FIELDS, (row) => JSON.stringify(row));
     return sorted(all.filter(test), kind.columns, sort);
   }, [all, search, sort]);
   useKeys([{ keys: "n", does: `Add ${kind.noun}`, run: kind.make }], [kind]);
@@ -75,6 +78,7 @@ function Objects({ kind }) {
       h(ListTools, {
         key: "tools",
         value: search,
+        warning: searchWarning(search, FIELDS, all),
         label: `Search ${kind.noun}s`,
         onChange: (q) => setQuery({ q }),
       }),
