@@ -52,6 +52,7 @@ class Issue(Struct, frozen=True, kw_only=True):
     ``kind`` is the kind of the object, or ``cluster`` for what there is once; ``name`` then names
     the part. In ``remedy``, ``NAME`` stands for the object's name, so that equal ones are found.
     ``own`` is about this object alone: it is left out where several have the same problem.
+    ``tenant_name`` is set among the issues of several tenants, whose objects may share a name.
     """
 
     code: FindingCode
@@ -63,6 +64,7 @@ class Issue(Struct, frozen=True, kw_only=True):
     remedy: str = ""
     verdict: FindingVerdict = FindingVerdict.WARNING
     since: datetime | None = None
+    tenant_name: str = ""
 
 
 def findings_of(issues: Iterable[Issue]) -> tuple[FindingView, ...]:
@@ -96,7 +98,13 @@ def _by_reason(groups: list[list[Issue]]) -> Iterable[FindingView]:
 def _finding(equal: Sequence[Issue], detail: str) -> FindingView:
     issues = sorted(equal, key=lambda each: each.name)
     first, count = issues[0], len(issues)
-    more = first.own if count == 1 else f" ({some(issue.name for issue in issues)})"
+    tenant = first.tenant_name
+    own = f"{first.own} (tenant {tenant})" if tenant else first.own
+    more = own if count == 1 else f" ({some(map(_full_name, issues))})"
+    remedy = first.remedy
+    if tenant and NAME in remedy and "--tenant" not in remedy:
+        # A copied command must not reach a namesake in the caller's own tenant.
+        remedy = remedy.replace("novacron ", f"novacron --tenant {tenant} ")
     noun = _NOUNS.get(first.kind, "")
     dated = [each.since for each in issues if each.since is not None]
     return FindingView(
@@ -107,9 +115,14 @@ def _finding(equal: Sequence[Issue], detail: str) -> FindingView:
         subject_id=first.id if count == 1 else "",
         count=count,
         detail=detail + more,
-        remedy=first.remedy.replace(NAME, first.name),
+        remedy=remedy.replace(NAME, first.name),
         since=min(dated, default=None),
+        tenant_name=tenant if count == 1 else "",
     )
+
+
+def _full_name(issue: Issue) -> str:
+    return f"{issue.name} in {issue.tenant_name}" if issue.tenant_name else issue.name
 
 
 def some(names: Iterable[str]) -> str:

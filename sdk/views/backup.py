@@ -112,6 +112,7 @@ class LackingVm(Struct, frozen=True):
     lack: str = ""
     vm: str = ""
     vm_name: str = ""
+    tenant: str = ""
     target_names: tuple[str, ...] = ()
     last_at: datetime | None = None
     detail: str = ""

@@ -112,6 +112,7 @@ class FindingView(Struct, frozen=True):
     detail: str = ""
     remedy: str = ""
     since: datetime | None = None
+    tenant_name: str = ""
 
 
 class FindingList(Struct, frozen=True):

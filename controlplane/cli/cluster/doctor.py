@@ -16,6 +16,7 @@ import click
 import msgspec
 from cryptography import x509
 
+from controlplane.cli.cluster.health_scope import choose_health_scope
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Client, path_of
 from controlplane.cli.core.errors import ApiProblem
@@ -46,6 +47,7 @@ class CellFinding(Finding, frozen=True):
     subject_id: str = ""
     count: int = 1
     since: datetime | None = None
+    tenant_name: str = ""
 
 
 @click.command()
@@ -54,10 +56,15 @@ class CellFinding(Finding, frozen=True):
 def doctor(invocation: Invocation, form: str | None) -> None:
     """Check the cluster for problems and suggest fixes.
 
-    Tenant users see only problems with their tenant's VMs. The exit code is 1 if a check fails.
+    For a cluster role it covers all tenants, unless --tenant is given. Tenant users see only
+    problems with their tenant's VMs. The exit code is 1 if a check fails.
     """
     output, now = invocation.output(form), invocation.terminal.now()
+    tenant = choose_health_scope(invocation)
     findings = list(_findings(invocation.client, now))
+    if tenant:
+        detail = f"only the VMs of tenant {tenant} were checked"
+        findings.append(CellFinding(Verdict.OK, "scope", detail, code="tenant", tenant_name=tenant))
     findings += _ports(invocation.client, now, findings)
     if output.form is Format.JSON:
         output.json(msgspec.json.encode({"findings": findings}))
@@ -95,6 +102,7 @@ def _findings(client: Client, now: datetime) -> Iterator[CellFinding]:
             item.subject_id,
             item.count,
             item.since,
+            item.tenant_name,
         )
     if seen.at is not None and abs(seen.at - now) >= CLOCK_WARNING:
         yield CellFinding(

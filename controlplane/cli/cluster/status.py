@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 from http import HTTPStatus
 
 import click
 import msgspec
 
 from controlplane.cli.cluster.capacity_totals import capacity_fields
+from controlplane.cli.cluster.health_scope import choose_health_scope
 from controlplane.cli.core.client import Client, decode, path_of
 from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import (
@@ -29,10 +31,16 @@ PROBLEMS_SHOWN_MAX = 5
 @watch_options
 @pass_invocation
 def status(invocation: Invocation, form: str | None, watch: bool, interval: float) -> None:
-    """Summarize VMs, nodes, capacity and problems."""
-    output, client = invocation.output(form), invocation.client
+    """Summarize VMs, nodes, capacity and problems.
+
+    For a cluster role it covers all tenants, unless --tenant is given.
+    """
+    output = invocation.output(form)
+    scope = functools.cache(lambda: choose_health_scope(invocation))
 
     def view() -> None:
+        tenant = scope()
+        client = invocation.client
         if invocation.every_cell:
             _show_all_cells(invocation, output)
             return
@@ -49,8 +57,9 @@ def status(invocation: Invocation, form: str | None, watch: bool, interval: floa
             output.json(answer.body)
             return
         seen = answer.decode(SummaryView)
+        named = [("Tenant", tenant)] if tenant else []
         output.description(
-            [*_counts(seen), *_nodes(seen), ("Problems", "\n".join(_problems(client)))]
+            [*named, *_counts(seen), *_nodes(seen), ("Problems", "\n".join(_problems(client)))]
         )
 
     show(invocation.terminal, view, watch=watch, interval_s=interval)

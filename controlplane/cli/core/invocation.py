@@ -91,6 +91,11 @@ class Invocation:
         self.close()
         self._client, self.every_tenant = None, True
 
+    def show_own_tenant(self) -> None:
+        """Go on as without ``--all-tenants``."""
+        self.close()
+        self._client, self.every_tenant = None, False
+
     def work_in(self, cell: str) -> None:
         """Go on as with ``--cell``; without a name in the login's own cell."""
         self.close()

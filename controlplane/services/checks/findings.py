@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from datetime import datetime
 from weakref import WeakKeyDictionary
 
+from msgspec.structs import replace
+
 from controlplane.commands.identity.key_expiry import KeyEnd, near_ends
+from controlplane.record_kinds import RESOURCES
 from controlplane.rules.masks import PlacementRules
 from controlplane.services.checks.control_plane import (
     check_control_plane,
@@ -40,12 +43,16 @@ from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import is_deleted
 from shared.errors import Unavailable
+from shared.model import DEFAULT_TENANT, Record, Vm
 from shared.parts.placement_policies import SpareNodes
+from shared.records.identity import Tenant
 
 # Short, so that a fixed problem disappears on the next refresh.
 CACHE_TTL_S = 3.0
 # Callers with all three see findings about the cluster.
 CELL = frozenset({Permission.CLUSTER_READ, Permission.NODES_READ, Permission.METRICS_READ})
+# The kinds of records, by the word that issues have for them.
+_KINDS: dict[str, type[Record]] = {"vm": Vm, **{word: kind for kind, word in RESOURCES.items()}}
 
 _recent: WeakKeyDictionary[ClusterState, TtlCache[FindingList]] = WeakKeyDictionary()
 _recent_ends: WeakKeyDictionary[ClusterState, TtlCache[list[KeyEnd]]] = WeakKeyDictionary()
@@ -68,9 +75,11 @@ async def list_findings(context: Context, principal: Principal) -> FindingList:
     ends = await recent.get(context.clock, None, find_ends)
     own = findings_of(check_key_ends(context, principal, ends, context.clock.now()))
     own += findings_of(check_keys_at_proxies(context, principal))
+    names = _tenant_names(context.state, principal)
     for checks in context.ports[Extensions].checks:
         if checks.caller is not None:
-            own += findings_of(checks.caller(context, principal))
+            issues = checks.caller(context, principal)
+            own += findings_of(_with_tenants(context.state, issues, names))
     return FindingList(at=shared.at, items=worst_first((*shared.items, *own)))
 
 
@@ -89,9 +98,11 @@ async def _of_scope(context: Context, principal: Principal) -> FindingList:
             if checks.tenant is not None:
                 issues += await checks.tenant(context, principal, sees_cell)
         now, vms = context.clock.now(), vms_and_nodes(context.state, scope)
+        names = _tenant_names(context.state, principal)
+        named = list(_with_tenants(context.state, issues, names))
         # In a storm, each of thousands of VMs has a problem.
         found = await context.offload(
-            lambda: findings_of((*issues, *_check_vms(vms, now, sees_nodes=sees_cell)))
+            lambda: findings_of((*named, *_check_vms(vms, now, names, sees_nodes=sees_cell)))
         )
         return FindingList(at=now, items=found)
 
@@ -99,13 +110,35 @@ async def _of_scope(context: Context, principal: Principal) -> FindingList:
     return await recent.get(context.clock, key, make)
 
 
-def _check_vms(vms: Iterable[VmAndNode], now: datetime, *, sees_nodes: bool) -> Iterator[Issue]:
+def _tenant_names(state: ClusterState, principal: Principal) -> dict[str, str]:
+    """Return the tenants' names by id; none if the findings are those of a single tenant."""
+    if not principal.scope.every:
+        return {}
+    names = {DEFAULT_TENANT: DEFAULT_TENANT}
+    names |= {stored.record.id: stored.record.name for stored in state.all_of(Tenant)}
+    return names if len(names) > 1 else {}
+
+
+def _with_tenants(
+    state: ClusterState, issues: Iterable[Issue], names: Mapping[str, str]
+) -> Iterator[Issue]:
+    for issue in issues:
+        kind = _KINDS.get(issue.kind) if names else None
+        record = None if kind is None else state.find(kind, issue.id)
+        name = names.get(getattr(record, "tenant", ""))
+        yield issue if name is None else replace(issue, tenant_name=name)
+
+
+def _check_vms(
+    vms: Iterable[VmAndNode], now: datetime, names: Mapping[str, str], *, sees_nodes: bool
+) -> Iterator[Issue]:
     count = well = 0
     for vm, node in vms:
         if is_deleted(vm):
             continue
         found = list(check_vm(vm, node, now, sees_nodes=sees_nodes))
-        yield from found
+        for issue in found:
+            yield replace(issue, tenant_name=names.get(vm.tenant, ""))
         count += 1
         well += not found and is_as_wanted(vm, node)
     if well:

@@ -181,6 +181,7 @@ class FindingView(Struct, frozen=True, kw_only=True):
     ``subject`` names the object or part, ``subject_kind`` and ``subject_id`` are for clients. One
     finding can stand for ``count`` objects with the same problem: then ``subject_id`` is empty, and
     ``detail`` names some of them. ``remedy`` is empty if the check passed.
+    ``tenant_name`` is that of a single object, in the findings of several tenants.
     """
 
     verdict: FindingVerdict
@@ -192,6 +193,7 @@ class FindingView(Struct, frozen=True, kw_only=True):
     detail: str
     remedy: str
     since: datetime | None
+    tenant_name: str = ""
 
 
 class FindingList(Struct, frozen=True, kw_only=True):

@@ -2365,7 +2365,8 @@ export type FindingVerdict = "failed" | "warning" | "well";
  * The result of one check. `code` never changes its meaning, while the texts may. `subject`
  * names the object or part, `subject_kind` and `subject_id` are for clients. One finding can
  * stand for `count` objects with the same problem: then `subject_id` is empty, and `detail`
- * names some of them. `remedy` is empty if the check passed.
+ * names some of them. `remedy` is empty if the check passed. `tenant_name` is that of a single
+ * object, in the findings of several tenants.
  */
 export interface FindingView {
   verdict: FindingVerdict;
@@ -2377,6 +2378,7 @@ export interface FindingView {
   detail: string;
   remedy: string;
   since: string | null;
+  tenant_name: string;
 }
 
 /**
@@ -3491,6 +3493,7 @@ export interface LackingVm {
   lack: BackupLack;
   vm: string;
   vm_name: string;
+  tenant: string;
   target_names: string[];
   last_at: string | null;
   detail: string;

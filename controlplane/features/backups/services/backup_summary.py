@@ -50,6 +50,7 @@ class LackingVm(Struct, frozen=True, kw_only=True):
     lack: BackupLack
     vm: str
     vm_name: str
+    tenant: str
     target_names: tuple[str, ...]
     last_at: datetime | None
     detail: str
@@ -187,6 +188,7 @@ def _item(
         lack=lack,
         vm=vm.id,
         vm_name=vm.name,
+        tenant=vm.tenant,
         target_names=targets,
         last_at=min(made) if made and len(made) == len(newest) else None,
         detail=failures[0].detail if failures else backup_blocker(vm),

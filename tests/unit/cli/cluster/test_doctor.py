@@ -7,6 +7,8 @@ from datetime import datetime, timedelta
 from typing import Any
 from urllib.parse import urlsplit
 
+import pytest
+
 from tests.closed_port import closed_port
 from tests.worlds.cli.fake_api import NOW, Cli, FakeApi, FakeTerminal, problem
 from tests.worlds.cli.fixtures import api, cell, cli
@@ -33,6 +35,11 @@ class Later(FakeTerminal):
 
     def now(self) -> datetime:
         return NOW + timedelta(days=36500)
+
+
+@pytest.fixture(autouse=True)
+def administrator(api: FakeApi) -> None:
+    api.on("GET", "me", {"permissions": ["cluster:read"]})
 
 
 def a_cluster(api: FakeApi, agent_port: int | None = None) -> dict[str, Any]:

@@ -15,6 +15,11 @@ from tests.worlds.cli.status import SUMMARY
 __all__ = ["api", "cell", "cli"]
 
 
+@pytest.fixture(autouse=True)
+def administrator(api: FakeApi) -> None:
+    api.on("GET", "me", {"permissions": ["cluster:read"]})
+
+
 def findings(count: int) -> dict[str, Any]:
     bad = {"verdict": "failed", "subject": "VM web-1", "detail": "has crashed"}
     return {"items": [bad] * count + [{"verdict": "well", "subject": "leader"}]}
@@ -52,7 +57,7 @@ def test_programs_get_the_apis_answer(cli: Cli, api: FakeApi) -> None:
 
     assert cli.run("status", "-o", "json") == 0
     assert json.loads(cli.stdout) == SUMMARY
-    assert len(api.requests) == 1
+    assert len(api.requests) == 2
 
 
 @pytest.mark.parametrize(

@@ -49,6 +49,9 @@ export function forbidden(permission) {
 /** Whether the caller has a role in the whole cluster, and so may choose all tenants. */
 export const seesCell = computed(() => may("cluster:read"));
 
+/** The tenant for requests about health: all for a cluster role, until it chooses one. */
+export const healthTenant = computed(() => (seesCell.value && !tenant.value ? "*" : tenant.value));
+
 /** Ask who is logged in. Throws ApiProblem if the replica does not answer. */
 export async function findMe() {
   const before = me.peek();

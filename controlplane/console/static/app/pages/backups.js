@@ -2,6 +2,7 @@
 
 import { h, useState } from "../../vendor/ui.js";
 import { may } from "../core/session.js";
+import { HealthScope } from "../parts/events.js";
 import { TextField } from "../parts/fields.js";
 import { Card, PageHead } from "../parts/page.js";
 import { Lacking } from "./backups/lacking.js";
@@ -16,6 +17,7 @@ export default function Backups() {
     "div",
     null,
     h(PageHead, { title: "Backups", command: "novacron backup ls" }),
+    h(HealthScope, {}),
     h(Lacking, {}),
     may("backup-plans:read") && h(Plans, {}),
     seesCell && h(Targets, {}),

@@ -8,11 +8,11 @@ import { slowNow } from "../core/clock.js";
 import { counted, gib, mib, minute } from "../core/format.js";
 import { loaded } from "../core/modules.js";
 import { useRead } from "../core/read.js";
-import { forbidden, may, me, seesCell } from "../core/session.js";
+import { forbidden, healthTenant, may, me, seesCell } from "../core/session.js";
 import { table, tables } from "../core/store.js";
 import { events } from "../core/stream.js";
 import { Button } from "../parts/button.js";
-import { LatestEvents, pathOf } from "../parts/events.js";
+import { followInto, HealthScope, LatestEvents, pathById, pathOf } from "../parts/events.js";
 import { Icon } from "../parts/icon.js";
 import { attempt } from "../parts/notices.js";
 import {
@@ -48,8 +48,9 @@ export default function Overview() {
 function Whole() {
   const news = [tables.vm, tables.node, tables.operation].map((each) => each.version.value);
   const inputs = [...news, events.value, Math.floor(slowNow.value / MINUTE_MS)];
-  const summary = useRead("/summary", inputs, { gapMs: GAP_MS });
-  const findings = useRead("/findings", inputs, { gapMs: GAP_MS });
+  const options = { gapMs: GAP_MS, tenant: healthTenant.value };
+  const summary = useRead("/summary", inputs, options);
+  const findings = useRead("/findings", inputs, options);
   const { data } = summary;
   const alerts = may("cluster:read") ? firingAlerts() : [];
   const isNew = data !== undefined && isEmpty(data);
@@ -60,6 +61,7 @@ function Whole() {
     "div",
     { class: "overview" },
     h(PageHead, { title: "Overview", command: "novacron status" }),
+    h(HealthScope, {}),
     h(ProblemBand, {
       problem: summary.problem ?? findings.problem,
       retry: () => {
@@ -371,10 +373,17 @@ function Finding({ finding }) {
     detail,
     remedy,
     since,
+    tenant_name: owner,
   } = finding;
   const isBad = verdict === "failed";
   // The subject of one object ends with its name: "node n3".
-  const own = id && pathOf(kind, id, subject.split(" ").at(-1) ?? "");
+  const name = subject.split(" ").at(-1) ?? "";
+  const isForeign = owner && owner !== me.value?.tenant_name;
+  const own = id && (isForeign ? pathById(kind, id) : pathOf(kind, id, name));
+  // Several VMs may be of several tenants. The page of backups covers them all by itself.
+  const onClick = () => {
+    if (owner || (kind === "vm" && path.startsWith("/vms"))) followInto(owner || "*");
+  };
   const page = pageFor(code);
   const path = own || (page?.href ?? LISTS[kind] ?? "");
   const next = own ? NEXT[code] : undefined;
@@ -390,13 +399,14 @@ function Finding({ finding }) {
     h(
       "div",
       null,
-      h("strong", null, path ? h("a", { href: path }, subject) : subject),
+      h("strong", null, path ? h("a", { href: path, onClick }, subject) : subject),
       `: ${inWords(detail)}`,
       since && h("span", { class: "quiet" }, " · ", h(Ago, { at: since })),
       // The button leads to the same.
       !next && remedy && h("div", { class: "quiet" }, withPages(remedy)),
     ),
-    actionFor(finding) ?? (link && h("a", { class: "button", href: link.href }, link.label)),
+    actionFor(finding) ??
+      (link && h("a", { class: "button", href: link.href, onClick }, link.label)),
   );
 }
 
@@ -444,7 +454,8 @@ function Vms({ vms }) {
 
 /** @param {{count: number, text: string, href: string}} props */
 function Figure({ count, text, href }) {
-  return h("li", null, h("a", { href }, h("strong", null, count.toLocaleString("en")), ` ${text}`));
+  const figure = h("strong", null, count.toLocaleString("en"));
+  return h("li", null, h("a", { href, onClick: () => followInto("*") }, figure, ` ${text}`));
 }
 
 /** How much is allocated to VMs. @param {{room: RoomView}} props */

@@ -83,7 +83,11 @@ function Missing({ reference, all }) {
   const others = useVmsOfOtherTenants(reference);
   if (!others.length) return h(Empty, { action: all }, `The VM ${reference} was not found.`);
   const action = others.map((vm) =>
-    h(Button, { onClick: () => openInItsTenant(vm) }, `Open in tenant ${tenantOf(vm)}`),
+    h(
+      Button,
+      { onClick: () => openInItsTenant(vm, location.search) },
+      `Open in tenant ${tenantOf(vm)}`,
+    ),
   );
   return h(Empty, { action }, `The VM ${reference} belongs to another tenant.`);
 }

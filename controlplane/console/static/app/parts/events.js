@@ -1,11 +1,11 @@
 /** Tells events as short sentences, such as "web-3 migrated n1 → n2", and lists the latest. */
 
 import { h } from "../../vendor/ui.js";
-import { segment } from "../core/api.js";
+import { segment, tenant } from "../core/api.js";
 import { counted, fullTime, mib, time } from "../core/format.js";
 import { useRead } from "../core/read.js";
 import { vmGroupPath } from "../core/router.js";
-import { may, me } from "../core/session.js";
+import { chooseTenant, findMe, healthTenant, may, me, seesCell } from "../core/session.js";
 import { table, tableOf } from "../core/store.js";
 import { events } from "../core/stream.js";
 import { Loading, ProblemBand } from "./page.js";
@@ -431,6 +431,11 @@ export function pathOf(kind, id, name) {
   return isGone || !name ? "" : (PATHS[kind]?.(name, id) ?? "");
 }
 
+/** Return the page of an object by its id, which no namesake has. @param {string} kind @param {string} id */
+export function pathById(kind, id) {
+  return PATHS[kind]?.(id, id) ?? "";
+}
+
 /** @type {Record<string, string>} */
 const KINDS = { vm: "", node: "", cluster: "the cluster", alert: "Alert" };
 /** @type {Record<string, string>} */
@@ -504,4 +509,30 @@ export function LatestEvents({ object, last = 50, skip = () => false }) {
 export function tenantOf({ tenant }) {
   const known = table("tenant").find(tenant) ?? me.value?.tenants.find(({ id }) => id === tenant);
   return known?.name ?? tenant;
+}
+
+export function hasSeveralTenants() {
+  if (!seesCell.value) return (me.value?.tenants.length ?? 0) > 1;
+  return table("tenant")
+    .all()
+    .some(({ id }) => id !== "default");
+}
+
+/** Says which tenants a page about health covers. */
+export function HealthScope() {
+  if (!hasSeveralTenants()) return null;
+  const own = `tenant ${tenant.value || me.value?.tenant_name} only`;
+  const text = `Health of ${healthTenant.value === "*" ? "all tenants" : own}`;
+  return h("p", { class: "list-counts" }, text);
+}
+
+/**
+ * Choose the tenant whose objects a link leads to, if the page covers more than the chosen one.
+ * @param {string} name "*" for all
+ */
+export function followInto(name) {
+  if (healthTenant.value !== "*" || tenant.value || !hasSeveralTenants()) return;
+  if (name === me.value?.tenant_name) return;
+  chooseTenant(name);
+  void findMe();
 }

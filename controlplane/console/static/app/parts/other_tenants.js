@@ -12,10 +12,11 @@ import { tenantOf } from "./events.js";
 const ROWS_MAX = 1000;
 /** A name that is being typed is looked up after this pause. */
 const TYPING_MS = 200;
+const ID = /^vm-[a-z0-9]{20,}$/;
 const NAME = /^[a-z0-9][\w.-]*$/i;
 
 /**
- * Return the VMs of the other tenants that have a name.
+ * Return the VMs of the other tenants that have a name or an id.
  * @param {string | null} name null for the first VMs, whatever their names
  */
 export function useVmsOfOtherTenants(name) {
@@ -41,17 +42,19 @@ async function readRows(name, signal) {
   if (!person || tenant.peek() === "*") return [];
   if (name !== null) await pause(TYPING_MS, signal);
   const own = person.tenants.map(({ id }) => id).filter((id) => id !== person.tenant);
-  const query = { view: "row", name, limit: ROWS_MAX };
+  const isId = name !== null && seesCell.peek() && ID.test(name);
+  const byId = isId && (await read(`/vms/${name}`, { tenant: "*", signal })).data;
+  const query = { view: "row", name: byId ? byId.name : name, limit: ROWS_MAX };
   const answers = await Promise.all(
     (seesCell.peek() ? ["*"] : own).map((id) => read("/vms", { query, tenant: id, signal })),
   );
   const rows = answers.flatMap(({ data }) => /** @type {VmRowList} */ (data).items);
-  return rows.filter((row) => row.tenant !== person.tenant);
+  return rows.filter((row) => row.tenant !== person.tenant && (!isId || row.id === name));
 }
 
 /** Choose a VM's tenant, and open its page. @param {VmRow} vm */
-export function openInItsTenant(vm) {
+export function openInItsTenant(vm, query = "") {
   chooseTenant(tenantOf(vm));
   void findMe();
-  go(vmPath(vm));
+  go(vmPath(vm) + query);
 }

@@ -1,15 +1,16 @@
 /** Says which VMs lack the backups that they should have, the worst first. */
 
 import { h, useState } from "../../../vendor/ui.js";
-import { segment } from "../../core/api.js";
 import { slowNow } from "../../core/clock.js";
 import { counted, minute, sentence } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
+import { healthTenant } from "../../core/session.js";
 import { events } from "../../core/stream.js";
 import { Badge } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
 import { Band, Card, Loading, ProblemBand } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
+import { AnyVmLink } from "../../parts/vm_links.js";
 import { BackUpNow, When } from "./now.js";
 
 /** @import { BackupSummary, LackingVm } from "../../api" */
@@ -21,7 +22,10 @@ const MINUTE_MS = 60_000;
 export function Lacking() {
   // A backup becomes overdue without an event.
   const inputs = [events.value[0]?.id, Math.floor(slowNow.value / MINUTE_MS)];
-  const { data, problem, reload } = useRead("/backup-summary", inputs, { gapMs: 5000 });
+  const { data, problem, reload } = useRead("/backup-summary", inputs, {
+    gapMs: 5000,
+    tenant: healthTenant.value,
+  });
   if (problem) return h(ProblemBand, { problem, retry: reload });
   if (!data) return h(Loading, { rows: 2 });
   const late = data.items.filter((each) => each.lack === "overdue" || each.lack === "failing");
@@ -87,16 +91,12 @@ function Late({ items, count }) {
         h(
           "tr",
           { key: each.vm },
-          h("th", { scope: "row" }, h("a", { href: tabOf(each.vm_name) }, each.vm_name)),
+          h("th", { scope: "row" }, h(AnyVmLink, { vm: vmOf(each), tab: "backups" })),
           h("td", null, h(Lack, { lack: each.lack })),
           h("td", null, h(When, { at: each.last_at })),
           h("td", null, each.target_names.join(", ")),
           h("td", null, each.detail ? sentence(each.detail) : "No backup completed on schedule"),
-          h(
-            "td",
-            { class: "row-actions" },
-            h(BackUpNow, { vm: { id: each.vm, name: each.vm_name } }),
-          ),
+          h("td", { class: "row-actions" }, h(BackUpNow, { vm: vmOf(each) })),
         ),
       ),
     ),
@@ -118,13 +118,13 @@ function Names({ items, count }) {
   return [
     shown.map((each, index) => [
       index > 0 && ", ",
-      h("a", { key: each.vm, href: tabOf(each.vm_name) }, each.vm_name),
+      h(AnyVmLink, { key: each.vm, vm: vmOf(each), tab: "backups" }),
     ]),
     more > 0 && ` and ${more} more`,
   ];
 }
 
-/** @param {string} name */
-function tabOf(name) {
-  return `/vms/${segment(name)}?tab=backups`;
+/** @param {LackingVm} lacking */
+function vmOf({ vm: id, vm_name: name, tenant }) {
+  return { id, name, tenant };
 }

@@ -11,7 +11,7 @@ import { Ago } from "../../parts/page.js";
 
 /** @import { BackupTargetView } from "../../api" */
 
-/** @param {{vm: {id: string, name: string}, look?: "primary", not?: string}} props */
+/** @param {{vm: {id: string, name: string, tenant?: string}, look?: "primary", not?: string}} props */
 export function BackUpNow({ vm, look, not }) {
   const targets = table("backup-target").all();
   const why = not || forbidden("vms:write") || (targets.length ? "" : "add a backup target first");
@@ -22,12 +22,12 @@ export function BackUpNow({ vm, look, not }) {
   );
 }
 
-/** @param {{id: string, name: string}} vm @param {BackupTargetView[]} targets */
+/** @param {{id: string, name: string, tenant?: string}} vm @param {BackupTargetView[]} targets */
 function backUp(vm, targets) {
   const path = `/vms/${vm.id}/actions/backup`;
   if (targets.length === 1) {
     const key = newKey();
-    return attempt(`Back up ${vm.name}`, () => send("POST", path, {}, { key }));
+    return attempt(`Back up ${vm.name}`, () => send("POST", path, {}, { key, tenant: vm.tenant }));
   }
   openForm({
     title: `Back up ${vm.name}`,
@@ -44,7 +44,8 @@ function backUp(vm, targets) {
         ],
       },
     ],
-    send: ({ target }, key) => send("POST", path, target ? { target } : {}, { key }),
+    send: ({ target }, key) =>
+      send("POST", path, target ? { target } : {}, { key, tenant: vm.tenant }),
   });
   return undefined;
 }

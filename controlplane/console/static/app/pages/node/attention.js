@@ -10,16 +10,19 @@ import { DrainProgress } from "../../actions/drain_progress.js";
 import { confirmOff, drain, fence, isOff, removeNode } from "../../actions/node.js";
 import { uncordon } from "../../actions/node_cordon.js";
 import { counted, minute } from "../../core/format.js";
-import { nodePath, vmPath } from "../../core/router.js";
+import { nodePath } from "../../core/router.js";
 import { forbidden } from "../../core/session.js";
-import { table, tables } from "../../core/store.js";
+import { tables } from "../../core/store.js";
 import { isEnded } from "../../core/stream.js";
 import { Button } from "../../parts/button.js";
+import { followInto } from "../../parts/events.js";
 import { Icon } from "../../parts/icon.js";
 import { Ago, Band, Card } from "../../parts/page.js";
+import { AnyVmLink } from "../../parts/vm_links.js";
 import { FailingHardware } from "./hardware.js";
 import { OtherMachine } from "./other_machine.js";
 import { OverlayTrouble } from "./overlays.js";
+import { useNodeVms } from "./vms.js";
 
 /** @import { Children } from "../../../vendor/ui.js" */
 /** @import { NodeFault, NodeRow, NodeView, OperationView, ReasonView, VmRow } from "../../api" */
@@ -329,9 +332,7 @@ const NAMES_SHOWN = 6;
 
 /** @param {{row: import("../../actions/node.js").OffNode, node: NodeView | undefined}} props */
 function Off({ row, node }) {
-  const vms = table("vm")
-    .all()
-    .filter((vm) => vm.node === row.id);
+  const vms = useNodeVms(row);
   const count = row.allocated.vms;
   const proof =
     node &&
@@ -417,15 +418,15 @@ function Left({ vms, row }) {
         { key: why },
         members
           .slice(0, NAMES_SHOWN)
-          .map((vm, index) => [
-            index > 0 && ", ",
-            h("a", { href: `${vmPath(vm)}?tab=placement` }, vm.name),
-          ]),
+          .map((vm, index) => [index > 0 && ", ", h(AnyVmLink, { vm, tab: "placement" })]),
         members.length > NAMES_SHOWN && [
           " and ",
           h(
             "a",
-            { href: `/vms?q=${encodeURIComponent(`node:${row.name}`)}` },
+            {
+              href: `/vms?q=${encodeURIComponent(`node:${row.name}`)}`,
+              onClick: () => followInto("*"),
+            },
             `${members.length - NAMES_SHOWN} more`,
           ),
         ],

@@ -1,17 +1,26 @@
 /** The VMs of one node. */
 
 import { h } from "../../../vendor/ui.js";
-import { place, setQuery, vmPath } from "../../core/router.js";
+import { tenant } from "../../core/api.js";
+import { slowNow } from "../../core/clock.js";
+import { useRead } from "../../core/read.js";
+import { place, setQuery } from "../../core/router.js";
+import { healthTenant, me } from "../../core/session.js";
 import { table } from "../../core/store.js";
+import { hasSeveralTenants } from "../../parts/events.js";
 import { grid, sorted } from "../../parts/grid.js";
 import { Empty, Loading } from "../../parts/page.js";
 import { MEMORY, NAME, PHASE, VCPUS } from "../../parts/vm_columns.js";
+import { AnyVmLink, anyVmPath } from "../../parts/vm_links.js";
 
-/** @import { NodeRow, VmRow } from "../../api" */
+/** @import { NodeRow, VmRow, VmRowList } from "../../api" */
+
+/** One page of a list; the tab says how many VMs it lacks. */
+const ROWS_MAX = 1000;
 
 /** @type {import("../../parts/grid.js").Column<VmRow>[]} */
 const COLUMNS = [
-  NAME,
+  { ...NAME, cell: (vm) => h(AnyVmLink, { vm }) },
   PHASE,
   {
     id: "waits",
@@ -24,11 +33,26 @@ const COLUMNS = [
   MEMORY,
 ];
 
+/**
+ * Return a node's VMs. Those of other tenants are polled: the event stream has only the chosen one.
+ * @param {Pick<NodeRow, "id" | "allocated">} node
+ */
+export function useNodeVms(node) {
+  const isWider = !tenant.value && healthTenant.value === "*" && hasSeveralTenants();
+  const { data } = useRead(isWider ? "/vms" : null, [node, slowNow.value], {
+    query: { view: "row", node: node.id, limit: ROWS_MAX },
+    tenant: "*",
+  });
+  const rows = /** @type {VmRowList | undefined} */ (data)?.items ?? [];
+  const foreign = rows.filter((vm) => vm.tenant !== me.value?.tenant);
+  return [...table("vm").all(), ...foreign].filter((vm) => vm.node === node.id);
+}
+
 /** @param {{row: NodeRow}} props */
 export function NodeVms({ row }) {
   const vms = table("vm");
   const sort = place.value.query.get("sort") ?? "name";
-  const here = vms.all().filter((vm) => vm.node === row.id);
+  const here = useNodeVms(row);
   const hidden = row.allocated.vms - here.length;
   if (vms.state.value === "loading") return h(Loading, {});
   if (!here.length) {
@@ -53,11 +77,11 @@ export function NodeVms({ row }) {
       grid({
         label: `VMs of ${row.name}`,
         rows: sorted(here, COLUMNS, sort),
-        live: (id) => vms.rows.get(id)?.value,
+        live: (id) => vms.rows.get(id)?.value ?? here.find((vm) => vm.id === id),
         columns: COLUMNS,
         sort,
         onSort: (next) => setQuery({ sort: next === "name" ? "" : next }),
-        href: vmPath,
+        href: anyVmPath,
       }),
     ),
   ];

@@ -127,9 +127,10 @@ function badgeOf({ phase, behind_since: behind }) {
  * @param {string} name
  * @param {string} path its own
  * @param {string} success
+ * @param {string} [tenant] instead of the chosen one
  */
-export async function test(name, path, success) {
-  const outcome = await send("POST", `${path}/actions/test`).then(
+export async function test(name, path, success, tenant) {
+  const outcome = await send("POST", `${path}/actions/test`, undefined, { tenant }).then(
     (tested) => {
       // A mail server can reject some of a route's recipients and accept the others.
       const { undelivered } = /** @type {{undelivered?: string | null}} */ (tested);
