@@ -604,6 +604,7 @@ class VmsResource(Resource):
         pool: str | UnsetType | None = UNSET,
         start: bool | UnsetType = UNSET,
         new_tpm: bool | UnsetType = UNSET,
+        labels: Mapping[str, str | None] | UnsetType | None = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Clone a running or stopped VM.
@@ -612,7 +613,8 @@ class VmsResource(Resource):
         ``snapshot``: the disks as they were in this snapshot, by id or name. ``destination``: a
         node's id or name; by default the best node is chosen. ``pool``: the storage pool for
         all disks; by default each uses the pool of its source disk. With ``start`` false, the
-        clone stays stopped. ``new_tpm``: it gets an empty TPM instead of a copy.
+        clone stays stopped. ``new_tpm``: it gets an empty TPM instead of a copy. ``labels`` is
+        a merge patch over the source VM's labels.
 
         ``POST /api/v1/vms/{vm}/actions/clone``
         """
@@ -627,6 +629,7 @@ class VmsResource(Resource):
                 "pool": pool,
                 "start": start,
                 "new_tpm": new_tpm,
+                "labels": labels,
             },
             **options,
         )
@@ -641,6 +644,7 @@ class VmsResource(Resource):
         pool: str | UnsetType | None = UNSET,
         start: bool | UnsetType = UNSET,
         new_tpm: bool | UnsetType = UNSET,
+        labels: Mapping[str, str | None] | UnsetType | None = UNSET,
     ) -> PlanView:
         """Return what ``clone`` would do, and change nothing.
 
@@ -648,7 +652,8 @@ class VmsResource(Resource):
         ``snapshot``: the disks as they were in this snapshot, by id or name. ``destination``: a
         node's id or name; by default the best node is chosen. ``pool``: the storage pool for
         all disks; by default each uses the pool of its source disk. With ``start`` false, the
-        clone stays stopped. ``new_tpm``: it gets an empty TPM instead of a copy.
+        clone stays stopped. ``new_tpm``: it gets an empty TPM instead of a copy. ``labels`` is
+        a merge patch over the source VM's labels.
 
         ``POST /api/v1/vms/{vm}/actions/clone``
         """
@@ -663,6 +668,7 @@ class VmsResource(Resource):
                 "pool": pool,
                 "start": start,
                 "new_tpm": new_tpm,
+                "labels": labels,
             },
         ).decode(PlanView)
 

@@ -21,6 +21,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.network.firewall import chosen_filter, group_option, unfiltered_option
 from controlplane.cli.vm.actions import change
+from controlplane.cli.vm.copy_labels import label_changes, remove_label_option, set_label_option
 from controlplane.cli.vm.options import (
     HUGEPAGES_MIB,
     DeviceOption,
@@ -34,6 +35,7 @@ from sdk.views.backup import BackupView
 _OPTION_OF_POINTER = {
     "/name": "--name, --volume",
     "/pool": "--pool",
+    "/labels": "--label, --remove-label",
     "/disk": "--disk",
     "/disks": "--disk",
     "/attach_to": "--attach",
@@ -52,6 +54,8 @@ _OPTION_OF_POINTER = {
 NONE = "none"
 # What only a new VM can have otherwise than the one that was backed up.
 _FOR_NEW = {
+    "labels": "--label",
+    "removed_labels": "--remove-label",
     "nics": "--nic",
     "groups": "--group",
     "unfiltered": "--unfiltered",
@@ -127,6 +131,8 @@ _FOR_NEW = {
 @click.option(
     "--at-once", is_flag=True, help="Live restore: start the VM while its disks are copied."
 )
+@set_label_option
+@remove_label_option
 @click.option("--stopped", is_flag=True, help="Do not start the VM.")
 @click.option(
     "--keep-addresses",
@@ -240,6 +246,7 @@ def _order(options: Document) -> tuple[Document, str]:
     if options["keep_addresses"]:
         body["keep_addresses"] = True
     body |= chosen_filter(options)
+    body |= label_changes(options["labels"], options["removed_labels"])
     if spec := _spec(options):
         body["spec"] = spec
     return {"into": "new-vm", "name": name, **body}, f"restored as {name}"

@@ -14,6 +14,7 @@ from controlplane.cli.core.invocation import (
     wait_options,
 )
 from controlplane.cli.vm.actions import change
+from controlplane.cli.vm.copy_labels import label_changes, remove_label_option, set_label_option
 from controlplane.cli.vm.options import option_hint
 
 _OPTION_OF_POINTER = {
@@ -21,6 +22,7 @@ _OPTION_OF_POINTER = {
     "/snapshot": "--snapshot",
     "/destination": "--to",
     "/pool": "--pool",
+    "/labels": "--label, --remove-label",
 }
 
 
@@ -32,6 +34,8 @@ _OPTION_OF_POINTER = {
 @click.option("--pool", metavar="POOL", help="Storage pool for all disks.  [default: the VM's]")
 @click.option("--stopped", is_flag=True, help="Do not start the clone.")
 @click.option("--new-tpm", is_flag=True, help="Give the clone an empty TPM instead of a copy.")
+@set_label_option
+@remove_label_option
 @dry_run_option
 @output_option
 @wait_options
@@ -43,6 +47,8 @@ def clone(
     name: str,
     stopped: bool,
     new_tpm: bool,
+    labels: tuple[tuple[str, str], ...],
+    removed_labels: tuple[str, ...],
     dry_run: bool,
     form: str | None,
     no_wait: bool,
@@ -54,6 +60,7 @@ def clone(
     """
     given = {field: value for field, value in options.items() if value is not None}
     body = {"name": name, "start": not stopped, **given} | ({"new_tpm": True} if new_tpm else {})
+    body |= label_changes(labels, removed_labels)
 
     def submit(_: str) -> Response:
         path = path_of("vms", vm, "actions", "clone")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from controlplane.commands.clone.clones import (
@@ -31,6 +31,11 @@ from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_node, find_vm, needs
 from controlplane.services.spec.cloud_init import encrypted_seed
+from controlplane.services.spec.label_selection import (
+    automation_notes,
+    copied_labels,
+    traffic_notes,
+)
 from controlplane.services.spec.validation import new_vm_faults
 from controlplane.services.spec.vm_copies import (
     NO_FAULTS,
@@ -43,6 +48,7 @@ from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.records.cloud_init import SealedSeed
 from shared.records.pools import Pool
+from shared.records.spec_patch import LabelChanges
 from shared.text.names import Name, Reference
 
 _SAME_WITH_CLOUD_INIT = (
@@ -73,7 +79,8 @@ class CloneOrder(Struct, frozen=True, kw_only=True):
     ``snapshot``: the disks as they were in this snapshot, by id or name. ``destination``: a node's
     id or name; by default the best node is chosen. ``pool``: the storage pool for all disks; by
     default each uses the pool of its source disk. With ``start`` false, the clone stays stopped.
-    ``new_tpm``: it gets an empty TPM instead of a copy.
+    ``new_tpm``: it gets an empty TPM instead of a copy. ``labels`` is a merge patch over the
+    source VM's labels.
     """
 
     name: Name
@@ -82,6 +89,7 @@ class CloneOrder(Struct, frozen=True, kw_only=True):
     pool: Name | None = None
     start: bool = True
     new_tpm: bool = False
+    labels: LabelChanges | UnsetType | None = UNSET
 
 
 class _Clone(Struct, frozen=True):
@@ -95,6 +103,7 @@ class _Clone(Struct, frozen=True):
     node_id: str
     new: NewVm
     vm: Vm
+    traffic_notes: tuple[str, ...]
 
 
 @needs(Permission.VMS_WRITE)
@@ -155,7 +164,8 @@ def _checked(context: Context, principal: Principal, reference: str, order: Clon
     if faults:
         raise ValidationFailed(tuple(dict.fromkeys(faults)))
     check_capacity(context)
-    return _Clone(acting, original, snapshot_id, node_id, new, vm)
+    notes = traffic_notes(context.state, original.tenant, new.labels)
+    return _Clone(acting, original, snapshot_id, node_id, new, vm, notes)
 
 
 def _snapshot_id(original: Vm, order: CloneOrder, faults: list[FieldError]) -> str:
@@ -187,7 +197,7 @@ def _new_vm(context: Context, original: Vm, snapshot_id: str, order: CloneOrder)
     return NewVm(
         name=order.name,
         description=original.description,
-        labels=original.labels,
+        labels=copied_labels(original.labels, order.labels),
         spec=replace(spec, disks=disks, guest=replace(spec.guest, hostname=None)),
         flavor=matching_flavor(context.state, original.tenant, original, spec),
     )
@@ -221,7 +231,8 @@ async def _planned_clone(
     if clone.node_id and placement.node is None:
         plan = replace(plan, reasons=placement.candidates[0].reasons)
     made_as = PlannedSpec(labels=vm.labels, flavor=vm.flavor, spec=vm.spec)
-    return replace(plan, made_as=made_as, notes=command.notes)
+    notes = (*command.notes, *automation_notes(context.state, vm.tenant, vm.labels))
+    return replace(plan, made_as=made_as, notes=notes)
 
 
 def _command(clone: _Clone, order: CloneOrder, seed: SealedSeed | None = None) -> CloneVm:
@@ -243,7 +254,11 @@ def _command(clone: _Clone, order: CloneOrder, seed: SealedSeed | None = None) -
         node_id=clone.node_id,
         power_on=order.start,
         new_tpm=order.new_tpm,
-        notes=(*_notes(clone), *([tpm_note] if new.spec.hardware.tpm else [])),
+        notes=(
+            *_notes(clone),
+            *([tpm_note] if new.spec.hardware.tpm else []),
+            *clone.traffic_notes,
+        ),
         steps=CLONING.names,
         no_return=CLONING.no_return,
     )

@@ -1464,7 +1464,7 @@ export interface CloneJournal {
  * the disks as they were in this snapshot, by id or name. `destination`: a node's id or name; by
  * default the best node is chosen. `pool`: the storage pool for all disks; by default each uses
  * the pool of its source disk. With `start` false, the clone stays stopped. `new_tpm`: it gets
- * an empty TPM instead of a copy.
+ * an empty TPM instead of a copy. `labels` is a merge patch over the source VM's labels.
  */
 export interface CloneOrderInput {
   name: string;
@@ -1473,6 +1473,7 @@ export interface CloneOrderInput {
   pool?: string | null;
   start?: boolean;
   new_tpm?: boolean;
+  labels?: Record<string, string | null> | null;
 }
 
 /**

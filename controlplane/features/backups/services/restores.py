@@ -47,6 +47,11 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_vm, needs
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.containers import given_env
+from controlplane.services.spec.label_selection import (
+    automation_notes,
+    copied_labels,
+    traffic_notes,
+)
 from controlplane.services.spec.replaced_nics import with_inherited_groups
 from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults
 from controlplane.services.spec.vm_copies import (
@@ -69,7 +74,6 @@ from shared.records.cloud_init import SealedSeed
 from shared.records.imports import Import, is_import_id
 from shared.records.spec_patch import merged
 from shared.records.volumes import Volume
-from shared.text.names import Labels
 
 NAME_MAX = 63
 # Names that a new VM may get if that of the backed-up one is taken.
@@ -144,6 +148,7 @@ async def plan_restore(
         as_vm = _as_vm(context.state, found, order, new)
         await dry_run(context, as_vm)
         notes += as_vm.course.notes
+        notes += automation_notes(context.state, found.series.tenant, new.labels)
         vm = hypothetical_vm(context, found.principal, new)
         placement = await planned(context, principal, vm)
         made_as = PlannedSpec(labels=vm.labels, flavor=vm.flavor, spec=vm.spec)
@@ -217,10 +222,12 @@ def _as_vm(
         flavor=None if new.flavor is None else new.flavor.id,
         nic_places=found.archived.nic_places if _keeps_nics(order) else NicPlaces(),
     )
+    notes = new_vm_notes(new.spec, has_state=found.tpm is not None)
+    notes += traffic_notes(state, found.series.tenant, new.labels)
     return RestoreAsVm(
         source=found.source,
         vm=vm,
-        course=_course(order, new_vm_notes(new.spec, has_state=found.tpm is not None)),
+        course=_course(order, notes),
         uefi_variables=variables_for(new.spec, found.archived),
         tpm=found.tpm,
         as_backed_up=_as_backed_up(state, found, order, new),
@@ -286,7 +293,7 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
         name=order.name or _free_name(state, tenant, archived.name),
         description=archived.description,
         spec=spec,
-        labels=_labels(archived.labels, order),
+        labels=copied_labels(archived.labels, order.labels),
         flavor=matching_flavor(state, tenant, archived, spec),
     )
     check_spec(state, new.spec)
@@ -312,14 +319,6 @@ def _free_name(state: ClusterState, tenant: str, name: str) -> str:
     second = f"{name[: NAME_MAX - len('-restored-99')]}-restored"
     names = (name, second, *(f"{second}-{number}" for number in range(2, NAMES_TRIED)))
     return next((each for each in names if state.vm_id_by_name(tenant, each) is None), name)
-
-
-def _labels(archived: Labels, order: RestoreOrder) -> Labels:
-    if order.labels is None:
-        return {}
-    changes = {} if order.labels is UNSET else order.labels
-    both = {**archived, **changes}
-    return {key: value for key, value in both.items() if value is not None}
 
 
 def _with_remedy(fault: FieldError, order: RestoreOrder) -> FieldError:

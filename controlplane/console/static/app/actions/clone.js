@@ -9,17 +9,18 @@ import { CheckField, errorAt, otherFaults, SelectField, TextField } from "../par
 import { notifyRequested } from "../parts/notices.js";
 import { Dialog } from "../parts/overlay.js";
 import { Band, ProblemBand } from "../parts/page.js";
+import { CopyLabels, labelOptions, lookOfNote } from "./copy_labels.js";
 import { Candidates, usePlan } from "./plan.js";
 
 /** @import { CandidateView, PlacementView, VmRow } from "../api" */
 
 const FORM = "clone";
-const FIELDS = ["/name", "/snapshot", "/pool"];
+const FIELDS = ["/name", "/snapshot", "/pool", "/labels"];
 
 /**
  * A null `node` leaves the choice to the cluster.
  * @typedef {{name: string, snapshot: string, pool: string, start: boolean, newTpm?: boolean,
- *   node: CandidateView | null}} Choice
+ *   node: CandidateView | null, labels?: import("./copy_labels.js").Edit}} Choice
  */
 
 /** @param {{vm: VmRow, close: () => void}} props */
@@ -72,7 +73,7 @@ export function CloneDialog({ vm, close }) {
     h(ProblemBand, { problem: otherFaults(problem, FIELDS) }),
     h(Fields, { vm, choice, change, problem }),
     planned?.reasons.map((each) => h(Band, { key: each.message, look: "bad" }, each.message)),
-    planned?.notes.map((each) => h(Band, { key: each, look: "info" }, noteText(each))),
+    planned?.notes.map((each) => h(Band, { key: each, look: lookOfNote(each) }, noteText(each))),
     all.current &&
       h(Candidates, {
         placement: all.current,
@@ -116,6 +117,12 @@ function Fields({ vm, choice, change, problem }) {
       error: errorAt(problem, "/pool"),
       onChange: (pool) => change({ pool }),
     }),
+    h(CopyLabels, {
+      original: vm.labels,
+      edit: choice.labels,
+      problem,
+      onChange: (labels) => change({ labels }),
+    }),
     hasTpm &&
       h(CheckField, {
         label: "Give the clone an empty TPM",
@@ -136,7 +143,7 @@ function noteText(note) {
 }
 
 /** @param {Choice} choice */
-function orderOf({ name, snapshot, pool, start, node, newTpm }) {
+function orderOf({ name, snapshot, pool, start, node, newTpm, labels }) {
   return {
     name,
     snapshot: snapshot || null,
@@ -144,16 +151,18 @@ function orderOf({ name, snapshot, pool, start, node, newTpm }) {
     start,
     destination: node?.node,
     new_tpm: newTpm,
+    labels: labels?.changes,
   };
 }
 
 /** @param {VmRow} vm @param {Choice} choice */
-function commandOf(vm, { name, snapshot, pool, start, node, newTpm }) {
+function commandOf(vm, { name, snapshot, pool, start, node, newTpm, labels }) {
   const options = [
     snapshot && `--snapshot ${snapshot}`,
     node && `--to ${node.node_name}`,
     pool && `--pool ${pool}`,
     newTpm && "--new-tpm",
+    ...labelOptions(labels),
     !start && "--stopped",
   ];
   return ["novacron vm clone", vm.name, name, ...options].filter(Boolean).join(" ");

@@ -1,9 +1,10 @@
 /** The dialog that restores a backup, and says before what would happen. */
 
 import { h, useRef, useState } from "../../../vendor/ui.js";
+import { CopyLabels, labelOptions, lookOfNote } from "../../actions/copy_labels.js";
 import { Candidates, usePlan } from "../../actions/plan.js";
 import { ApiProblem, newKey, segment, send } from "../../core/api.js";
-import { fullTime } from "../../core/format.js";
+import { fullTime, sentence } from "../../core/format.js";
 import { table } from "../../core/store.js";
 import { Button } from "../../parts/button.js";
 import {
@@ -22,9 +23,13 @@ import { Band, ProblemBand } from "../../parts/page.js";
 /** @import { BackupView } from "../../api" */
 
 const FORM = "restore";
-const FIELDS = ["/name", "/disk", "/attach_to"];
+const FIELDS = ["/name", "/disk", "/attach_to", "/labels"];
 
-/** @typedef {{into: string, name: string, atOnce: boolean, keeps: boolean, disk: string, attach: string, groups: string[]}} Choice */
+/**
+ * @typedef {{into: string, name: string, start: boolean, atOnce: boolean, keeps: boolean,
+ *   disk: string, attach: string, groups: string[],
+ *   labels?: import("../../actions/copy_labels.js").Edit}} Choice
+ */
 
 /** @param {{backup: BackupView, close: () => void}} props */
 export function RestoreDialog({ backup, close }) {
@@ -32,6 +37,7 @@ export function RestoreDialog({ backup, close }) {
     /** @type {Choice} */ ({
       into: "new-vm",
       name: `${backup.vm_name}-restored`.slice(-63),
+      start: startsByDefault(backup, "new-vm"),
       atOnce: false,
       keeps: false,
       disk: backup.disks[0] ?? "",
@@ -45,6 +51,11 @@ export function RestoreDialog({ backup, close }) {
   const order = orderOf(choice);
   const answer = usePlan(path, order);
   const problem = refused ?? answer.problem;
+  // The backup's labels are known from the first plan; until then they cannot be edited.
+  const original = useRef(/** @type {Record<string, string> | undefined} */ (undefined));
+  if (choice.into === "new-vm" && !answer.isOld && !answer.problem) {
+    original.current ??= answer.plan?.vms[0]?.made_as?.labels;
+  }
   const restore = async () => {
     try {
       await send("POST", path, order, { key: key.current });
@@ -81,12 +92,25 @@ export function RestoreDialog({ backup, close }) {
         label: "Restore",
         value: choice.into,
         options: waysOf(backup),
-        onChange: (into) => change({ into }),
+        onChange: (into) => change({ into, start: startsByDefault(backup, into), atOnce: false }),
       }),
       h(Details, { backup, choice, change, problem }),
+      choice.into === "new-vm" &&
+        original.current &&
+        h(CopyLabels, {
+          original: original.current,
+          edit: choice.labels,
+          problem,
+          onChange: (labels) => change({ labels }),
+        }),
     ),
     h(Preview, { answer }),
   );
+}
+
+/** A copy would run beside its original. @param {BackupView} backup @param {string} into */
+function startsByDefault(backup, into) {
+  return into !== "new-vm" || !backup.vm_exists;
 }
 
 /** @param {BackupView} backup */
@@ -105,7 +129,7 @@ function waysOf(backup) {
  *   problem: ApiProblem | null}} props
  */
 function Details({ backup, choice, change, problem }) {
-  const { into, name, atOnce, keeps, disk, attach } = choice;
+  const { into, name, start, atOnce, keeps, disk, attach } = choice;
   const groups = choices("security-group");
   const vms =
     into === "volume"
@@ -152,13 +176,24 @@ function Details({ backup, choice, change, problem }) {
     ],
     into !== "volume" &&
       h(CheckField, {
+        key: "start",
+        label: "Start the VM",
+        hint:
+          into === "new-vm"
+            ? "A copy has the original's host name, keys and passwords."
+            : undefined,
+        checked: start,
+        onChange: (start) => change({ start, atOnce: atOnce && start }),
+      }),
+    into !== "volume" &&
+      h(CheckField, {
         key: "at-once",
         label: "Live restore (start immediately)",
         hint:
           "Disks are restored while the VM runs. The vault must stay online until the restore " +
           "completes.",
         checked: atOnce,
-        onChange: (atOnce) => change({ atOnce }),
+        onChange: (atOnce) => change({ atOnce, start: start || atOnce }),
       }),
     into === "new-vm" &&
       h(CheckField, {
@@ -203,27 +238,32 @@ function Preview({ answer }) {
     !planned.reasons.length &&
       where &&
       h(Band, { look: "info" }, `The disks will be restored to ${where}.`),
+    planned.notes.map((note) => h(Band, { key: note, look: lookOfNote(note) }, sentence(note))),
     planned.placement && h(Candidates, { placement: planned.placement }),
   );
 }
 
 /** @param {Choice} choice */
-function orderOf({ into, name, atOnce, keeps, disk, attach, groups }) {
+function orderOf({ into, name, start, atOnce, keeps, disk, attach, groups, labels }) {
   if (into === "volume") return { into, name, disk, attach_to: attach || null };
-  const start = atOnce ? { at_once: true } : {};
-  if (into === "same-vm") return { into, ...start };
-  return { into, name, ...start, keep_addresses: keeps, ...(groups.length ? { groups } : {}) };
+  const common = { into, start, at_once: atOnce };
+  if (into === "same-vm") return common;
+  const filter = groups.length ? { groups } : {};
+  return { ...common, name, keep_addresses: keeps, labels: labels?.changes, ...filter };
 }
 
 /** @param {BackupView} backup @param {Choice} choice */
-function commandOf(backup, { into, name, atOnce, keeps, disk, attach, groups }) {
-  const filter = groups.map((group) => ` --group ${group}`).join("");
+function commandOf(backup, { into, name, start, atOnce, keeps, disk, attach, groups, labels }) {
   const words = {
-    "new-vm": `--name ${name}${keeps ? " --keep-addresses" : ""}${filter}`,
+    "new-vm": [
+      `--name ${name}${keeps ? " --keep-addresses" : ""}`,
+      ...groups.map((group) => `--group ${group}`),
+      ...labelOptions(labels),
+    ].join(" "),
     "same-vm": `--over ${backup.vm_name}`,
     volume: `--volume ${name} --disk ${disk}${attach ? ` --attach ${attach}` : ""}`,
   };
-  const start = atOnce && into !== "volume" ? " --at-once" : "";
+  const power = atOnce ? " --at-once" : start ? "" : " --stopped";
   const what = words[/** @type {keyof typeof words} */ (into)];
-  return `novacron backup restore ${backup.id} ${what}${start}`;
+  return `novacron backup restore ${backup.id} ${what}${power}`;
 }
