@@ -15,13 +15,16 @@ from .approval import ApprovedChanges, ChangeRefused, outdated
 from .differences import Difference, Effect
 from .inventory import Inventory
 from .kind import Kind, Request
+from .kinds import KINDS
 from .shapes import Fields
 from .vms import POWER, RESTART_LABEL
 
 # More than a VM needs for all its disks, NICs and CDs together.
 REQUESTS_MAX = 150
-# Another caller, a backup or a migration may hold the object: wait for it so often.
+# Another caller may change the object between a read and a request: try again so often.
 CONFLICTS_MAX = 5
+# A node that is online removes the files of a migrated VM within seconds.
+CLEANUP_S = 60.0
 _OPEN = tuple(("state", state) for state in ("pending", "running", "cancelling"))
 
 
@@ -101,18 +104,23 @@ def delete(
     inventory: Inventory, kind: Kind, object_id: str, timeout_s: float | None = None
 ) -> None:
     """Delete an object unless it is protected, and wait until it is gone. Raises ClientError."""
-    view, deadline = inventory.get(kind.name, object_id), _Deadline(timeout_s)
-    if view is not None and view.get("protected"):
-        raise ChangeRefused(f"{kind.name} {view['name']} is protected from deletion")
-    if view is not None and kind.name == "vm" and view.get("cloud"):
-        raise ChangeRefused(f"vm {view['name']} {kind.obstacle(view)}")
-    for request in () if view is None else kind.deletion(view):
+    deadline = _Deadline(timeout_s)
+    busy_vm = _BusyVm(inventory, kind, deadline)
+    while (view := inventory.get(kind.name, object_id)) is not None:
+        if view.get("protected"):
+            raise ChangeRefused(f"{kind.name} {view['name']} is protected from deletion")
+        if kind.name == "vm" and view.get("cloud"):
+            raise ChangeRefused(f"vm {view['name']} {kind.obstacle(view)}")
         try:
-            _perform(inventory, request, deadline)
-        except ApiError:
+            for request in kind.deletion(view):
+                _perform(inventory, request, deadline)
+        except ApiError as error:
             now = inventory.get(kind.name, object_id)
             if now is not None and not now.get("deleting"):
+                if busy_vm.awaited(error, now):
+                    continue
                 raise
+        break
     while inventory.get(kind.name, object_id) is not None:
         deadline.sleep(f"{kind.name} {object_id} is still being deleted")
 
@@ -141,6 +149,48 @@ class _Deadline:
         self._clock.sleep(self.POLL_S)
 
 
+class _BusyVm:
+    """Waits for a VM that has refused a request: its disks take one change at a time."""
+
+    def __init__(self, inventory: Inventory, kind: Kind, deadline: _Deadline) -> None:
+        self._inventory = inventory
+        self._kind = kind
+        self._deadline = deadline
+        self._last_spec: Fields | None = None
+
+    def awaited(self, error: ApiError | OperationFailed, view: Fields, body: object = None) -> bool:
+        """Return whether to repeat a refused request, after waiting. Raises WaitTimeout."""
+        named = body.get("vm") if isinstance(body, dict) else None
+        reference = view["id"] if self._kind.name == "vm" else named or view.get("vm")
+        if not (reference and isinstance(error, ApiError)):
+            return False
+        if error.problem.code != "state_conflict":
+            return False
+        try:
+            vm = self._inventory.get("vm", reference)
+            operations = [] if vm is None else open_operations(self._inventory, vm["id"])
+        except ApiError:
+            return False  # The refusal says more than a missing permission to read.
+        # The operation that caused the refusal may have ended since. So a refusal is final only
+        # when it comes again, and nothing has happened to the VM in between.
+        if vm is None or (not operations and vm["spec"] == self._last_spec):
+            return False
+        self._last_spec = None if operations else vm["spec"]
+        if self._deadline.left_s == 0:
+            raise WaitTimeout(f"vm {vm['name']} is still busy: {error.problem.detail}")
+        _await_operations(self._inventory, operations, self._deadline)
+        if not operations:
+            self._await_cleanup(vm)
+        return True
+
+    def _await_cleanup(self, vm: Fields) -> None:
+        """Wait for the source node of a migration, whose cleanup outlasts the operation."""
+        limit = _Deadline(CLEANUP_S)
+        while vm["status"]["left_on"] and limit.left_s:
+            self._deadline.sleep(f"the previous node of vm {vm['name']} has not cleaned up yet")
+            vm = _present(self._inventory, KINDS["vm"], vm["id"])
+
+
 class _Update:
     """Sends one request after the other until an object has the approved values."""
 
@@ -159,6 +209,7 @@ class _Update:
         self._id = object_id
         self._approved = approved
         self._deadline = _Deadline(timeout_s)
+        self._busy_vm = _BusyVm(inventory, kind, self._deadline)
 
     def converge(self) -> Fields:
         view = _present(self._inventory, self._kind, self._id)
@@ -170,21 +221,23 @@ class _Update:
             if change.path[0] in hidden or self._kind.is_nested_secret(change.path)
         ]
         approved = ApprovedChanges(self._inventory, self._kind, self._fields, self._approved)
-        last, conflicts = None, 0
-        for _ in range(REQUESTS_MAX):
+        last, conflicts, accepted = None, 0, 0
+        while True:
             fields, pending = approved.pending(view, is_untouched=last is None)
             if not (pending or unseen):
                 return view
             request = self._kind.next_request(fields, view, unseen or pending)
-            if (request, pending) == last:
+            if (request, pending) == last or accepted == REQUESTS_MAX:
                 break
             try:
                 _perform(self._inventory, request, self._deadline)
                 last, unseen = (request, pending), []
+                accepted += 1
             except (ApiError, OperationFailed) as error:
-                conflicts += 1
-                if conflicts > CONFLICTS_MAX or not self._awaited_others(error, view):
-                    raise
+                if not self._busy_vm.awaited(error, view, request.body):
+                    conflicts += 1
+                    if conflicts > CONFLICTS_MAX or not self._awaited_others(error, view):
+                        raise
             view = _present(self._inventory, self._kind, self._id)
         pointers = ", ".join(change.pointer for change in pending)
         raise ChangeRefused(f"the API accepted the change, but {pointers} still differs")
@@ -193,10 +246,18 @@ class _Update:
         """After a failure, start a VM again that was stopped, or reattach a volume."""
         view = _present(self._inventory, self._kind, self._id)
         if request := self._kind.undo_request(self._fields, before, view):
-            _perform(self._inventory, request, self._deadline)
+            self._undo(request, view)
         if RESTART_LABEL in view.get("labels", ()):
             self._fields, self._approved = {}, ()
             self.converge()
+
+    def _undo(self, request: Request, view: Fields) -> None:
+        while True:
+            try:
+                return _perform(self._inventory, request, self._deadline)
+            except ApiError as error:
+                if not self._busy_vm.awaited(error, view, request.body):
+                    raise
 
     def _awaited_others(self, error: ApiError | OperationFailed, before: Fields) -> bool:
         """Return whether someone else has changed or held the object, after waiting for them."""
@@ -204,13 +265,14 @@ class _Update:
         if error.problem.status not in statuses and error.problem.code != "superseded":
             return False
         operations = open_operations(self._inventory, before.get("vm") or self._id)
-        for operation in operations:
-            with suppress(OperationFailed):
-                left_s = self._deadline.left_s
-                self._inventory.transport.wait(
-                    operation["id"], left_s, tenant=self._inventory.tenant
-                )
+        _await_operations(self._inventory, operations, self._deadline)
         return bool(operations) or self._inventory.get(self._kind.name, self._id) != before
+
+
+def _await_operations(inventory: Inventory, operations: list[Fields], deadline: _Deadline) -> None:
+    for operation in operations:
+        with suppress(OperationFailed):
+            inventory.transport.wait(operation["id"], deadline.left_s, tenant=inventory.tenant)
 
 
 def _perform(inventory: Inventory, request: Request, deadline: _Deadline) -> None:

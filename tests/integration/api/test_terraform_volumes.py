@@ -1,0 +1,45 @@
+"""Terraform's changes of one VM's volumes wait for each other, and for the VM's operations."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.worlds.cli.terraform import SPEC, Failed, Instance, Run, new_vm
+from tests.worlds.integration.terraform import simulated_cluster
+
+
+@pytest.fixture(scope="module")
+def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
+    home = str(tmp_path_factory.mktemp("terraform"))
+    with simulated_cluster() as login:
+        started = Run(login | {"HOME": home, "TF_DATA_DIR": home})
+        yield started
+        started.provider.journal.close()
+        started.provider.cluster.transport.close()
+
+
+def test_ten_volumes_of_one_vm_are_created_and_destroyed_in_parallel(run: Run) -> None:
+    new_vm(run, "store", spec=SPEC | {"hot_plug_ports": 10}).apply()
+    volumes = [Instance(run, "volume", name=f"data-{n}", size_gib=1, vm="store") for n in range(10)]
+
+    with ThreadPoolExecutor(len(volumes)) as pool:
+        list(pool.map(Instance.apply, volumes))
+        assert len(run.api("GET", "/vms/store")["spec"]["disks"]) == len(SPEC["disks"]) + 10
+        list(pool.map(Instance.destroy, volumes))
+
+    assert len(run.api("GET", "/vms/store")["spec"]["disks"]) == len(SPEC["disks"])
+
+
+def test_volume_waits_for_a_migration_but_not_for_a_lasting_refusal(run: Run) -> None:
+    new_vm(run, "moving").apply()
+    run.provider.cluster.inventory(None).send("POST", "/vms/moving/actions/migrate", {})
+
+    volume = Instance(run, "volume", name="late", size_gib=1, vm="moving").apply()
+    assert run.api("GET", "/volumes/late")["vm_name"] == "moving"
+
+    run.api("POST", "/vms/moving/snapshots", {"name": "nightly"})
+    with pytest.raises(Failed, match="delete the snapshot first"):
+        volume.destroy()
