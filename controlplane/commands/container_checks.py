@@ -114,6 +114,6 @@ def _why_not(vm: Vm, reference: str, image: Image | None) -> str:
     if image.virtual_bytes > (root := vm.spec.disks[0]).size_gib * GIB:
         return (
             f"image {image.name!r} needs a root disk of {-(-image.virtual_bytes // GIB)} GiB: grow "
-            f"it first (novacron vm disk grow {vm.name} {root.name} SIZE)"
+            f"it first (novacron vm grow-disk {vm.name} {root.name} SIZE)"
         )
     return ""

@@ -110,7 +110,7 @@ class Vm(Kind):
         disks = {disk["name"]: disk for disk in spec["disks"] if not disk["volume"]}
         names = [disk["name"] for disk in wanted]
         if set(names) != disks.keys():
-            reason = "cannot be added or removed: attach a volume, or use novacron vm rm-disk"
+            reason = "cannot be added or removed: attach a volume, or use novacron vm remove-disk"
             yield Difference(("spec", "disks"), list(disks), names, Effect.REPLACE, reason)
             return
         shape = self._shape_at("spec", "disks", 0)

@@ -28,7 +28,8 @@ from controlplane.cli.main import novacron
 from controlplane.registry import ROUTES
 from shared.runtime import daemon
 from tests.reference.cli import find_command
-from tests.source_tree import ROOT
+from tests.source_tree import PACKAGES, ROOT, files
+from tests.source_tree import text as source_of
 
 DOCUMENTS = ("README.md", "CHANGELOG.md", "ansible/README.md", "docs/**/*.md")
 # Blocks of commands. Where some lines begin with a prompt, the others are answers.
@@ -38,6 +39,10 @@ _ELLIPSIS = "…"
 # An example whose body shows what a refusal looks like.
 _REFUSED = '"name": "shop-4"'
 _SPAN = re.compile(r"`([^`\n]+)`")
+_ADVICE = re.compile(r"novacron(?<![\w./-]novacron)((?: [a-z][a-z-]*(?![\w{-]))+)")
+_STRING_BREAK = re.compile(r'"\n *f?"')
+# After these words, "novacron" is the program, its user or a shell variable.
+_PROSE = frozenset({"before", "cannot", "command", "for", "is", "key", "kind", "lines"})
 _HERE_DOCUMENT = re.compile(r"<<'?(\w+)'?\n.*?\n\1\n", re.DOTALL)
 _SEPARATORS = frozenset("|&;()")
 # The files of an example are the reader's.
@@ -66,6 +71,15 @@ def command_lines() -> Iterator[CommandLine]:
             yield from (CommandLine(file, words, True) for words in _commands(line))
         for span in _SPAN.findall(text):
             yield from (CommandLine(file, words, False) for words in _commands(span))
+
+
+def advised_commands() -> Iterator[CommandLine]:
+    """Yield the commands that the product's source names, with the words that follow them."""
+    scripts = (ROOT / "controlplane/console/static/app").rglob("*.js")
+    for file in (*files(*PACKAGES), *(str(path.relative_to(ROOT)) for path in scripts)):
+        for words in map(str.split, _ADVICE.findall(_STRING_BREAK.sub("", source_of(file)))):
+            if words[0] not in _PROSE:
+                yield CommandLine(file, ("novacron", *words), False)
 
 
 def fault_of(line: CommandLine) -> str | None:

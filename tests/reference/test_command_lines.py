@@ -8,11 +8,18 @@ import pytest
 
 from controlplane.cli.core.examples import EXAMPLES, examples_of
 from tests.reference.cli import find_command
-from tests.reference.command_lines import CommandLine, command_lines, fault_of
+from tests.reference.command_lines import CommandLine, advised_commands, command_lines, fault_of
 
 
 def test_the_programs_accept_every_documented_command() -> None:
     faults = [f"{line}\n    {fault}" for line in command_lines() if (fault := fault_of(line))]
+    assert not faults, "\n".join(faults)
+
+
+def test_every_command_that_a_message_names_exists() -> None:
+    lines = list(advised_commands())
+    assert any(line.file.startswith("sdk/") for line in lines)
+    faults = [f"{line}\n    {fault}" for line in lines if (fault := fault_of(line))]
     assert not faults, "\n".join(faults)
 
 
