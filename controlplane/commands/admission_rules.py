@@ -54,7 +54,7 @@ class Judge:
         self._now = now
         hubs = (cell for cell in records.all_of(Cell) if cell.is_hub)
         own = records.find(Membership, MEMBERSHIP) or next(hubs, None)
-        self._cell = RuledCell() if own is None else RuledCell(own.name, own.labels)
+        self._cell = RuledCell.of(own, records.cluster())
 
     def seen(self, vm: Vm) -> JudgedVm:
         tenant = self.tenant_name(vm.tenant)

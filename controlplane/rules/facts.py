@@ -15,6 +15,8 @@ from msgspec import Struct
 
 from shared.model import Node, Vm
 from shared.parts.inventory import Inventory
+from shared.records.cluster import Cluster
+from shared.records.federation import Cell, Membership
 
 # Expressions compare texts and lists whole: these lengths bound the time that one takes.
 TEXT_MAX = 256
@@ -28,10 +30,17 @@ CDROMS = "vm.spec.cdroms"
 
 
 class RuledCell(NamedTuple):
-    """This cluster's name and labels in its federation; empty outside one."""
+    """This cluster's name and labels in its federation, or those that it kept when it left."""
 
     name: str = ""
     labels: dict[str, str] = {}  # noqa: RUF012 - never changed
+
+    @classmethod
+    def of(cls, own: Membership | Cell | None, cluster: Cluster | None) -> RuledCell:
+        """``own`` is the cluster's membership, or its record as the hub."""
+        if own is not None:
+            return cls(own.name, own.labels)
+        return cls() if cluster is None else cls(cluster.cell_name, cluster.cell_labels)
 
 
 class RuledVm(NamedTuple):

@@ -60,6 +60,11 @@ class PlacementRules:
     def refresh(self) -> None:
         self._inputs = _inputs_of(self._state)
 
+    def assume(self, cell: RuledCell) -> None:
+        """Answer as if the cluster had another name and labels, until the next ``refresh``."""
+        if self._inputs is not None:
+            self._inputs = replace(self._inputs, cell=cell)
+
     def applied(self, vm: Vm, request: PlacementRequest) -> PlacementRequest:
         """Return a VM's request with the nodes that the rules refuse to it.
 
@@ -200,13 +205,14 @@ def applied_to_node(
 def ruled_vm(state: ClusterState, vm: Vm) -> RuledVm:
     """Return a VM as rules see it."""
     tenant = state.get(Tenant, vm.tenant)
-    return RuledVm(vm, vm.tenant if tenant is None else tenant.record.name, _cell_of(state))
+    return RuledVm(vm, vm.tenant if tenant is None else tenant.record.name, ruled_cell(state))
 
 
-def _cell_of(state: ClusterState) -> RuledCell:
+def ruled_cell(state: ClusterState) -> RuledCell:
+    """Return this cluster as rules see it."""
     hubs = (stored.record for stored in state.all_of(Cell) if stored.record.is_hub)
     own = state.find(Membership, MEMBERSHIP) or next(hubs, None)
-    return RuledCell() if own is None else RuledCell(own.name, own.labels)
+    return RuledCell.of(own, state.cluster())
 
 
 def _records_of(state: ClusterState) -> tuple[PlacementRule, ...]:
@@ -222,4 +228,4 @@ def _inputs_of(state: ClusterState) -> _Inputs | None:
         return None
     nodes = tuple(stored.record for stored in state.all_of(Node))
     tenants = {stored.record.id: stored.record.name for stored in state.all_of(Tenant)}
-    return _Inputs(rules, nodes, tenants, _cell_of(state))
+    return _Inputs(rules, nodes, tenants, ruled_cell(state))

@@ -243,6 +243,8 @@ class SnapshotCache:
             self._read_again(record.id)
         elif isinstance(record, Share | Tenant | Cluster):
             self._has_new_rules = True
+            if isinstance(before, Cluster) and isinstance(after, Cluster):
+                self._relief += before.cell_labels != after.cell_labels
         elif isinstance(record, Pool):
             self._known_settings = None, self._file_settings
         elif isinstance(record, PlacementRule):

@@ -91,11 +91,13 @@ class CellsResource(Resource):
         name: str | UnsetType | None = UNSET,
         labels: Mapping[str, str] | UnsetType | None = UNSET,
         endpoints: Sequence[str] | UnsetType | None = UNSET,
+        force: bool | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> CellView:
         """Change a cell's name, labels or endpoints.
 
-        ``labels`` and ``endpoints`` replace all earlier ones.
+        ``labels`` and ``endpoints`` replace all earlier ones. ``force``: change the name or
+        labels also if VMs then get no node, or the cell cannot be asked.
 
         ``PATCH /api/v1/cells/{cell}``
         """
@@ -103,7 +105,7 @@ class CellsResource(Resource):
             "PATCH",
             f"/api/v1/cells/{segment(cell)}",
             None,
-            {"name": name, "labels": labels, "endpoints": endpoints},
+            {"name": name, "labels": labels, "endpoints": endpoints, "force": force},
             **options,
         ).decode(CellView)
 

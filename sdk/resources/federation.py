@@ -21,7 +21,16 @@ from ..views.all_cells import (
     GlobalVmRow,
     IndexView,
 )
-from ..views.cell import BatchResult, CellTokenView, JoinResult, MembershipView, Offer, TenantMap
+from ..views.cell import (
+    BatchResult,
+    CellLabels,
+    CellTokenView,
+    JoinResult,
+    MembershipView,
+    Offer,
+    StrandedVms,
+    TenantMap,
+)
 
 
 class FederationResource(Resource):
@@ -77,6 +86,34 @@ class FederationResource(Resource):
         return self._calls.send("DELETE", "/api/v1/federation/membership", **options).decode(
             MembershipView
         )
+
+    def get_labels(self) -> CellLabels:
+        """Get the name and labels that rules read as cell.
+
+        ``GET /api/v1/federation/labels``
+        """
+        return self._calls.send("GET", "/api/v1/federation/labels").decode(CellLabels)
+
+    def update_labels(
+        self,
+        *,
+        labels: Mapping[str, str],
+        force: bool | UnsetType = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> CellLabels:
+        """Change the labels of a cluster that is in no federation.
+
+        ``labels`` replace all earlier ones. ``force``: also if VMs then get no node.
+
+        ``PATCH /api/v1/federation/labels``
+        """
+        return self._calls.send(
+            "PATCH",
+            "/api/v1/federation/labels",
+            None,
+            {"labels": labels, "force": force},
+            **options,
+        ).decode(CellLabels)
 
     def get_tenants(self) -> TenantMap:
         """Get the hub's ids of the tenants that it shares with this cell.
@@ -157,6 +194,20 @@ class FederationResource(Resource):
                 "entries": entries,
             },
         ).decode(BatchResult)
+
+    def check_labels(self, *, name: str, labels: Mapping[str, str]) -> StrandedVms:
+        """For the hub: list the VMs that would get no node with other labels.
+
+        What rules read as ``cell``. ``name`` is empty if the cluster was never in a federation.
+
+        ``POST /api/v1/federation/actions/check-labels``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/federation/actions/check-labels",
+            None,
+            {"name": name, "labels": labels},
+        ).decode(StrandedVms)
 
     def release(self) -> MembershipView:
         """For the hub: end this cell's membership.

@@ -79,6 +79,7 @@ class Offer(Struct, frozen=True):
     same: tuple[str, ...] = ()
     tenants: tuple[str, ...] = ()
     users: tuple[str, ...] = ()
+    needed_labels: dict[str, str] = {}
 
 
 class JoinResult(Struct, frozen=True):
@@ -88,3 +89,13 @@ class JoinResult(Struct, frozen=True):
 class BatchResult(Struct, frozen=True):
     applied: int = 0
     inventory: dict[str, str] = {}
+
+
+class CellLabels(Struct, frozen=True):
+    name: str = ""
+    labels: dict[str, str] = {}
+
+
+class StrandedVms(Struct, frozen=True):
+    count: int = 0
+    names: tuple[str, ...] = ()

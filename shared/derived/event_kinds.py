@@ -108,7 +108,7 @@ AUDIT_ACTIONS = _kinds(
     "cell: change create delete",
     "cloud: change create delete",
     "cluster: confirm_restore",
-    "cluster: create_cell_token join_hub leave_hub set_cap",
+    "cluster: create_cell_token join_hub leave_hub set_cap set_cell_labels",
     """cluster:
         backup change_settings finalize_upgrade rebalance repair_store restore selftest
         step_down""",

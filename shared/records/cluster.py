@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from msgspec import field
+
 from shared.model import SCHEMA_LEVEL, Record
 from shared.parts.cluster.balancer_status import BalancerStatus
 from shared.parts.cluster.image_catalog import CatalogSettings
@@ -31,7 +33,8 @@ class Cluster(Record, frozen=True, kw_only=True):
     """The cluster's singleton record. ``epoch`` changes with every restore of etcd.
 
     ``backed_up_at``: the moment of the last backup, downloaded or in a target. ``ovn`` is set while
-    there are overlay networks. ``node_lost_at``: when a node was last proven off.
+    there are overlay networks. ``node_lost_at``: when a node was last proven off. ``cell_name`` and
+    ``cell_labels`` are what rules read as ``cell`` while the cluster is in no federation.
     """
 
     cell: str
@@ -59,3 +62,5 @@ class Cluster(Record, frozen=True, kw_only=True):
     forecast: ForecastSettings = ForecastSettings()
     image_catalog: CatalogSettings = CatalogSettings()
     event_rules: EventRuleSettings = EventRuleSettings()
+    cell_name: str = ""
+    cell_labels: dict[str, str] = field(default_factory=dict)

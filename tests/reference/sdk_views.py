@@ -89,7 +89,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
     "cell": (
         *("CellView", "JoinPlan", "CellTokenView", "MembershipView"),
-        *("TenantMap", "Offer", "JoinResult", "BatchResult"),
+        *("TenantMap", "Offer", "JoinResult", "BatchResult", "CellLabels", "StrandedVms"),
     ),
     "cell_choice": ("CellPlanView", "CellCreationView"),
     "all_cells": (

@@ -23,10 +23,11 @@ from controlplane.cli.core.listing import show_one
 from controlplane.cli.core.named_resources import add_list_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.identity.field_errors import naming_options
-from sdk.views.cell import CellTokenView, CellView, JoinPlan, MembershipView
+from sdk.views.cell import CellLabels, CellTokenView, CellView, JoinPlan, MembershipView
 
 CAPS = click.Choice(("viewer", "operator", "cluster-admin"))
 MEMBERSHIP = path_of("federation", "membership")
+LABELS = path_of("federation", "labels")
 # The hub's leader calls the cell at once; this allows for the election of another one.
 WAIT_S = 30.0
 POLL_S = 0.25
@@ -151,7 +152,7 @@ def join(
 def leave(invocation: Invocation, yes: bool) -> None:
     """Take this cluster out of its federation, also if the hub is gone.
 
-    It keeps all tenants and VMs. Accounts from the hub are disabled until you enable them.
+    It keeps its tenants, VMs and labels. Accounts from the hub are disabled until you enable them.
     """
     hub = invocation.client.get(MEMBERSHIP).decode(MembershipView).hub_name
     confirm(invocation, f"Leave the hub {hub}, and disable its accounts here?", yes=yes)
@@ -169,6 +170,7 @@ def leave(invocation: Invocation, yes: bool) -> None:
     "--endpoint", "endpoints", metavar="URL", multiple=True, help="Replace its URLs; repeatable."
 )
 @click.option("--at-most", type=CAPS, help="In a member, without CELL: change its own cap.")
+@click.option("--force", is_flag=True, help="Also if placement rules then leave VMs no node.")
 @pass_invocation
 def set_cell(
     invocation: Invocation,
@@ -177,23 +179,34 @@ def set_cell(
     labels: Pairs,
     endpoints: tuple[str, ...],
     at_most: str | None,
+    force: bool,
 ) -> None:
-    """Change a cell's name, labels or endpoints; in a member, its cap."""
+    """Change a cell's name, labels or endpoints.
+
+    Without CELL: a member's own cap, or the labels of a cluster that is in no federation.
+    """
     client = invocation.client
     if name is None and at_most and not (new_name or labels or endpoints):
         client.patch(MEMBERSHIP, {"at_most": at_most})
         invocation.terminal.print(f"accounts from the hub are at most {at_most} here")
         return
+    if name is None and labels and not (new_name or endpoints or at_most):
+        merged = _merged(client.get(LABELS).decode(CellLabels).labels, labels)
+        with naming_options({"/labels": "--label"}):
+            client.patch(LABELS, {"labels": merged, "force": force})
+        invocation.terminal.print(f"labels of this cluster: {_labels(merged)}")
+        return
     if name is None or at_most or not (new_name or labels or endpoints):
         raise click.UsageError(
-            "specify CELL with --name, --label or --endpoint at the hub, or only --at-most in the "
-            "cell itself"
+            "specify CELL with --name, --label or --endpoint at the hub, or only --at-most or "
+            "--label in the cluster itself"
         )
     path = path_of("cells", name)
     changes: dict[str, object] = {"name": new_name, "endpoints": _urls(endpoints)}
     if labels:
-        merged = client.get(path).decode(CellView).labels | dict(labels)
-        changes["labels"] = {key: value for key, value in merged.items() if value}
+        changes["labels"] = _merged(client.get(path).decode(CellView).labels, labels)
+    if force:
+        changes["force"] = True
     with naming_options({"/labels": "--label", "/endpoints": "--endpoint", "/name": "--name"}):
         client.patch(path, changes)
     invocation.terminal.print(f"{name} changed")
@@ -258,6 +271,10 @@ def _settled(invocation: Invocation, before: CellView, state: str) -> CellView |
             break
         invocation.terminal.sleep(POLL_S)
     return seen
+
+
+def _merged(labels: dict[str, str], changes: Pairs) -> dict[str, str]:
+    return {key: value for key, value in (labels | dict(changes)).items() if value}
 
 
 def _urls(endpoints: tuple[str, ...]) -> list[str] | None:

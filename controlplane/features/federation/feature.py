@@ -9,6 +9,7 @@ from controlplane.encryption import Encryptor
 from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.federation.assertions import AssertionCache
 from controlplane.features.federation.checks import check_cells
+from controlplane.features.federation.commands.labels import OWN_LABELS
 from controlplane.features.federation.hub_key import hub_key, private_key, token_of, with_token
 from controlplane.features.federation.index.slot import IndexSlot
 from controlplane.features.federation.reconcilers.directory import DirectoryChanges, keep_cells
@@ -16,6 +17,7 @@ from controlplane.features.federation.reconcilers.index_job import keep_index
 from controlplane.features.federation.routes import cells, global_lists, global_vms
 from controlplane.features.federation.routes.routing import CellRouter
 from controlplane.features.federation.services.cells import CELLS
+from controlplane.features.federation.services.labels import labels_view
 from controlplane.features.federation.services.membership import MembershipCache, membership_view
 from controlplane.features.federation.services.sights import SightCache
 from controlplane.ports.registry import Ports
@@ -68,7 +70,10 @@ FEATURE = Feature(
         Secrets(Cell, lambda cell: (cell.key_id,) if cell.secret else (), _reencrypt_token),
     ),
     checks=Checks(cluster=check_cells),
-    results=(RepeatedResult((MEMBERSHIP,), membership_view),),
+    results=(
+        RepeatedResult((MEMBERSHIP,), membership_view),
+        RepeatedResult((OWN_LABELS,), labels_view),
+    ),
     defaults=_defaults,
     on_term=_on_term,
     on_replica=_on_replica,

@@ -30,6 +30,8 @@ Endpoint = Annotated[
 Endpoints = Annotated[tuple[Endpoint, ...], Meta(min_length=1, max_length=16)]
 # An entry takes four writes, and an etcd transaction allows at most 126.
 ENTRIES_MAX = 25
+# Enough to recognize the VMs in a message.
+STRANDED_NAMES_MAX = 10
 # Follows a digest in an inventory: the entry is current, but the cell must apply it again.
 STALE = "~"
 
@@ -129,6 +131,20 @@ class TenantMap(Struct, frozen=True, kw_only=True):
     names: dict[str, str] = {}
 
 
+class CellLabels(Struct, frozen=True, kw_only=True):
+    """What rules read as ``cell``. ``name`` is empty if the cluster was never in a federation."""
+
+    name: Annotated[str, Meta(max_length=63)]
+    labels: Labels
+
+
+class StrandedVms(Struct, frozen=True, kw_only=True):
+    """The VMs to which a placement rule would refuse every node; ``names`` has the first ones."""
+
+    count: int
+    names: Annotated[tuple[OneLine, ...], Meta(max_length=STRANDED_NAMES_MAX)]
+
+
 class OfferRequest(Struct, frozen=True, kw_only=True):
     """The ``secret`` of a cell's join token."""
 
@@ -154,13 +170,17 @@ class JoinResult(Struct, frozen=True, kw_only=True):
 
 
 class Offer(JoinResult, frozen=True, kw_only=True):
-    """What a join token offers, and the names that are taken in its cell."""
+    """What a join token offers, and the names that are taken in its cell.
+
+    ``needed_labels`` are the cell's own labels, if some of its VMs get no node without them.
+    """
 
     cell_id: CellId
     at_most: Cap
     same: tuple[Name, ...]
     tenants: tuple[OneLine, ...]
     users: tuple[OneLine, ...]
+    needed_labels: Labels = {}
 
 
 def is_tenant_id(hub_id: str) -> bool:

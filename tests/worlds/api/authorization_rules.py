@@ -160,6 +160,9 @@ RULES: dict[str, Needs] = {
     "GET /federation/membership": SEE_CELL,
     "PATCH /federation/membership": RULE_CELL,
     "DELETE /federation/membership": RULE_CELL,
+    "GET /federation/labels": SEE_CELL,
+    "PATCH /federation/labels": RULE_CELL,
+    "POST /federation/actions/check-labels": ONLY_HUB,
     "GET /federation/tenants": SEE_CELL,
     "POST /federation/offer": OPEN,
     "POST /federation/actions/join": OPEN,
@@ -491,6 +494,8 @@ BODIES: dict[str, dict[str, Any]] = {
     "POST /imports": {"source": "old", "vm": "100"},
     "POST /cells": {"name": "new", "token": "nct_"},
     "PATCH /federation/membership": {"at_most": "viewer"},
+    "PATCH /federation/labels": {"labels": {}},
+    "POST /federation/actions/check-labels": {"name": "rome", "labels": {}},
     "POST /federation/directory": {
         "number": {"epoch": 1, "revision": 1},
         "name": "rome",

@@ -540,15 +540,14 @@ CATALOG_ENTRY = CatalogEntry(
     cpu_level="x86-64-v2",
     internal=True,
 )
+RESTORED = Restored(backup_at=AT, at=AT, recovering=False, awaits_review=True, earlier=((AT, AT),))
 CLUSTER = Cluster(
     id="cluster-1",
     cell="k3f9q2",
     epoch=2,
     schema_level=1,
     created_at=AT,
-    restored=Restored(
-        backup_at=AT, at=AT, recovering=False, awaits_review=True, earlier=((AT, AT),)
-    ),
+    restored=RESTORED,
     clock_doubt=ClockDoubt(since=AT, ahead_s=-300, witnesses=3),
     cpu=CpuSettings(model="x86-64-v3"),
     event_rules=EventRuleSettings(cordoned_max=2),
@@ -567,6 +566,8 @@ CLUSTER = Cluster(
     backups=BackupSlots(from_node=3, into_vault=4),
     backed_up_at=AT,
     node_lost_at=AT,
+    cell_name="rome",
+    cell_labels={"region": "eu"},
     proxy=ProxySettings(public_url="https://cloud.example.com", trusted_proxies=("10.0.0.5/32",)),
     requests=RequestLimits(per_second=50, at_once=500),
     sign_on=SignOnSettings(hours=8, key_days=10, wrong_passwords=2, pause_minutes=15),

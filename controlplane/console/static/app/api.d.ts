@@ -350,10 +350,13 @@ export interface Answers {
   "GET /federation/membership": MembershipView;
   "PATCH /federation/membership": MembershipView;
   "DELETE /federation/membership": MembershipView;
+  "GET /federation/labels": CellLabels;
+  "PATCH /federation/labels": CellLabels;
   "GET /federation/tenants": TenantMap;
   "POST /federation/offer": Offer;
   "POST /federation/actions/join": JoinResult;
   "POST /federation/directory": BatchResult;
+  "POST /federation/actions/check-labels": StrandedVms;
   "POST /federation/actions/release": MembershipView;
   "GET /federation/vms": GlobalVmList;
   "POST /federation/vms": CellCreationView | CellPlanView | OperationView | CellPlanView;
@@ -507,9 +510,11 @@ export interface Bodies {
   "POST /schedules/{}/actions/skip": SkipOrderInput;
   "POST /federation/join-tokens": NewCellTokenInput;
   "PATCH /federation/membership": MembershipPatchInput;
+  "PATCH /federation/labels": CellLabelsPatchInput;
   "POST /federation/offer": OfferRequestInput;
   "POST /federation/actions/join": JoinRequestInput;
   "POST /federation/directory": DirectoryBatchInput;
+  "POST /federation/actions/check-labels": CellLabelsInput;
   "POST /federation/vms": VmOrderInput;
   "POST /clouds/{}/actions/adopt": AdoptInstanceOrderInput;
   "POST /admission-rules/actions/check": RuleCheckInput;
@@ -1243,6 +1248,24 @@ export interface CellCreationView {
   operation: OperationView;
 }
 
+/** What rules read as `cell`. `name` is empty if the cluster was never in a federation. */
+export interface CellLabels {
+  name: string;
+  labels: Record<string, string>;
+}
+
+/** What rules read as `cell`. `name` is empty if the cluster was never in a federation. */
+export interface CellLabelsInput {
+  name: string;
+  labels: Record<string, string>;
+}
+
+/** `labels` replace all earlier ones. `force`: also if VMs then get no node. */
+export interface CellLabelsPatchInput {
+  labels: Record<string, string>;
+  force?: boolean;
+}
+
 export interface CellList {
   items: CellView[];
   next_cursor: string | null;
@@ -1275,11 +1298,15 @@ export interface CellPartView {
   problem: string;
 }
 
-/** `labels` and `endpoints` replace all earlier ones. */
+/**
+ * `labels` and `endpoints` replace all earlier ones. `force`: change the name or labels also if
+ * VMs then get no node, or the cell cannot be asked.
+ */
 export interface CellPatchInput {
   name?: string | null;
   labels?: Record<string, string> | null;
   endpoints?: string[] | null;
+  force?: boolean;
 }
 
 /**
@@ -4998,7 +5025,10 @@ export type ObservedPower = "absent" | "crashed" | "failed" | "paused" | "runnin
 /** The evidence that a node is off: manual confirmation, or fencing by a power device. */
 export type OffProof = "device" | "person" | "unknown";
 
-/** What a join token offers, and the names that are taken in its cell. */
+/**
+ * What a join token offers, and the names that are taken in its cell. `needed_labels` are the
+ * cell's own labels, if some of its VMs get no node without them.
+ */
 export interface Offer {
   release: string;
   cell_id: string;
@@ -5006,6 +5036,7 @@ export interface Offer {
   same: string[];
   tenants: string[];
   users: string[];
+  needed_labels: Record<string, string>;
 }
 
 /** The `secret` of a cell's join token. */
@@ -6996,6 +7027,12 @@ export interface StrandedVmView {
   tenant: string;
   reason: string;
   lacks_room: boolean;
+}
+
+/** The VMs to which a placement rule would refuse every node; `names` has the first ones. */
+export interface StrandedVms {
+  count: number;
+  names: string[];
 }
 
 /**

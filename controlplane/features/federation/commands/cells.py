@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.features.federation.commands.labels import keep_labels
 from shared.errors import NameTaken, StateConflict
 from shared.records.federation import (
     HUB_KEY,
@@ -93,6 +94,7 @@ class RemoveCell(Struct, frozen=True, kw_only=True, tag="remove_cell"):
         if cell.is_hub:
             if others := sorted(it.name for it in transaction.all_of(Cell) if not it.is_hub):
                 raise StateConflict(f"{cell.name} is the hub: remove {', '.join(others)} first")
+            keep_labels(transaction, cell)
             transaction.delete(HubKey, HUB_KEY)
         if cell.is_hub or self.at_once:
             return delete_named(transaction, cell, self.by)

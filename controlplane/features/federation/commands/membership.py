@@ -12,6 +12,7 @@ from controlplane.commands.identity.held_roles import capped
 from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.features.federation.commands.labels import keep_labels
 from controlplane.features.federation.copies import account_copy
 from shared.errors import StateConflict, Unauthenticated
 from shared.records.federation import (
@@ -117,6 +118,7 @@ class ReleaseCopies(Struct, frozen=True):
                 roles = capped(account.roles, membership.at_most)
                 transaction.put(replace(account, hub_id="", disabled=True, roles=roles))
         if len(copies) < WRITES_MAX // 2:
+            keep_labels(transaction, membership)
             transaction.delete(Membership, MEMBERSHIP)
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from controlplane.api.rate_limits import RateClass
 from controlplane.api.route import Route, delete, get, patch, post
-from controlplane.features.federation.services import joining, membership
+from controlplane.features.federation.services import joining, labels, membership
 
 _MEMBERSHIP = "/federation/membership"
 
@@ -40,6 +40,14 @@ ROUTES: tuple[Route, ...] = (
     patch(_MEMBERSHIP, membership.change_membership, "Change the cap on the hub's roles"),
     delete(_MEMBERSHIP, membership.leave_hub, "Leave the federation, also without the hub"),
     get(
+        "/federation/labels", labels.show_labels, "Get the name and labels that rules read as cell"
+    ),
+    patch(
+        "/federation/labels",
+        labels.change_labels,
+        "Change the labels of a cluster that is in no federation",
+    ),
+    get(
         "/federation/tenants",
         membership.show_tenant_map,
         "Get the hub's ids of the tenants that it shares with this cell",
@@ -51,6 +59,11 @@ ROUTES: tuple[Route, ...] = (
         membership.take_directory,
         "For the hub: send tenants, accounts and roles",
         rate_class=RateClass.APART,
+    ),
+    post(
+        "/federation/actions/check-labels",
+        membership.check_labels,
+        "For the hub: list the VMs that would get no node with other labels",
     ),
     post(
         "/federation/actions/release",

@@ -8,16 +8,26 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from controlplane.commands.upgrade import FIRST_RELEASES, REVIEW_LEVEL
 from controlplane.encryption import available
+from controlplane.features.federation.assertions import assertion_for
 from controlplane.features.federation.commands.cells import AddCell, ChangeCell, RemoveCell
 from controlplane.features.federation.copies import copy_names
 from controlplane.features.federation.directory import hub_cell
 from controlplane.features.federation.hub_key import PRIVATE_BYTES, hub_key, with_token
 from controlplane.features.federation.join_token import parse_cell_token
 from controlplane.features.federation.member_calls import ask
-from controlplane.features.federation.port import CellAddress, CellCalls
+from controlplane.features.federation.port import CellAddress, CellCalls, address_of
 from controlplane.features.federation.services.cells import CELLS, CellView
-from controlplane.features.federation.wire import Cap, Endpoints, Offer, OfferRequest
+from controlplane.features.federation.services.labels import refuse_stranding, stranded_by
+from controlplane.features.federation.wire import (
+    Cap,
+    CellLabels,
+    Endpoints,
+    Offer,
+    OfferRequest,
+    StrandedVms,
+)
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.dry_run import dry_run
 from controlplane.services.resources.named_resources import find_item, item_after
@@ -25,12 +35,14 @@ from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import ClusterState
 from controlplane.tokens import random_bytes
-from shared.errors import StateConflict
+from shared.errors import NovacronError, StateConflict
 from shared.records.federation import Cell, CellState
 from shared.records.identity import Role, Tenant, User
 from shared.text.names import Labels, Name
+from shared.version import release_of
 
 DEFAULT_HUB_NAME = "hub"
+_CHECKS_LABELS = FIRST_RELEASES[REVIEW_LEVEL]
 
 
 class NewCell(Struct, frozen=True, kw_only=True):
@@ -46,11 +58,15 @@ class NewCell(Struct, frozen=True, kw_only=True):
 
 
 class CellPatch(Struct, frozen=True, kw_only=True):
-    """``labels`` and ``endpoints`` replace all earlier ones."""
+    """``labels`` and ``endpoints`` replace all earlier ones.
+
+    ``force``: change the name or labels also if VMs then get no node, or the cell cannot be asked.
+    """
 
     name: Name | None = None
     labels: Labels | None = None
     endpoints: Endpoints | None = None
+    force: bool = False
 
 
 class NameClash(Struct, frozen=True, kw_only=True):
@@ -110,11 +126,19 @@ async def plan_join(context: Context, principal: Principal, new: NewCell) -> Joi
 async def change_cell(
     context: Context, principal: Principal, reference: str, patch: CellPatch
 ) -> CellView:
-    """Change a cell and return it. Raises Forbidden, NotFound, ValidationFailed, NameTaken."""
+    """Change a cell and return it.
+
+    Raises Forbidden, NotFound, ValidationFailed, NameTaken, StateConflict.
+    """
     if patch.name is not None:
         check_name(patch.name)
+    cell = find_item(context, principal, CELLS, reference).record
+    labels = cell.labels if patch.labels is None else patch.labels
+    wanted = CellLabels(name=patch.name or cell.name, labels=labels)
+    if not patch.force and (wanted.name, wanted.labels) != (cell.name, cell.labels):
+        await _check_stranding(context, cell, wanted)
     command = ChangeCell(
-        cell_id=find_item(context, principal, CELLS, reference).record.id,
+        cell_id=cell.id,
         name=patch.name,
         labels=patch.labels,
         endpoints=patch.endpoints,
@@ -130,6 +154,24 @@ async def forget_cell(context: Context, principal: Principal, reference: str) ->
     view = CELLS.view(context, cell)
     await context.execute(RemoveCell(cell_id=cell.record.id, at_once=True, by=principal.author))
     return view
+
+
+async def _check_stranding(context: Context, cell: Cell, wanted: CellLabels) -> None:
+    """Raise StateConflict if a cell's VMs would get no node. Release 0.7 cannot be asked."""
+    if cell.is_hub:
+        refuse_stranding(await stranded_by(context, wanted))
+    elif cell.state is CellState.JOINED and release_of(cell.release) >= _CHECKS_LABELS:
+        calls, assertion = context.ports[CellCalls], assertion_for(context, cell, None)
+        try:
+            stranded = await ask(
+                calls, address_of(cell), "/actions/check-labels", StrandedVms, wanted, assertion
+            )
+        except NovacronError as error:
+            raise StateConflict(
+                f"cannot check whether the VMs in {cell.name} still get a node after this change "
+                f"({error}): try again, or use --force"
+            ) from error
+        refuse_stranding(stranded)
 
 
 async def _prepare(context: Context, principal: Principal, new: NewCell) -> tuple[AddCell, Offer]:
@@ -153,6 +195,12 @@ async def _prepare(context: Context, principal: Principal, new: NewCell) -> tupl
     await dry_run(context, command)
     request = OfferRequest(secret=token.secret)
     offer = await ask(context.ports[CellCalls], address, "/offer", Offer, request)
+    if missing := sorted(offer.needed_labels.items() - new.labels.items()):
+        options = " ".join(f"--label {key}={value}" for key, value in missing)
+        raise StateConflict(
+            f"VMs in {new.name} get no node without its present labels: join it with {options}, "
+            "or first change the labels there (novacron cell set --label KEY=VALUE)"
+        )
     cell = replace(cell, cell_id=offer.cell_id, release=offer.release, at_most=Role(offer.at_most))
     return replace(command, cell=with_token(encryptor, cell, token.secret)), offer
 
@@ -178,6 +226,7 @@ def _hub(context: Context, new: NewCell) -> Cell:
         at_most=Role.CLUSTER_ADMIN,
         state=CellState.JOINED,
         is_hub=True,
+        labels=cluster.cell_labels,
     )
 
 

@@ -20,9 +20,11 @@ from controlplane.features.federation.commands.membership import (
     membership_of,
 )
 from controlplane.features.federation.join_token import LIFETIME, new_token_text
+from controlplane.features.federation.services.labels import stranded_by
 from controlplane.features.federation.wire import (
     BatchResult,
     Cap,
+    CellLabels,
     DirectoryBatch,
     Endpoints,
     JoinRequest,
@@ -30,6 +32,7 @@ from controlplane.features.federation.wire import (
     MembershipView,
     Offer,
     OfferRequest,
+    StrandedVms,
     TenantMap,
     directory_digest,
 )
@@ -118,7 +121,10 @@ async def show_offer(context: Context, request: OfferRequest) -> Offer:
     if token is None or cluster is None or not (is_valid and matches(request.secret, token.sha256)):
         check_current(context)
         raise Unauthenticated(NO_TOKEN)
+    unlabelled = CellLabels(name=cluster.cell_name, labels={})
+    needs_labels = cluster.cell_labels and (await stranded_by(context, unlabelled)).count
     return Offer(
+        needed_labels=cluster.cell_labels if needs_labels else {},
         release=context.version,
         cell_id=cluster.cell,
         at_most=Cap(token.at_most),
@@ -234,6 +240,13 @@ async def take_directory(
     return BatchResult(
         applied=applied, inventory=copies.inventory(context.state) if is_empty else {}
     )
+
+
+@needs(Permission.CLUSTER_READ)
+async def check_labels(context: Context, principal: Principal, wanted: CellLabels) -> StrandedVms:
+    """Return the VMs that a change at the hub would strand. Raises Forbidden."""
+    _check_hub(principal)
+    return await stranded_by(context, wanted)
 
 
 async def _leave(context: Context, principal: Principal) -> MembershipView:

@@ -64,6 +64,14 @@ def test_rm_succeeds_only_once_the_cell_was_told(cli: Cli, api: FakeApi) -> None
     assert cli.run("cell", "rm", "rome", "--yes") == 0
 
 
+def test_set_without_a_cell_changes_the_clusters_own_labels(cli: Cli, api: FakeApi) -> None:
+    api.on("GET", "federation/labels", {"labels": {"region": "eu", "old": "a"}})
+    api.on("PATCH", "federation/labels", {})
+
+    assert cli.run("cell", "set", "--label", "old=", "--label", "new=b", "--force") == 0
+    assert api.sent("PATCH")[0].json() == {"labels": {"region": "eu", "new": "b"}, "force": True}
+
+
 def test_show_names_the_cells_that_lag(cli: Cli, api: FakeApi) -> None:
     hub = ROME | {"id": "cell-0", "name": "berlin", "is_hub": True}
     api.on("GET", "cells", listing(hub, ROME | {"behind_since": AT}))

@@ -61,16 +61,23 @@ export function joinCell(isFirst, after) {
   });
 }
 
-/** @param {CellView} cell @param {() => void} after */
+/**
+ * @param {Pick<CellView, "name" | "labels"> & {id?: string}} cell without `id`, this cluster
+ * @param {() => void} after
+ */
 export function changeLabels({ id, name, labels }, after) {
+  const path = id ? `/cells/${segment(id)}` : "/federation/labels";
   const terms = Object.entries(labels).map(([key, value]) => `${key}=${value}`);
   openForm({
     title: `Edit ${name}`,
     verb: "Save",
     values: { labels: terms.join(" ") },
-    fields: [LABELS],
+    fields: [
+      LABELS,
+      { name: "force", label: "Force: also if placement rules leave VMs no node", type: "check" },
+    ],
     send: (values, key) =>
-      send("PATCH", `/cells/${segment(id)}`, { labels: labelsOf(values.labels) }, { key }),
+      send("PATCH", path, { labels: labelsOf(values.labels), force: !!values.force }, { key }),
     after,
   });
 }

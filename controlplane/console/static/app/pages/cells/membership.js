@@ -9,15 +9,25 @@ import { choices, openForm } from "../../parts/form.js";
 import { ask } from "../../parts/overlay.js";
 import { Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
 import { showSecret } from "../../parts/secret.js";
+import { changeLabels } from "./actions.js";
 
 const PATH = "/federation/membership";
 
 export function Membership() {
   const isMember = me.value?.is_member;
   const { data, problem, reload } = useRead(isMember ? PATH : null);
+  const own = useRead(isMember ? null : "/federation/labels");
   const not = forbidden("cells:write");
   if (!isMember || problem?.code === "state_conflict") {
-    const action = h(Button, { not, onClick: createToken }, "Create join token");
+    const edit = () =>
+      changeLabels({ name: "this cluster", labels: own.data?.labels ?? {} }, own.reload);
+    const action = h(
+      "div",
+      null,
+      h(Button, { not, onClick: createToken }, "Create join token"),
+      " ",
+      own.data && h(Button, { not, onClick: edit }, "Edit labels"),
+    );
     return h(Empty, { action }, "This cluster is not a member of a federation.");
   }
   if (!data) return problem ? h(ProblemBand, { problem, retry: reload }) : h(Loading, {});
