@@ -12,6 +12,7 @@ UNREPEATABLE = (
     "POST /api/v1/backup-targets/actions/adopt",
     "POST /api/v1/enrolments",
     "POST /api/v1/federation/actions/check-labels",
+    "POST /api/v1/federation/actions/confirm-ca",
     "POST /api/v1/federation/actions/join",
     "POST /api/v1/federation/actions/release",
     "POST /api/v1/federation/directory",

@@ -36,6 +36,15 @@
   hosts: novacron_controlplane[0]
   gather_facts: false
   tasks:
+    - name: Wait until a federation's hub trusts the new CA
+      ansible.builtin.include_role:
+        name: novacron.cluster.controlplane
+        tasks_from: hub
+      when:
+        - novacron_rotate_ca | default(false) | bool
+        - novacron_wait_for_hub | default(true) | bool
+        - not ansible_check_mode
+
     - name: Issue the certificates
       ansible.builtin.include_role:
         name: novacron.cluster.pki

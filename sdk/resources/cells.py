@@ -91,13 +91,14 @@ class CellsResource(Resource):
         name: str | UnsetType | None = UNSET,
         labels: Mapping[str, str] | UnsetType | None = UNSET,
         endpoints: Sequence[str] | UnsetType | None = UNSET,
+        ca: str | UnsetType | None = UNSET,
         force: bool | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> CellView:
-        """Change a cell's name, labels or endpoints.
+        """Change a cell's name, labels, endpoints or CA.
 
-        ``labels`` and ``endpoints`` replace all earlier ones. ``force``: change the name or
-        labels also if VMs then get no node, or the cell cannot be asked.
+        ``labels``, ``endpoints`` and ``ca`` (PEM) replace all earlier ones. ``force``: change
+        the name or labels also if VMs then get no node, or the cell cannot be asked.
 
         ``PATCH /api/v1/cells/{cell}``
         """
@@ -105,7 +106,7 @@ class CellsResource(Resource):
             "PATCH",
             f"/api/v1/cells/{segment(cell)}",
             None,
-            {"name": name, "labels": labels, "endpoints": endpoints, "force": force},
+            {"name": name, "labels": labels, "endpoints": endpoints, "ca": ca, "force": force},
             **options,
         ).decode(CellView)
 

@@ -209,6 +209,17 @@ class FederationResource(Resource):
             {"name": name, "labels": labels},
         ).decode(StrandedVms)
 
+    def confirm_ca(self, *, ca: str) -> MembershipView:
+        """For the hub: say which of this cell's CAs it trusts.
+
+        The CA certificates (PEM) that the hub has stored for a cell.
+
+        ``POST /api/v1/federation/actions/confirm-ca``
+        """
+        return self._calls.send(
+            "POST", "/api/v1/federation/actions/confirm-ca", None, {"ca": ca}
+        ).decode(MembershipView)
+
     def release(self) -> MembershipView:
         """For the hub: end this cell's membership.
 

@@ -65,6 +65,8 @@ class MembershipView(Struct, frozen=True):
     release: str = ""
     digest: str = ""
     withheld: dict[str, dict[str, str]] = {}
+    ca: str = ""
+    ca_pending: bool = False
 
 
 class TenantMap(Struct, frozen=True):

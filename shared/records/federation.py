@@ -34,7 +34,7 @@ class DirectoryNumber(Struct, frozen=True, order=True, gc=False):
 
 
 class Cell(Record, frozen=True, kw_only=True):
-    """A cluster in the hub's list, which has the hub too. ``ca`` is PEM.
+    """A cluster in the hub's list, which has the hub too. ``ca`` is a PEM bundle.
 
     ``directory`` is the last one that the cell has confirmed; it lacks a later one since
     ``behind_since``. ``problem`` says why the last call failed. ``withheld`` has, by account, the
@@ -83,6 +83,7 @@ class Membership(Record, frozen=True, kw_only=True):
 
     ``public`` is the hub's key. ``at_most`` caps every role from the hub. With ``leaving`` nothing
     from the hub counts any more, and the record lasts until all copies are released.
+    ``trusted_cas`` is the digest of the CA bundle that the hub has last confirmed.
     """
 
     cell: str
@@ -97,6 +98,7 @@ class Membership(Record, frozen=True, kw_only=True):
     directory: DirectoryNumber | None = None
     directory_at: datetime | None = None
     leaving: bool = False
+    trusted_cas: str = ""
 
 
 class HubCopy(Record, frozen=True, kw_only=True):

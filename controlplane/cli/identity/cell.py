@@ -24,6 +24,8 @@ from controlplane.cli.core.named_resources import add_list_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.identity.field_errors import naming_options
 from sdk.views.cell import CellLabels, CellTokenView, CellView, JoinPlan, MembershipView
+from shared.text.pem import certificates
+from shared.text.text_files import name_of, read_given_bytes
 
 CAPS = click.Choice(("viewer", "operator", "cluster-admin"))
 MEMBERSHIP = path_of("federation", "membership")
@@ -169,6 +171,7 @@ def leave(invocation: Invocation, yes: bool) -> None:
 @click.option(
     "--endpoint", "endpoints", metavar="URL", multiple=True, help="Replace its URLs; repeatable."
 )
+@click.option("--ca", metavar="FILE", help="Trust this CA, after a rotation that the hub missed.")
 @click.option("--at-most", type=CAPS, help="In a member, without CELL: change its own cap.")
 @click.option("--force", is_flag=True, help="Also if placement rules then leave VMs no node.")
 @pass_invocation
@@ -178,36 +181,40 @@ def set_cell(
     new_name: str | None,
     labels: Pairs,
     endpoints: tuple[str, ...],
+    ca: str | None,
     at_most: str | None,
     force: bool,
 ) -> None:
-    """Change a cell's name, labels or endpoints.
+    """Change a cell's name, labels, endpoints or CA.
 
     Without CELL: a member's own cap, or the labels of a cluster that is in no federation.
     """
     client = invocation.client
-    if name is None and at_most and not (new_name or labels or endpoints):
+    if name is None and at_most and not (new_name or labels or endpoints or ca):
         client.patch(MEMBERSHIP, {"at_most": at_most})
         invocation.terminal.print(f"accounts from the hub are at most {at_most} here")
         return
-    if name is None and labels and not (new_name or endpoints or at_most):
+    if name is None and labels and not (new_name or endpoints or ca or at_most):
         merged = _merged(client.get(LABELS).decode(CellLabels).labels, labels)
         with naming_options({"/labels": "--label"}):
             client.patch(LABELS, {"labels": merged, "force": force})
         invocation.terminal.print(f"labels of this cluster: {_labels(merged)}")
         return
-    if name is None or at_most or not (new_name or labels or endpoints):
+    if name is None or at_most or not (new_name or labels or endpoints or ca):
         raise click.UsageError(
-            "specify CELL with --name, --label or --endpoint at the hub, or only --at-most or "
-            "--label in the cluster itself"
+            "specify CELL with --name, --label, --endpoint or --ca at the hub, or only --at-most "
+            "or --label in the cluster itself"
         )
     path = path_of("cells", name)
     changes: dict[str, object] = {"name": new_name, "endpoints": _urls(endpoints)}
     if labels:
         changes["labels"] = _merged(client.get(path).decode(CellView).labels, labels)
+    if ca:
+        changes["ca"] = "".join(certificates(read_given_bytes(ca), name_of(ca)))
     if force:
         changes["force"] = True
-    with naming_options({"/labels": "--label", "/endpoints": "--endpoint", "/name": "--name"}):
+    options = {"/labels": "--label", "/endpoints": "--endpoint", "/name": "--name", "/ca": "--ca"}
+    with naming_options(options):
         client.patch(path, changes)
     invocation.terminal.print(f"{name} changed")
 
@@ -338,6 +345,7 @@ def _membership_fields(seen: MembershipView) -> list[tuple[str, str]]:
         ("At most", seen.at_most),
         ("Labels", _labels(seen.labels)),
         ("Joined", out.stamp(seen.created_at)),
+        *([("New CA", "not confirmed by the hub yet")] if seen.ca_pending else []),
     ]
 
 

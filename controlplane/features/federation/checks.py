@@ -29,7 +29,10 @@ _UNFINISHED = {
     ),
     CellState.LEFT: ("has left the federation", f"novacron cell rm {NAME}"),
 }
-_RECONNECT = f"check the connection to its endpoints (novacron cell show {NAME})"
+_RECONNECT = (
+    f"check the connection to its endpoints (novacron cell show {NAME}); if it has a new CA, run "
+    f"novacron cell set {NAME} --ca FILE"
+)
 
 
 def check_cells(context: Context, now: datetime) -> Iterator[Issue]:

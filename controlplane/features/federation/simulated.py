@@ -121,7 +121,7 @@ class SimulatedCells:
                 await asyncio.sleep(link.delay_s)
             if link.is_cut or link.app is None:
                 continue
-            if link.ca and cell.ca not in (None, link.ca):
+            if link.ca and cell.ca is not None and link.ca not in cell.ca:
                 raise unreachable(cell, "its certificate is not signed by its CA")
             return endpoint, link
         if any(link.hangs for link in links.values()):

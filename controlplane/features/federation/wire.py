@@ -28,6 +28,8 @@ Endpoint = Annotated[
 ]
 # More than a cluster has replicas.
 Endpoints = Annotated[tuple[Endpoint, ...], Meta(min_length=1, max_length=16)]
+# A bundle has two certificates of less than 1 KiB.
+CaBundle = Annotated[str, Meta(max_length=16 * 1024)]
 # An entry takes four writes, and an etcd transaction allows at most 126.
 ENTRIES_MAX = 25
 # Enough to recognize the VMs in a message.
@@ -107,6 +109,8 @@ class MembershipView(Struct, frozen=True, kw_only=True):
     """This cluster as a member. ``digest`` identifies the directory that it has.
 
     ``withheld`` has, by the hub's account ids, the accepted roles where the hub grants more.
+    ``ca`` has this cluster's CA certificates (PEM). ``ca_pending``: it has a new CA, and the hub
+    has not confirmed that it trusts both.
     """
 
     name: Name
@@ -119,6 +123,14 @@ class MembershipView(Struct, frozen=True, kw_only=True):
     release: Release
     digest: str
     withheld: dict[str, dict[str, Role]]
+    ca: CaBundle = ""
+    ca_pending: bool = False
+
+
+class TrustedCas(Struct, frozen=True, kw_only=True):
+    """The CA certificates (PEM) that the hub has stored for a cell."""
+
+    ca: CaBundle
 
 
 class TenantMap(Struct, frozen=True, kw_only=True):

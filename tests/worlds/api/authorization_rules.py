@@ -167,6 +167,7 @@ RULES: dict[str, Needs] = {
     "POST /federation/offer": OPEN,
     "POST /federation/actions/join": OPEN,
     "POST /federation/directory": ONLY_HUB,
+    "POST /federation/actions/confirm-ca": ONLY_HUB,
     "POST /federation/actions/release": ONLY_HUB,
     "GET /networks": READ,
     # About overlay networks; ``test_ovn_networks.py`` has the rules for those of the cell.
@@ -406,6 +407,7 @@ RULES_AT_ROOT: dict[str, Needs] = {
     "GET /jwks.json": OPEN,
     "GET /metrics": SEE_CELL,
 }
+NUMBER = {"epoch": 1, "revision": 1}
 # The bodies of requests that need one.
 BODIES: dict[str, dict[str, Any]] = {
     "POST /vms": new_vm("new"),
@@ -496,11 +498,8 @@ BODIES: dict[str, dict[str, Any]] = {
     "PATCH /federation/membership": {"at_most": "viewer"},
     "PATCH /federation/labels": {"labels": {}},
     "POST /federation/actions/check-labels": {"name": "rome", "labels": {}},
-    "POST /federation/directory": {
-        "number": {"epoch": 1, "revision": 1},
-        "name": "rome",
-        "hub_name": "berlin",
-    },
+    "POST /federation/actions/confirm-ca": {"ca": ""},
+    "POST /federation/directory": {"number": NUMBER, "name": "rome", "hub_name": "berlin"},
     "POST /tenants": {"name": "new"},
     "POST /users": {"name": "new"},
     "POST /service-accounts": {"name": "new"},

@@ -51,6 +51,7 @@ FEDERATION: tuple[Struct, ...] = (
         directory=federation.DirectoryNumber(2, 7),
         directory_at=AT,
         leaving=True,
+        trusted_cas="00",
     ),
     federation.HubCopy(
         id="user-2",

@@ -35,6 +35,8 @@ controlplane_ovn: "{{ groups['novacron_agents'] | map('extract', hostvars) | map
 controlplane_installed: false
 # The directory with the cluster's CAs and the initial admin token, on the first control plane machine.
 controlplane_pki_dir: /etc/novacron/pki
+# How long a CA rotation waits for the federation's hub, which asks every 2 s.
+controlplane_hub_wait_s: 60
 # Whether the command of `ask` changes something.
 controlplane_changes: false
 # The conditions of `health`: the required replicas, and how many etcd members and nodes may be missing.

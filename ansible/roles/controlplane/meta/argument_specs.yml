@@ -105,6 +105,13 @@ argument_specs:
         description: The minimum number of seconds to wait for these copies before continuing without them.
         type: int
         default: 60
+  hub:
+    short_description: Waits until the federation's hub trusts the cluster's new CA
+    options:
+      controlplane_hub_wait_s:
+        description: The minimum number of seconds to wait before failing.
+        type: int
+        default: 60
   ovn_check:
     short_description: Checks that the OVN database ports are free
   ovn:

@@ -357,6 +357,7 @@ export interface Answers {
   "POST /federation/actions/join": JoinResult;
   "POST /federation/directory": BatchResult;
   "POST /federation/actions/check-labels": StrandedVms;
+  "POST /federation/actions/confirm-ca": MembershipView;
   "POST /federation/actions/release": MembershipView;
   "GET /federation/vms": GlobalVmList;
   "POST /federation/vms": CellCreationView | CellPlanView | OperationView | CellPlanView;
@@ -515,6 +516,7 @@ export interface Bodies {
   "POST /federation/actions/join": JoinRequestInput;
   "POST /federation/directory": DirectoryBatchInput;
   "POST /federation/actions/check-labels": CellLabelsInput;
+  "POST /federation/actions/confirm-ca": TrustedCasInput;
   "POST /federation/vms": VmOrderInput;
   "POST /clouds/{}/actions/adopt": AdoptInstanceOrderInput;
   "POST /admission-rules/actions/check": RuleCheckInput;
@@ -1299,13 +1301,14 @@ export interface CellPartView {
 }
 
 /**
- * `labels` and `endpoints` replace all earlier ones. `force`: change the name or labels also if
- * VMs then get no node, or the cell cannot be asked.
+ * `labels`, `endpoints` and `ca` (PEM) replace all earlier ones. `force`: change the name or
+ * labels also if VMs then get no node, or the cell cannot be asked.
  */
 export interface CellPatchInput {
   name?: string | null;
   labels?: Record<string, string> | null;
   endpoints?: string[] | null;
+  ca?: string | null;
   force?: boolean;
 }
 
@@ -3779,7 +3782,9 @@ export interface MembershipPatchInput {
 
 /**
  * This cluster as a member. `digest` identifies the directory that it has. `withheld` has, by
- * the hub's account ids, the accepted roles where the hub grants more.
+ * the hub's account ids, the accepted roles where the hub grants more. `ca` has this cluster's
+ * CA certificates (PEM). `ca_pending`: it has a new CA, and the hub has not confirmed that it
+ * trusts both.
  */
 export interface MembershipView {
   name: string;
@@ -3792,6 +3797,8 @@ export interface MembershipView {
   release: string;
   digest: string;
   withheld: Record<string, Record<string, Role>>;
+  ca: string;
+  ca_pending: boolean;
 }
 
 /**
@@ -7256,6 +7263,11 @@ export interface TrustView {
   tenant_name: string | null;
   scopes: string[] | null;
   warning: string | null;
+}
+
+/** The CA certificates (PEM) that the hub has stored for a cell. */
+export interface TrustedCasInput {
+  ca: string;
 }
 
 /** A node that has not responded to a drain's query, and since when. */

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.features.federation.commands.labels import keep_labels
 from shared.errors import NameTaken, StateConflict
 from shared.records.federation import (
@@ -58,16 +58,19 @@ class AddCell(Struct, frozen=True, kw_only=True, tag="add_cell"):
 
 
 class ChangeCell(Struct, frozen=True, kw_only=True, tag="change_cell"):
-    """Returns the cell's id; None keeps a value. Raises NotFound, NameTaken."""
+    """Returns the cell's id; None keeps a value. Raises NotFound, NameTaken, UpgradeUnfinished."""
 
     cell_id: str
     name: str | None = None
     labels: dict[str, str] | None = None
     endpoints: tuple[str, ...] | None = None
+    ca: str | None = None
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
         cell = transaction.resource(Cell, self.cell_id)
+        if self.ca is not None:
+            require_level(transaction, REVIEW_LEVEL, "setting the CA of a cell")
         if self.name and self.name != cell.name and transaction.by_name(Cell, self.name):
             raise NameTaken(f"the name {self.name!r} is taken by another cell")
         changed = replace(
@@ -75,6 +78,7 @@ class ChangeCell(Struct, frozen=True, kw_only=True, tag="change_cell"):
             name=self.name or cell.name,
             labels=cell.labels if self.labels is None else self.labels,
             endpoints=self.endpoints or cell.endpoints,
+            ca=self.ca or cell.ca,
         )
         return change_named(transaction, "cell", changed, self.by)
 
@@ -103,7 +107,11 @@ class RemoveCell(Struct, frozen=True, kw_only=True, tag="remove_cell"):
 
 
 class ObserveCell(Struct, frozen=True, kw_only=True):
-    """Records the result of a call to a cell that was in the state ``was``; None keeps a value."""
+    """Records the result of a call to a cell that was in the state ``was``; None keeps a value.
+
+    ``ca`` is what the cell reported over a connection that was verified with ``verified_with``. It
+    does not replace a CA that an administrator has set since.
+    """
 
     cell_id: str
     was: CellState
@@ -114,6 +122,8 @@ class ObserveCell(Struct, frozen=True, kw_only=True):
     at_most: Role | None = None
     directory: DirectoryNumber | None = None
     withheld: dict[str, dict[str, Role]] | None = None
+    ca: str | None = None
+    verified_with: str = ""
 
     def decide(self, transaction: Transaction) -> None:
         cell = transaction.find(Cell, self.cell_id)
@@ -130,6 +140,9 @@ class ObserveCell(Struct, frozen=True, kw_only=True):
             directory=self.directory or cell.directory,
             withheld=cell.withheld if self.withheld is None else self.withheld,
         )
+        if self.ca and self.ca != cell.ca == self.verified_with:
+            changed = replace(changed, ca=self.ca)
+            transaction.event("cell.changed", cell.id, FEDERATION, name=cell.name)
         if state is not cell.state:
             changed = replace(changed, secret=b"", key_id="")
             kind = "cell.joined" if state is CellState.JOINED else "cell.left"

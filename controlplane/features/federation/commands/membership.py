@@ -11,7 +11,7 @@ from controlplane.commands.identity.accounts import has_administrator
 from controlplane.commands.identity.held_roles import capped
 from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.features.federation.commands.labels import keep_labels
 from controlplane.features.federation.copies import account_copy
 from shared.errors import StateConflict, Unauthenticated
@@ -83,6 +83,20 @@ class SetCap(Struct, frozen=True, kw_only=True, tag="set_cap"):
     def decide(self, transaction: Transaction) -> str:
         transaction.put(replace(membership_of(transaction), at_most=self.at_most))
         transaction.audit("cluster.set_cap", _cluster_id(transaction), self.by)
+        return MEMBERSHIP
+
+
+class NoteTrustedCas(Struct, frozen=True, kw_only=True, tag="note_trusted_cas"):
+    """Records which CAs the hub trusts. Raises StateConflict, UpgradeUnfinished."""
+
+    digest: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, REVIEW_LEVEL, "replacing the CA of a cell")
+        membership = membership_of(transaction)
+        if membership.trusted_cas != self.digest:
+            transaction.put(replace(membership, trusted_cas=self.digest))
         return MEMBERSHIP
 
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from controlplane.encryption import available
 from controlplane.features.federation.assertions import assertion_for
+from controlplane.features.federation.ca_bundle import bundle_digest, certificates_in
 from controlplane.features.federation.commands.cells import FEDERATION, ObserveCell, RemoveCell
 from controlplane.features.federation.commands.membership import ReleaseCopies
 from controlplane.features.federation.directory import hub_cell
@@ -31,6 +32,7 @@ from controlplane.features.federation.wire import (
     JoinRequest,
     JoinResult,
     MembershipView,
+    TrustedCas,
     directory_digest,
     is_tenant_id,
 )
@@ -213,14 +215,27 @@ class CellKeeper:
                 and self._sent_at
                 and now - self._sent_at < REPEAT_AFTER
             ):
-                return self._reported(seen, status)
+                return await self._with_ca(cell, self._reported(seen, status), status)
         self._confirmed, self._sent_at = "", now
         number, digest = await self._send(seen)
         status = await self._ask(cell, "/membership", MembershipView)
         # A follower of the cell may answer from older records: the next visit will tell.
         self._confirmed = digest if status.digest == digest else ""
         seen = replace(self._reported(seen, status), is_behind=not self._confirmed)
+        seen = await self._with_ca(cell, seen, status)
         return replace(seen, directory=number) if self._confirmed else seen
+
+    async def _with_ca(self, cell: Cell, seen: ObserveCell, status: MembershipView) -> ObserveCell:
+        """Adopt the CAs that a cell reports, and confirm them once they are stored."""
+        reported = "".join(certificates_in(status.ca))
+        if reported and bundle_digest(reported) != bundle_digest(cell.ca):
+            return replace(seen, ca=reported, verified_with=cell.ca)
+        if reported and status.ca_pending:
+            try:
+                await self._ask(cell, "/actions/confirm-ca", MembershipView, TrustedCas(ca=cell.ca))
+            except StateConflict as error:
+                return replace(seen, problem=str(error))
+        return seen
 
     async def _send(self, seen: ObserveCell) -> tuple[DirectoryNumber, str]:
         """Send what the cell lacks; return the number and the digest of the directory it then has.

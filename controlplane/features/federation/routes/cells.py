@@ -17,7 +17,7 @@ ROUTES: tuple[Route, ...] = (
         status=201,
         secrets=frozenset({"token"}),
     ),
-    patch("/cells/{cell}", joining.change_cell, "Change a cell's name, labels or endpoints"),
+    patch("/cells/{cell}", joining.change_cell, "Change a cell's name, labels, endpoints or CA"),
     post(
         "/cells/{cell}/actions/forget",
         joining.forget_cell,
@@ -64,6 +64,12 @@ ROUTES: tuple[Route, ...] = (
         "/federation/actions/check-labels",
         membership.check_labels,
         "For the hub: list the VMs that would get no node with other labels",
+    ),
+    post(
+        "/federation/actions/confirm-ca",
+        membership.confirm_ca,
+        "For the hub: say which of this cell's CAs it trusts",
+        rate_class=RateClass.APART,
     ),
     post(
         "/federation/actions/release",

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from controlplane.commands.upgrade import FIRST_RELEASES, REVIEW_LEVEL
 from controlplane.encryption import available
 from controlplane.features.federation.assertions import assertion_for
+from controlplane.features.federation.ca_bundle import certificates_in
 from controlplane.features.federation.commands.cells import AddCell, ChangeCell, RemoveCell
 from controlplane.features.federation.copies import copy_names
 from controlplane.features.federation.directory import hub_cell
@@ -21,6 +22,7 @@ from controlplane.features.federation.port import CellAddress, CellCalls, addres
 from controlplane.features.federation.services.cells import CELLS, CellView
 from controlplane.features.federation.services.labels import refuse_stranding, stranded_by
 from controlplane.features.federation.wire import (
+    CaBundle,
     Cap,
     CellLabels,
     Endpoints,
@@ -35,7 +37,7 @@ from controlplane.services.scope import needs
 from controlplane.services.spec.validation import check_name
 from controlplane.state import ClusterState
 from controlplane.tokens import random_bytes
-from shared.errors import NovacronError, StateConflict
+from shared.errors import FieldError, NovacronError, StateConflict, ValidationFailed
 from shared.records.federation import Cell, CellState
 from shared.records.identity import Role, Tenant, User
 from shared.text.names import Labels, Name
@@ -58,7 +60,7 @@ class NewCell(Struct, frozen=True, kw_only=True):
 
 
 class CellPatch(Struct, frozen=True, kw_only=True):
-    """``labels`` and ``endpoints`` replace all earlier ones.
+    """``labels``, ``endpoints`` and ``ca`` (PEM) replace all earlier ones.
 
     ``force``: change the name or labels also if VMs then get no node, or the cell cannot be asked.
     """
@@ -66,6 +68,7 @@ class CellPatch(Struct, frozen=True, kw_only=True):
     name: Name | None = None
     labels: Labels | None = None
     endpoints: Endpoints | None = None
+    ca: CaBundle | None = None
     force: bool = False
 
 
@@ -133,6 +136,7 @@ async def change_cell(
     if patch.name is not None:
         check_name(patch.name)
     cell = find_item(context, principal, CELLS, reference).record
+    ca = None if patch.ca is None else _checked_ca(cell, patch.ca)
     labels = cell.labels if patch.labels is None else patch.labels
     wanted = CellLabels(name=patch.name or cell.name, labels=labels)
     if not patch.force and (wanted.name, wanted.labels) != (cell.name, cell.labels):
@@ -142,6 +146,7 @@ async def change_cell(
         name=patch.name,
         labels=patch.labels,
         endpoints=patch.endpoints,
+        ca=ca,
         by=principal.author,
     )
     return item_after(context, CELLS, await context.execute(command))
@@ -154,6 +159,17 @@ async def forget_cell(context: Context, principal: Principal, reference: str) ->
     view = CELLS.view(context, cell)
     await context.execute(RemoveCell(cell_id=cell.record.id, at_once=True, by=principal.author))
     return view
+
+
+def _checked_ca(cell: Cell, bundle: str) -> str:
+    """Return only the certificates of a text. Raises ValidationFailed."""
+    ca = "".join(certificates_in(bundle))
+    if ca and not cell.is_hub:
+        return ca
+    message = "is not a PEM certificate: use the cell's /etc/novacron/pki/ca.crt"
+    if cell.is_hub:
+        message = f"is only for members, and {cell.name} is the hub"
+    raise ValidationFailed((FieldError("/ca", "bad_format", message),))
 
 
 async def _check_stranding(context: Context, cell: Cell, wanted: CellLabels) -> None:

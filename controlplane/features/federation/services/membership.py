@@ -10,12 +10,14 @@ from msgspec.structs import replace
 
 from controlplane.encryption import available
 from controlplane.features.federation import copies
+from controlplane.features.federation.ca_bundle import bundle_digest, certificates_in
 from controlplane.features.federation.commands.copies import ApplyDirectory, SealedFactor
 from controlplane.features.federation.commands.membership import (
     NO_TOKEN,
     CreateCellToken,
     JoinHub,
     LeaveHub,
+    NoteTrustedCas,
     SetCap,
     membership_of,
 )
@@ -34,6 +36,7 @@ from controlplane.features.federation.wire import (
     OfferRequest,
     StrandedVms,
     TenantMap,
+    TrustedCas,
     directory_digest,
 )
 from controlplane.services.authentication import check_current, is_from_hub
@@ -164,7 +167,14 @@ async def show_membership(context: Context, principal: Principal) -> MembershipV
 
 
 async def membership_view(context: Context, _: str = MEMBERSHIP) -> MembershipView:
-    membership, cache = membership_of(context.state), context.ports[MembershipCache]
+    membership = membership_of(context.state)
+    ca = "" if context.issuer is None else context.issuer.ca.decode()
+    is_pending = len(certificates_in(ca)) > 1 and bundle_digest(ca) != membership.trusted_cas
+    return replace(_cached_view(context, membership), ca=ca, ca_pending=is_pending)
+
+
+def _cached_view(context: Context, membership: Membership) -> MembershipView:
+    cache = context.ports[MembershipCache]
     if cache.view is not None and cache.version == context.state.identity_version:
         return cache.view
     view = view_from(
@@ -173,6 +183,8 @@ async def membership_view(context: Context, _: str = MEMBERSHIP) -> MembershipVi
         at_most=Cap(membership.at_most),
         release=context.version,
         digest="",
+        ca="",
+        ca_pending=False,
         withheld=copies.withheld(context.state),
     )
     cache.view = replace(view, digest=directory_digest(copies.inventory(context.state), view))
@@ -247,6 +259,14 @@ async def check_labels(context: Context, principal: Principal, wanted: CellLabel
     """Return the VMs that a change at the hub would strand. Raises Forbidden."""
     _check_hub(principal)
     return await stranded_by(context, wanted)
+
+
+@needs(Permission.CLUSTER_READ)
+async def confirm_ca(context: Context, principal: Principal, trusted: TrustedCas) -> MembershipView:
+    """Record which CAs the hub trusts. Raises Forbidden, UpgradeUnfinished."""
+    _check_hub(principal)
+    await context.execute(NoteTrustedCas(digest=bundle_digest(trusted.ca), by=principal.author))
+    return await membership_view(context)
 
 
 async def _leave(context: Context, principal: Principal) -> MembershipView:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from controlplane.cli.core.errors import Exit
@@ -70,6 +72,15 @@ def test_set_without_a_cell_changes_the_clusters_own_labels(cli: Cli, api: FakeA
 
     assert cli.run("cell", "set", "--label", "old=", "--label", "new=b", "--force") == 0
     assert api.sent("PATCH")[0].json() == {"labels": {"region": "eu", "new": "b"}, "force": True}
+
+
+def test_set_sends_only_the_certificates_of_a_file(cli: Cli, api: FakeApi, tmp_path: Path) -> None:
+    pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n"
+    (tmp_path / "ca.crt").write_text(f"other text\n{pem}")
+    api.on("PATCH", "cells/rome", ROME)
+
+    assert cli.run("cell", "set", "rome", "--ca", str(tmp_path / "ca.crt")) == 0
+    assert api.sent("PATCH")[0].json()["ca"] == pem
 
 
 def test_show_names_the_cells_that_lag(cli: Cli, api: FakeApi) -> None:

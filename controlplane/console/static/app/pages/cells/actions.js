@@ -62,10 +62,10 @@ export function joinCell(isFirst, after) {
 }
 
 /**
- * @param {Pick<CellView, "name" | "labels"> & {id?: string}} cell without `id`, this cluster
+ * @param {Pick<CellView, "name" | "labels"> & Partial<CellView>} cell without `id`, this cluster
  * @param {() => void} after
  */
-export function changeLabels({ id, name, labels }, after) {
+export function changeLabels({ id, name, labels, is_hub: isHub }, after) {
   const path = id ? `/cells/${segment(id)}` : "/federation/labels";
   const terms = Object.entries(labels).map(([key, value]) => `${key}=${value}`);
   openForm({
@@ -74,10 +74,19 @@ export function changeLabels({ id, name, labels }, after) {
     values: { labels: terms.join(" ") },
     fields: [
       LABELS,
+      {
+        name: "ca",
+        label: "CA certificate",
+        type: "lines",
+        hint: "only after a CA rotation that the hub has missed",
+        when: () => Boolean(id) && !isHub,
+      },
       { name: "force", label: "Force: also if placement rules leave VMs no node", type: "check" },
     ],
-    send: (values, key) =>
-      send("PATCH", path, { labels: labelsOf(values.labels), force: !!values.force }, { key }),
+    send({ labels: text, ca, force }, key) {
+      const changes = { labels: labelsOf(text), force: !!force, ...(ca && { ca }) };
+      return send("PATCH", path, changes, { key });
+    },
     after,
   });
 }
