@@ -241,16 +241,17 @@ def _order(request: JobRequest) -> dict[str, Any]:
     match request:
         case ListVms():
             narrowed = {"folder": request.folder, "at_most": request.at_most}
-            return {"do": "list", "wanted": request.wanted, **narrowed}
+            purpose = {"for_rollback": request.for_rollback}
+            return {"do": "list", "wanted": request.wanted, **narrowed, **purpose}
         case InspectGuests():
             return {"do": "look", "keys": request.keys, "is_decided": request.decided is not None}
         case ShutDownGuest():
-            return {"do": "shut_down", "key": request.key}
+            return {"do": "shut_down", "key": request.key, "no_rollback": request.no_rollback}
         case LockGuest():
             return {"do": "lock", "key": request.key}
     assert isinstance(request, ReleaseGuest), "a host's key needs no importer"
     options = {"start": request.start, "autostart": request.autostart}
-    return {"do": "release", "key": request.key, **options}
+    return {"do": "release", "key": request.key, "for_rollback": True, **options}
 
 
 def _decode(

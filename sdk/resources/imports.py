@@ -129,6 +129,7 @@ class ImportsResource(Resource):
         confirm_off: bool | UnsetType = UNSET,
         shutdown_timeout_s: int | UnsetType = UNSET,
         labels: Mapping[str, str] | UnsetType = UNSET,
+        no_rollback: bool | UnsetType = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Shut down the source VM, copy the remaining changes, and start the imported VM.
@@ -136,7 +137,8 @@ class ImportsResource(Resource):
         ``at_once``: the guest starts from the vault, and its disks are copied while it runs.
         ``confirm_off``: confirms that the source VM is off, if NovaCron cannot check. The
         source VM has ``shutdown_timeout_s`` to shut down, and is never forced off. The new VM
-        gets ``labels``.
+        gets ``labels``. ``no_rollback``: accepts that the source may be unable to start its VM
+        again.
 
         ``POST /api/v1/imports/{import}/actions/start``
         """
@@ -149,6 +151,7 @@ class ImportsResource(Resource):
                 "confirm_off": confirm_off,
                 "shutdown_timeout_s": shutdown_timeout_s,
                 "labels": labels,
+                "no_rollback": no_rollback,
             },
             60,
             **options,
@@ -162,13 +165,15 @@ class ImportsResource(Resource):
         confirm_off: bool | UnsetType = UNSET,
         shutdown_timeout_s: int | UnsetType = UNSET,
         labels: Mapping[str, str] | UnsetType = UNSET,
+        no_rollback: bool | UnsetType = UNSET,
     ) -> ImportPlanView:
         """Return what ``start`` would do, and change nothing.
 
         ``at_once``: the guest starts from the vault, and its disks are copied while it runs.
         ``confirm_off``: confirms that the source VM is off, if NovaCron cannot check. The
         source VM has ``shutdown_timeout_s`` to shut down, and is never forced off. The new VM
-        gets ``labels``.
+        gets ``labels``. ``no_rollback``: accepts that the source may be unable to start its VM
+        again.
 
         ``POST /api/v1/imports/{import}/actions/start``
         """
@@ -181,6 +186,7 @@ class ImportsResource(Resource):
                 "confirm_off": confirm_off,
                 "shutdown_timeout_s": shutdown_timeout_s,
                 "labels": labels,
+                "no_rollback": no_rollback,
             },
             60,
         ).decode(ImportPlanView)

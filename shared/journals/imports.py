@@ -57,7 +57,8 @@ class Handover(Struct, frozen=True, kw_only=True, gc=False):
     ``touched``: the source VM may have been asked to shut down, or locked. It has ``shutdown_s``
     for that, and was last asked at ``asked_at``. ``is_off``: it was seen off, with ``stamp``.
     ``confirmed``: a user has confirmed that it is off. ``without_source``: the source is dead, and
-    an earlier copy is used. ``by_hand`` says why a person has to shut it down.
+    an earlier copy is used. ``by_hand`` says why a person has to shut it down. ``no_rollback``:
+    a user has accepted that the source may be unable to start it again.
     """
 
     shutdown_s: int
@@ -68,6 +69,7 @@ class Handover(Struct, frozen=True, kw_only=True, gc=False):
     is_off: bool = False
     stamp: str = ""
     by_hand: str = ""
+    no_rollback: bool = False
 
 
 class WayBackJournal(Struct, frozen=True, kw_only=True, tag="import_back", gc=False):

@@ -28,13 +28,15 @@ class ReadHostKey(Struct, frozen=True, kw_only=True, tag="read_host_key"):
 class ListVms(Struct, frozen=True, kw_only=True, tag="list_source_vms"):
     """Answered with ``VmsFound``: all, or those whose key or name is in ``wanted``.
 
-    vSphere can narrow all to those below a ``folder``, and to ``at_most`` so many.
+    vSphere can narrow all to those below a ``folder``, and to ``at_most`` so many. With
+    ``for_rollback``, the vault may retry a password that the source has refused.
     """
 
     place: SourcePlace
     wanted: tuple[str, ...] = ()
     folder: str = ""
     at_most: int = 0
+    for_rollback: bool = False
 
 
 class InspectGuests(Struct, frozen=True, kw_only=True, tag="look_at_guests"):
@@ -49,11 +51,15 @@ class InspectGuests(Struct, frozen=True, kw_only=True, tag="look_at_guests"):
 
 
 class ShutDownGuest(Struct, frozen=True, kw_only=True, tag="shut_down_guest"):
-    """Ask a guest to shut down, never by force, and do not wait. Answered with ``GuestsSeen``."""
+    """Ask a guest to shut down, never by force, and do not wait. Answered with ``GuestsSeen``.
+
+    ``no_rollback``: also if the source may be unable to start it again.
+    """
 
     place: SourcePlace
     key: str
     decided: Decided
+    no_rollback: bool = False
 
 
 class LockGuest(Struct, frozen=True, kw_only=True, tag="lock_guest"):

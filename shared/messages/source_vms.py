@@ -7,6 +7,7 @@ in them is trusted: a source may be broken, or not ours.
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from shared.parts.hardware import DiskBus, NicModel
 from shared.parts.spec_parts import Firmware
@@ -16,6 +17,8 @@ from shared.text.open_enum import OpenEnum
 # with the separator between them.
 BARE_DISK = "disk"
 KEY_SEPARATOR = "//"
+# Codes of obstacles that only endanger a rollback. A user may accept them.
+START_RISKS = ("cannot_start", "may_not_start")
 
 
 class OldPower(OpenEnum):
@@ -128,6 +131,11 @@ class FoundVm(Struct, frozen=True, kw_only=True, gc=False):
 
     def __repr__(self) -> str:
         return f"FoundVm(key={self.key!r}, name={self.name!r}, …)"
+
+
+def without_start_risks(found: FoundVm) -> FoundVm:
+    obstacles = tuple(one for one in found.obstacles if one.code not in START_RISKS)
+    return replace(found, obstacles=obstacles)
 
 
 def keys_in(key: str) -> list[str]:

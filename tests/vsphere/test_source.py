@@ -272,3 +272,48 @@ def test_namesakes_have_paths_and_distributed_port_groups_their_names(source):
     assert [obstacle.code for obstacle in found.obstacles] == ["snapshots"]
     assert [vm.path for vm in source.listed(folder="shop")] == [path]
     assert len(source.listed(at_most=1)) == 1
+
+
+@pytest.mark.parametrize("kind", ["esxi"])
+def test_expired_licence_stops_no_guest_unless_that_is_accepted(source):
+    done(source.vm.PowerOn())
+    date = b'<value xsi:type="xsd:dateTime">2020-01-01T00:00:00Z</value>'
+    added = rb"\1<properties><key>expirationDate</key>%s</properties>" % date
+    source.proxy.rewrites = {rb"(</costUnit>)": added}
+    assert [obstacle.code for obstacle in source.found().obstacles] == ["cannot_start"]
+    with pytest.raises(SourceFailed, match=r"not asked to shut down: .* has expired"):
+        source.order(ShutDownGuest)
+    source.order(ShutDownGuest, no_rollback=True)
+    assert source.order(LockGuest).locked
+
+
+@pytest.mark.parametrize("code", ["hosts_source", "managed"])
+def test_vm_that_vsphere_itself_needs_is_not_shut_down(source, code):
+    done(source.vm.PowerOn())
+    if code == "managed":
+        by = vim.ext.ManagedByInfo(extensionKey="com.vmware.vim.eam", type="cluster-agent")
+        done(source.vm.Reconfigure(vim.vm.ConfigSpec(managedBy=by)))
+    else:
+        source.site.set(source.vm, "guest.ipAddress", source.proxy.server_address[0])
+    assert [obstacle.code for obstacle in source.found().obstacles] == [code]
+    with pytest.raises(SourceFailed, match="not asked to shut down"):
+        source.order(ShutDownGuest)
+
+
+@pytest.mark.parametrize("is_back", [True, False], ids=["accepted again", "still refused"])
+def test_only_a_rollback_retries_a_password_that_has_worked(source, is_back):
+    source.guest()
+    right, source.place = source.place, replace(source.place, password="not verifiable")
+    for _ in range(2):
+        with pytest.raises(SourceFailed, match="refused the password"):
+            source.guest()
+    assert source.proxy.calls["Login"] == 2
+    if is_back:
+        source.place = right
+        assert source.listed(source.key, for_rollback=True)
+        assert source.order(ReleaseGuest, start=True).power is OldPower.RUNNING
+        return
+    for _ in range(2):
+        with pytest.raises(SourceFailed, match="refused the password"):
+            source.order(ReleaseGuest, start=True)
+    assert source.proxy.calls["Login"] == 3

@@ -22,7 +22,7 @@ def describe_all(host: Host, states: Dict[str, VmState]) -> List[Dict[str, Any]]
     vms = []
     for key, state in states.items():
         vm: Dict[str, Any] = {"name": state.name}
-        obstacles = list(state.obstacles)
+        obstacles = [*state.obstacles, *([state.start_risk] if state.start_risk else [])]
         found = described.get(key)
         if isinstance(found, Exception):
             obstacles.append(("unreadable", f"its definition or its disks cannot be read: {found}"))

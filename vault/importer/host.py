@@ -1,7 +1,7 @@
 """Defines what the importer asks of each kind of source."""
 
 import abc
-from typing import Any, Dict, NamedTuple, Sequence, Tuple
+from typing import Any, Dict, NamedTuple, Optional, Sequence, Tuple
 
 from vault.importer.formats.described import Described, Image
 
@@ -9,7 +9,7 @@ RUNNING, PAUSED, OFF, UNKNOWN = "running", "paused", "off", "unknown"
 # Codes of obstacles with which a shutdown would lose the VM, or would not last.
 FORBID_SHUTDOWN = (
     *("managed_by_ha", "other_node", "restarts_itself", "transient", "unreadable"),
-    "cannot_control",
+    *("cannot_control", "hosts_source", "managed"),
 )
 
 
@@ -19,7 +19,7 @@ class VmState(NamedTuple):
     ``stamp`` is empty if the host knows of no start, or has forgotten the last one. ``is_stopped``:
     the guest is off, also where ``power`` is unknown because its starts cannot be read.
     ``has_lock``: any part of an import's lock is there. ``by_hand`` and ``lockless`` are as in
-    ``OldGuest``.
+    ``OldGuest``. ``start_risk`` is an obstacle only to a rollback, and a user may accept it.
     """
 
     name: str
@@ -32,6 +32,7 @@ class VmState(NamedTuple):
     obstacles: Tuple[Tuple[str, str], ...] = ()
     by_hand: str = ""
     lockless: bool = False
+    start_risk: Optional[Tuple[str, str]] = None
 
     def guest(self) -> Dict[str, Any]:
         """Return it as an ``OldGuest``."""

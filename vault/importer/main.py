@@ -104,12 +104,14 @@ def _shut_down(host: Host, order: Order, link: VaultLink) -> Any:
     with _vm_lock(order, link):
         state = _state_of(host, key)
         if state is not None and host.has_guests and not state.is_stopped:
-            _ask_to_shut_down(host, key, state)
+            _ask_to_shut_down(host, key, state, order.get("no_rollback", False))
         return {"guests": read_guests(host, [key])}
 
 
-def _ask_to_shut_down(host: Host, key: str, state: VmState) -> None:
+def _ask_to_shut_down(host: Host, key: str, state: VmState, no_rollback: bool) -> None:
     reasons = [message for code, message in state.obstacles if code in FORBID_SHUTDOWN]
+    if state.start_risk and not no_rollback:
+        reasons.append(state.start_risk[1])
     if state.power != RUNNING:
         reasons.append("resume it first, because it is not running")
     if reasons:

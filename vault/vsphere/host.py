@@ -40,9 +40,12 @@ _NAMES = ["name", "parent", "parentVApp"]
 _ALL = [
     *_NAMES,
     *("config", "runtime", "snapshot", "datastore", "effectiveRole", "recentTask"),
-    "guest.toolsRunningStatus",
+    *("guest.toolsRunningStatus", "guest.hostName", "guest.ipAddress", "guest.net"),
 ]
-_OF_HOST = ["config.autoStart", "configManager.autoStartManager", "effectiveRole"]
+_OF_HOST = [
+    *("config.autoStart", "configManager.autoStartManager"),
+    *("effectiveRole", "runtime.inMaintenanceMode"),
+]
 _POWERS = {"poweredOn": RUNNING, "suspended": PAUSED, "poweredOff": OFF}
 _STARTS = ["VmPoweredOnEvent", "DrsVmPoweredOnEvent", "VmRestartedOnAlternateHostEvent"]
 _FREE = "the free licence of ESXi lets no program stop or start a guest"
@@ -54,7 +57,7 @@ class VsphereHost(Host):
     poll_s = 1.0
 
     def __init__(self, order: Mapping[str, Any]) -> None:
-        self._session = Session(order)
+        self._session = Session(order, for_rollback=order.get("for_rollback", False))
         self._folder, self._at_most = order.get("folder", ""), order.get("at_most", 0)
         self._vms: dict[str, tuple[Any, Properties]] = {}
         self._hosts: dict[Any, Properties] = {}
@@ -182,13 +185,32 @@ class VsphereHost(Host):
             obstacles=tuple(self._obstacles(one, autostarts=had_autostart)),
             by_hand=self._by_hand(one) if power == RUNNING else "",
             lockless=self._is_free or bool(one["config"].template),
+            start_risk=self._start_risk(one),
         )
+
+    def _start_risk(self, one: Properties) -> tuple[str, str] | None:
+        if self._host_of(one).get("runtime.inMaintenanceMode"):
+            return "cannot_start", "its host is in maintenance mode, so it starts no guest: exit it"
+        return self._inventory.licence_risk
+
+    def _is_source(self, one: Properties) -> bool:
+        """Return whether a guest has the source's name or address, as vCenter's appliance does."""
+        names = [one.get("guest.hostName"), one.get("guest.ipAddress")]
+        names += (address for nic in one.get("guest.net", ()) for address in nic.ipAddress or ())
+        is_on = one["runtime"].powerState == "poweredOn"
+        return is_on and any(name.lower() in self._session.own_names for name in names if name)
 
     def _obstacles(self, one: Properties, *, autostarts: bool) -> Iterator[tuple[str, str]]:
         if self._is_free and autostarts:
             yield "restarts_itself", "its host would start it again: turn its autostart off there"
         if one["runtime"].faultToleranceState not in (None, "notConfigured"):
             yield "managed_by_ha", "it has a second instance: turn Fault Tolerance off"
+        if self._is_source(one):
+            remedy = "import it from its ESXi host, as a source of its own"
+            yield "hosts_source", f"it has the source's address, and may serve its API: {remedy}"
+        if (manager := one["config"].managedBy) is not None and manager.extensionKey:
+            remedy = "release it from that extension, or import an OVA of it"
+            yield "managed", f"{manager.extensionKey} manages it, and may need it: {remedy}"
         lacking = [] if self._is_free else self._inventory.lacking(one, *VM_PRIVILEGES)
         # A host that cannot be read may start the VM at its next boot.
         on_host = ("System.Read", *[AUTOSTART_PRIVILEGE] * (autostarts and not self._is_free))

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections import Counter
 from typing import Any
 from urllib.parse import unquote
 
 from pyVmomi import vim
 
+from shared.runtime.clock import SystemClock
+from vault.vsphere import licences
 from vault.vsphere.session import Properties, Session
 
 _NAMED = ["name", "parent"]
@@ -39,11 +40,20 @@ class Inventory:
             role.roleId: set(role.privilege) for role in content.authorizationManager.roleList
         }
         self.is_free = False
+        self.licence_risk: tuple[str, str] | None = None
+        # vCenter disconnects a host whose licence has expired.
         if content.about.apiType == "HostAgent":
-            # Otherwise the first refused change tells it.
-            with contextlib.suppress(vim.fault.NoPermission):
-                editions = [found.editionKey for found in content.licenseManager.licenses]
-                self.is_free = any(edition.startswith(_FREE_EDITIONS) for edition in editions)
+            manager = content.licenseManager
+            wanted = {vim.LicenseManager: ["licenses", "evaluation"]}
+            try:
+                read = session.read([manager], wanted).get(manager, {})
+            except vim.fault.NoPermission:
+                read = {}  # The first refused change tells whether the licence is free.
+            held = read.get("licenses", ())
+            self.is_free = any(one.editionKey.startswith(_FREE_EDITIONS) for one in held)
+            self.licence_risk = licences.start_risk(
+                held, read.get("evaluation"), SystemClock().now()
+            )
 
     def path_of(self, properties: Properties) -> str:
         """Return an inventory path, such as ``/Berlin/vm/shop/web``."""

@@ -1,18 +1,20 @@
 """A login at vCenter or ESXi, through which every request goes.
 
 All importers of a source share four slots, so no more requests are open at once. A refused password
-is noted in a file, and never sent again: a few failures lock the account.
+is noted in a file, since a few failures lock the account. Only a rollback sends it again, and only
+if it has worked before: the server that verifies it may have been down.
 """
 
 from __future__ import annotations
 
 import contextlib
 import http.client
+import socket
 import ssl
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
-from functools import partial
+from functools import cached_property, partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypeVar
@@ -29,9 +31,17 @@ Properties = dict[str, Any]
 REQUESTS_MAX = 4
 # After a 503, which hostd sends when it has too many requests or sessions.
 BACKOFF_S = (1.0, 2.0, 4.0, 8.0, 16.0)
+# The pause after the first, second and third refusal in a row. ESXi and vCenter lock an account at
+# the fifth, and Active Directory usually counts those of the last 30 minutes.
+RETRY_AFTER_S = (0.0, 300.0, 1860.0)
 _OBJECTS_PER_PAGE = 200
 _NEW_PASSWORD = "novacron import source set NAME --password-file FILE"
 _Query = vmodl.query.PropertyCollector
+
+
+def is_retry_due(refusals: int, age_s: float) -> bool:
+    """Return whether a rollback may send a password whose last refusal is ``age_s`` old."""
+    return refusals <= len(RETRY_AFTER_S) and age_s >= RETRY_AFTER_S[refusals - 1]
 
 
 class _Stub(SoapStubAdapter):  # type: ignore[misc]
@@ -44,8 +54,9 @@ class _Stub(SoapStubAdapter):  # type: ignore[misc]
 class Session:
     """All methods raise SourceRequestFailed, SourceSilent, and vSphere's faults."""
 
-    def __init__(self, place: Mapping[str, str]) -> None:
+    def __init__(self, place: Mapping[str, str], *, for_rollback: bool = False) -> None:
         self._place = place
+        self._for_rollback = for_rollback
         self._address, self._port = place["address"], int(place["port"])
         self._context = tls.pinning(place["host_key"])
         self._stub: _Stub | None = None
@@ -59,6 +70,13 @@ class Session:
             self.log_in()
         return self._content
 
+    @cached_property
+    def own_names(self) -> set[str]:
+        """The source's name and its IP addresses."""
+        with self.errors_explained():
+            found = socket.getaddrinfo(self._address, self._port, type=socket.SOCK_STREAM)
+        return {self._address.lower(), *(str(entry[4][0]) for entry in found)}
+
     def mark(self, name: str) -> Path:
         """Return a file that notes something about this source, until its password is set again."""
         return Path(self._place["marks"], f"{self._place['source']}.{self._place['login']}.{name}")
@@ -71,22 +89,31 @@ class Session:
         self._is_logged_in, refused, user = False, self.mark("refused"), self._place["user"]
         # One at a time, so that a wrong password is sent once.
         with mutex.acquire_lock(self._place["source"], "login"), self._logging_in:
-            if not refused.exists():
+            if self._may_log_in(refused):
                 self._stub = self._connect()
                 self._content = vim.ServiceInstance("ServiceInstance", self._stub).RetrieveContent()
                 try:
                     self._content.sessionManager.Login(user, self._place["password"])
                 except vim.fault.InvalidLogin:
-                    refused.touch()
+                    refused.write_bytes(b"x" * (_refusals(refused) + 1))
                 except vim.fault.NoPermission:
                     raise SourceRequestFailed(f"{user} has no role there: give it one") from None
                 else:
                     self._is_logged_in = True
+                    with contextlib.suppress(OSError):  # A full disk must not prevent a rollback.
+                        refused.unlink(missing_ok=True)
+                        self.mark("worked").touch()
                     return
         raise SourceRequestFailed(
-            f"it has refused the password of {user}, which is not tried again, since that would "
-            f"lock the account: check both, and give it anew ({_NEW_PASSWORD})"
+            f"it has refused the password of {user}, and further attempts could lock the account: "
+            f"check both, and set the password again ({_NEW_PASSWORD})"
         )
+
+    def _may_log_in(self, refused: Path) -> bool:
+        if not (refusals := _refusals(refused)):
+            return True
+        age_s = max(0.0, time.time() - refused.stat().st_mtime)
+        return self._for_rollback and self.mark("worked").exists() and is_retry_due(refusals, age_s)
 
     def close(self) -> None:
         """Wait for a login in progress, allow no other, and log out."""
@@ -197,3 +224,8 @@ class Session:
         )
         stub.session = self
         return stub
+
+
+def _refusals(mark: Path) -> int:
+    """The file has a byte for each refusal in a row; an empty one stands for one."""
+    return max(1, mark.stat().st_size) if mark.exists() else 0

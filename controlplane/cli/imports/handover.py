@@ -50,6 +50,11 @@ _WORDS = {
     help="Fail if the source VM has not shut down after this time.  [default: 5m]",
 )
 @click.option(
+    "--no-rollback",
+    is_flag=True,
+    help="Accept that the source may be unable to start its VM again, as with an expired licence.",
+)
+@click.option(
     "--label",
     "labels",
     type=KeyValue(),
@@ -67,6 +72,7 @@ def start(
     name: str,
     at_once: bool,
     confirm_off: bool,
+    no_rollback: bool,
     shutdown_timeout: int | None,
     labels: tuple[tuple[str, str], ...],
     **options: Any,
@@ -78,7 +84,7 @@ def start(
     is allowed to run, the source VM is restarted.
     """
     body = given(at_once=at_once, confirm_off=confirm_off, shutdown_timeout_s=shutdown_timeout)
-    body |= given(labels=dict(labels) or None)
+    body |= given(labels=dict(labels) or None, no_rollback=no_rollback or None)
     _hand_over(invocation, name, "start", body, **options)
 
 

@@ -26,6 +26,7 @@ _OPTION_OF_POINTER = {
     "/choices/nic_model": "--hardware",
     "/choices/windows": "--hardware",
     "/shutdown_timeout_s": "--shutdown-timeout",
+    "/no_rollback": "--no-rollback",
     "/source": "SOURCE",
 }
 _EXIT_BY_CODE = {

@@ -135,12 +135,14 @@ class ImportStart(Struct, frozen=True, kw_only=True):
 
     ``confirm_off``: confirms that the source VM is off, if NovaCron cannot check. The source VM has
     ``shutdown_timeout_s`` to shut down, and is never forced off. The new VM gets ``labels``.
+    ``no_rollback``: accepts that the source may be unable to start its VM again.
     """
 
     at_once: bool = False
     confirm_off: bool = False
     shutdown_timeout_s: ShutdownSeconds = SHUTDOWN_S
     labels: Labels = {}
+    no_rollback: bool = False
 
 
 class ImportBack(Struct, frozen=True, kw_only=True):

@@ -2960,7 +2960,8 @@ export interface HaSpec {
  * may have been asked to shut down, or locked. It has `shutdown_s` for that, and was last asked
  * at `asked_at`. `is_off`: it was seen off, with `stamp`. `confirmed`: a user has confirmed that
  * it is off. `without_source`: the source is dead, and an earlier copy is used. `by_hand` says
- * why a person has to shut it down.
+ * why a person has to shut it down. `no_rollback`: a user has accepted that the source may be
+ * unable to start it again.
  */
 export interface Handover {
   shutdown_s: number;
@@ -2971,6 +2972,7 @@ export interface Handover {
   is_off: boolean;
   stamp: string;
   by_hand: string;
+  no_rollback: boolean;
 }
 
 /**
@@ -3262,12 +3264,14 @@ export interface ImportSourceView {
  * `at_once`: the guest starts from the vault, and its disks are copied while it runs.
  * `confirm_off`: confirms that the source VM is off, if NovaCron cannot check. The source VM has
  * `shutdown_timeout_s` to shut down, and is never forced off. The new VM gets `labels`.
+ * `no_rollback`: accepts that the source may be unable to start its VM again.
  */
 export interface ImportStartInput {
   at_once?: boolean;
   confirm_off?: boolean;
   shutdown_timeout_s?: number;
   labels?: Record<string, string>;
+  no_rollback?: boolean;
 }
 
 /**

@@ -14,7 +14,13 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.tpm import replace_tpm
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
+from controlplane.commands.upgrade import (
+    REVIEW_LEVEL,
+    STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
+    has_level,
+    require_level,
+)
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.backups.commands.restores import (
     RESTORE_DEADLINE,
@@ -67,6 +73,8 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
         require_level(transaction, STORAGE_LEVEL, "imports")
         if self.labels:
             require_level(transaction, TOPOLOGY_LEVEL, "labels of an import")
+        if self.handover.no_rollback:
+            require_level(transaction, REVIEW_LEVEL, "an import without a rollback")
         record = transaction.resource(Import, self.import_id)
         in_progress = transaction.find(Operation, record.operation)
         if in_progress is not None and in_progress.kind == START and not in_progress.undoing:

@@ -28,7 +28,9 @@ NOT_COPIED_WHILE_ON = (
     "start copies them after the shutdown"
 )
 # Obstacles that are one for the old host, too.
-_KEEP_FROM_STARTING = frozenset({"cannot_control", "locked", "missing", "no_disk", "unreadable"})
+_KEEP_FROM_STARTING = frozenset(
+    {"cannot_control", "cannot_start", "locked", "missing", "no_disk", "unreadable"}
+)
 
 
 def import_id_of(operation: Operation) -> str:

@@ -58,7 +58,8 @@ async def _check_source(context: StepContext) -> Outcome:
     if calls.source.kind is SourceKind.FILES:
         return Done(note_delay(""))
     try:
-        found = await calls.vm(ListVms(place=calls.place, wanted=(calls.record.key,)))
+        request = ListVms(place=calls.place, wanted=(calls.record.key,), for_rollback=True)
+        found = await calls.vm(request)
     except Unavailable as unavailable:
         if waits := await await_source(context, unavailable, ASK_LIMIT):
             return waits

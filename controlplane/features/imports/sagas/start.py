@@ -49,7 +49,7 @@ from shared.errors import SourceUnreachable, Unavailable
 from shared.firmware.tpm_state import is_valid_state
 from shared.journals.imports import Handover
 from shared.messages.source_calls import GuestsSeen, LockGuest, ShutDownGuest
-from shared.messages.source_vms import FoundVm, OldGuest, OldPower
+from shared.messages.source_vms import FoundVm, OldGuest, OldPower, without_start_risks
 from shared.model import Vm
 from shared.parts.tpm import EncryptedFirmware
 from shared.records.imports import Import, SourceKind
@@ -106,7 +106,7 @@ async def _stop(context: StepContext) -> Outcome:
             _check_stoppable(calls, handover, guest)
             return Writes(note_initial_state(guest))
         if calls.record.was_running and handover.asked_at is None and not handover.by_hand:
-            return await _ask_to_shut_down(calls)
+            return await _ask_to_shut_down(calls, handover)
         return await _lock_when_off(context, calls, handover)
     except Unavailable as unavailable:
         if waits := await await_source(context, unavailable, UNREACHABLE_LIMIT):
@@ -231,15 +231,20 @@ def _check_stoppable(calls: SourceCalls, handover: Handover, guest: OldGuest) ->
         raise StepFailed(problem("old_guest_runs", why))
 
 
-async def _ask_to_shut_down(calls: SourceCalls) -> Outcome:
-    request = ShutDownGuest(place=calls.place, key=calls.record.key, decided=calls.decided)
+async def _ask_to_shut_down(calls: SourceCalls, handover: Handover) -> Outcome:
+    request = ShutDownGuest(
+        place=calls.place,
+        key=calls.record.key,
+        decided=calls.decided,
+        no_rollback=handover.no_rollback,
+    )
     return Writes(note_shutdown_request(calls.guest_in(await calls.ask(request, GuestsSeen))))
 
 
 async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Handover) -> Outcome:
     """Try to lock the old VM; until its guest is off, repeat the shutdown request and poll."""
     request = LockGuest(place=calls.place, key=calls.record.key, decided=calls.decided)
-    found = await calls.vm(request)
+    found = without_start_risks(await calls.vm(request))
     if _is_off(calls, handover, found.guest):
         _check_unchanged(calls.record, found)
         return Done(note_old_stopped(found.guest, _final_firmware(context, calls.record, found)))
@@ -259,7 +264,7 @@ async def _lock_when_off(context: StepContext, calls: SourceCalls, handover: Han
         )
         raise StepFailed(problem("old_guest_runs", why))
     if context.parts.clock.now() - handover.asked_at > SHUTDOWN_RETRY:
-        return await _ask_to_shut_down(calls)
+        return await _ask_to_shut_down(calls, handover)
     return await poll_again("the source VM is shutting down")
 
 

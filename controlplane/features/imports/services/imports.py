@@ -81,7 +81,7 @@ from shared.errors import (
 )
 from shared.journals.imports import Handover
 from shared.messages.source_calls import Decided, GuestsSeen, InspectGuests
-from shared.messages.source_vms import KEY_SEPARATOR, OldPower
+from shared.messages.source_vms import KEY_SEPARATOR, START_RISKS, OldPower
 from shared.messages.vault import BackupsDeleted, DeleteBackups
 from shared.model import DEFAULT_TENANT, Operation
 from shared.records.identity import Tenant
@@ -193,7 +193,11 @@ async def _start(
 ) -> tuple[ImportPlanView, StartImport | None]:
     check_capacity(context)
     record = find_item(context, principal, IMPORTS, reference).record
-    handover = Handover(shutdown_s=order.shutdown_timeout_s, confirmed=order.confirm_off)
+    handover = Handover(
+        shutdown_s=order.shutdown_timeout_s,
+        confirmed=order.confirm_off,
+        no_rollback=order.no_rollback,
+    )
     in_progress = context.state.find(Operation, record.operation)
     blueprint: Blueprint | None = record.blueprint
     if in_progress is not None:
@@ -233,6 +237,10 @@ async def _planned_start(context: Context, record: Import, order: ImportStart) -
     why = why_unstoppable(source, record, found.guest, confirmed=order.confirm_off)
     if why and view.verdict is not ImportVerdict.IMPORTED:
         view = refused(view, FieldError("/vm", "old_guest_runs", why))
+    risks = [obstacle.message for obstacle in found.obstacles if obstacle.code in START_RISKS]
+    if risks and not order.no_rollback and view.verdict is not ImportVerdict.IMPORTED:
+        why = f"{risks[0]}, or accept that the source VM may never start again (--no-rollback)"
+        view = refused(view, FieldError("/no_rollback", "missing", why))
     return replace(plan, view=view)
 
 
@@ -291,7 +299,7 @@ async def plan_rollback(
             "data written since the import stays in the imported VM, which cannot be started again",
         ),
     )
-    vms = await source_vms(context, source, record.key)
+    vms = await source_vms(context, source, record.key, for_rollback=True)
     found = next((vm for vm in vms if vm.key == record.key), None)
     if found is not None:
         plan = replace(plan, power=found.guest.power)

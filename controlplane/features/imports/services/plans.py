@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from urllib.parse import unquote, urlsplit
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -31,7 +32,7 @@ from controlplane.services.schemas.requests import NewVm
 from controlplane.state import ClusterState
 from shared.derived.source_commands import to_stop
 from shared.errors import FieldError
-from shared.messages.source_vms import FoundVm
+from shared.messages.source_vms import START_RISKS, FoundVm, OldPower, without_start_risks
 from shared.parts.tpm import FirmwareState
 from shared.records.backups import Backup, BackupMode, BackupTarget
 from shared.records.imports import Blueprint, Choices, Import, ImportSource, SourceKind
@@ -114,7 +115,7 @@ def plan_vm(
         made = Translation(faults=(FieldError("/vm", "imported", why),))
         verdict = ImportVerdict.IMPORTED
     else:
-        made = translate(state, found, options)
+        made = translate(state, without_start_risks(found), options)
         clashes = _of_imports(state, source, known, found, options.name)
         made = replace(made, faults=(*made.faults, *clashes))
         verdict = _verdict(made)
@@ -135,7 +136,7 @@ def plan_vm(
         faults=made.faults,
         at_source=to_stop(source, found),
         path=found.path,
-        notes=made.notes,
+        notes=(*made.notes, *_rollback_warnings(source, found)),
     )
     if made.blueprint is not None:
         series = None if known is None else series_of(state, known)
@@ -191,6 +192,20 @@ def _of_imports(
     if other is not None and (known is None or other.id != known.id):
         message = f"another import is called {name!r}: copy this VM under another name (--name)"
         yield FieldError("/name", "duplicate", message)
+
+
+def _rollback_warnings(source: ImportSource, found: FoundVm) -> Iterator[str]:
+    for obstacle in found.obstacles:
+        if obstacle.code in START_RISKS:
+            yield f"a rollback may be impossible, because {obstacle.message}"
+    if source.kind is SourceKind.VSPHERE and found.guest.power is not OldPower.OFF:
+        user = unquote(urlsplit(source.url).username or "")
+        domain = user.partition("\\")[0] if "\\" in user else user.partition("@")[2]
+        if domain.lower() not in ("", "vsphere.local", "localos"):
+            yield (
+                f"{user} is a domain user: if this VM is its domain controller or DNS server, the "
+                "copy and the rollback cannot log in; import such a VM with a local user"
+            )
 
 
 def _measured(

@@ -158,11 +158,18 @@ async def list_source_vms(
 
 
 async def source_vms(
-    context: Context, source: ImportSource, *wanted: str, folder: str = ""
+    context: Context,
+    source: ImportSource,
+    *wanted: str,
+    folder: str = "",
+    for_rollback: bool = False,
 ) -> tuple[FoundVm, ...]:
     """Return all VMs of a source, or those of some names or keys. Raises as ``ask_vault``."""
     request = ListVms(
-        place=place_of(context.state, context.encryptor, source), wanted=wanted, folder=folder
+        place=place_of(context.state, context.encryptor, source),
+        wanted=wanted,
+        folder=folder,
+        for_rollback=for_rollback,
     )
     found = await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)
     return tuple(map(_with_named_networks, found.vms))

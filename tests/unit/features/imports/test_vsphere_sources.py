@@ -93,3 +93,38 @@ async def test_downtime_follows_the_speed_last_measured(world):
 
     assert measured["copy_s"] == round(measured["copy_bytes"] / (10 * MIB)) > GIB / (10 * MIB)
     assert measured["down_at_once_s"] > measured["copy_s"] > assumed["down_at_once_s"]
+
+
+@pytest.mark.parametrize("code", ["cannot_start", "may_not_start"])
+async def test_start_without_a_rollback_has_to_be_accepted(code):
+    world = ImportWorld()
+    risk = Obstacle(code=code, message="the licence has expired")
+    world.old.found = replace(world.old.found, obstacles=(risk,))
+    await world.copy()
+    path = "/imports/web-shop/actions/start"
+
+    (error,) = (await world.ask_api("POST", path, {}))["errors"]
+    assert (error["pointer"], "--no-rollback" in error["message"]) == ("/no_rollback", True)
+
+    begun = await world.ask_api("POST", path, {"no_rollback": True})
+    assert world.state.operations[begun["id"]].record.saga.handover.no_rollback
+
+
+@pytest.mark.parametrize(("code", "is_refused"), [("cannot_start", True), ("may_not_start", False)])
+async def test_rollback_is_refused_if_the_old_guest_cannot_start(code, is_refused):
+    world = ImportWorld()
+    await world.start()
+    world.old.found = replace(world.old.found, obstacles=(Obstacle(code=code, message="expired"),))
+    plan = await world.ask_api("POST", "/imports/web-shop/actions/back?dry_run=true", {})
+    assert bool(plan["faults"]) == is_refused
+
+
+@pytest.mark.parametrize(
+    ("user", "is_warned"),
+    [("root", False), ("a@vSphere.local", False), ("a@corp.example", True), ("CORP%5Ca", True)],
+)
+async def test_plan_warns_about_a_domain_user(user, is_warned):
+    world = ImportWorld(f"vsphere://{user}@vc")
+    world.there.password = ""
+    plan = await world.ask_api("POST", "/imports?dry_run=true", {"source": "old", "vm": "100"})
+    assert any("domain controller" in note for note in plan["notes"]) == is_warned

@@ -22,13 +22,15 @@ const SHUTDOWN_S = "300";
 export function StartDialog({ record, close }) {
   const [atOnce, setAtOnce] = useState(false);
   const [isOff, setOff] = useState(false);
+  const [noRollback, setNoRollback] = useState(false);
+  const isVsphere = table("import-source").find(record.source)?.kind === "vsphere";
   return h(
     HandoverDialog,
     {
       record,
       close,
       action: "start",
-      options: { at_once: atOnce, confirm_off: isOff },
+      options: { at_once: atOnce, confirm_off: isOff, ...(noRollback && { no_rollback: true }) },
       title: `Start imported VM ${record.name}`,
       verb: isOff || isOfFiles(record) ? "Start VM" : "Shut down source and start",
       limitHint: "If the timeout expires, the source VM keeps running. It is never forced off.",
@@ -56,6 +58,13 @@ export function StartDialog({ record, close }) {
       checked: isOff,
       onChange: setOff,
     }),
+    isVsphere &&
+      h(CheckField, {
+        label: "I accept that a rollback may be impossible",
+        hint: "Only for a host that may not start the source VM again, as with an expired licence.",
+        checked: noRollback,
+        onChange: setNoRollback,
+      }),
   );
 }
 
