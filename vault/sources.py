@@ -244,7 +244,13 @@ def _order(request: JobRequest) -> dict[str, Any]:
             purpose = {"for_rollback": request.for_rollback}
             return {"do": "list", "wanted": request.wanted, **narrowed, **purpose}
         case InspectGuests():
-            return {"do": "look", "keys": request.keys, "is_decided": request.decided is not None}
+            uuids = dict(zip(request.keys, request.uuids, strict=False))
+            return {
+                "do": "look",
+                "keys": request.keys,
+                "uuids": uuids,
+                "is_decided": request.decided is not None,
+            }
         case ShutDownGuest():
             return {"do": "shut_down", "key": request.key, "no_rollback": request.no_rollback}
         case LockGuest():

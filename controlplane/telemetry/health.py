@@ -160,6 +160,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("import",),
         "1 if the source VM of an import is running although the imported VM has taken over.",
     ),
+    "novacron_import_old_guest_unwatched": (
+        ("import",),
+        "1 if the source of an import answers, but does not show whether its VM is running.",
+    ),
     "novacron_vm_group_degraded": (
         ("tenant", "vm_group"),
         "1 if a VM group cannot add, replace or update its members without a person.",
@@ -277,6 +281,10 @@ class HealthFigures:
         rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.measure(now))
         rows["novacron_import_old_guest_runs"] = {
             (stored.record.name,): int(stored.record.old_runs_since is not None)
+            for stored in self._state.all_of(Import)
+        }
+        rows["novacron_import_old_guest_unwatched"] = {
+            (stored.record.name,): int(stored.record.is_watch_failing)
             for stored in self._state.all_of(Import)
         }
         rows |= await self._hardware_signs()

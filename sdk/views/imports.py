@@ -102,3 +102,6 @@ class ImportView(Struct, frozen=True):
     failure: str | None = None
     advice: str = ""
     old_runs_since: datetime | None = None
+    old_seen_off_at: datetime | None = None
+    unwatched_since: datetime | None = None
+    unwatched_why: str | None = None

@@ -43,11 +43,13 @@ class InspectGuests(Struct, frozen=True, kw_only=True, tag="look_at_guests"):
     """Answered with ``GuestsSeen``, as they were after the request came.
 
     With ``decided``, no earlier request for these VMs is still being carried out then.
+    ``uuids`` are in the order of ``keys``; vSphere searches a missing VM by its UUID.
     """
 
     place: SourcePlace
     keys: tuple[str, ...]
     decided: Decided | None = None
+    uuids: tuple[str, ...] = ()
 
 
 class ShutDownGuest(Struct, frozen=True, kw_only=True, tag="shut_down_guest"):

@@ -103,6 +103,14 @@ class Runs(OpenEnum):
     UNKNOWN = "unknown"
 
 
+class Unwatched(Struct, frozen=True, kw_only=True, gc=False):
+    """Why the state of an old guest is unknown. ``is_silent``: its source does not answer."""
+
+    since: datetime
+    why: str
+    is_silent: bool = False
+
+
 class Import(Record, frozen=True, kw_only=True):
     """The VM ``key`` of a source, which becomes the VM ``name`` of ``for_tenant``.
 
@@ -112,7 +120,8 @@ class Import(Record, frozen=True, kw_only=True):
     ``autostart`` are what the old one was before it was stopped and locked. ``old_runs_since``:
     somebody has started it against the lock. ``confirmed_at``: a person said then that it is off.
     ``networks`` gives the network here for each one that the VM has there; it is empty if the last
-    copy was made before schema level 6.
+    copy was made before schema level 6. ``old_seen_off_at`` and ``unwatched`` count only while the
+    new guest has the right to run.
     """
 
     name: Name
@@ -134,6 +143,13 @@ class Import(Record, frozen=True, kw_only=True):
     autostart: bool = False
     old_runs_since: datetime | None = None
     confirmed_at: datetime | None = None
+    old_seen_off_at: datetime | None = None
+    unwatched: Unwatched | None = None
+
+    @property
+    def is_watch_failing(self) -> bool:
+        """Whether a source that answers, and so may run the old guest, does not show it."""
+        return self.runs is Runs.NEW and self.unwatched is not None and not self.unwatched.is_silent
 
 
 def is_import_id(vm_id: str) -> bool:

@@ -88,8 +88,8 @@ class Source:
             return ask(self.vault, request, VmsFound).vms[0].guest
         return ask(self.vault, request, GuestsSeen).guests[self.key]
 
-    def guest(self):
-        request = InspectGuests(place=self.place, keys=(self.key,))
+    def guest(self, **more):
+        request = InspectGuests(place=self.place, keys=(self.key,), **more)
         return ask(self.vault, request, GuestsSeen).guests[self.key]
 
     def copying(self):
@@ -317,3 +317,32 @@ def test_only_a_rollback_retries_a_password_that_has_worked(source, is_back):
         with pytest.raises(SourceFailed, match="refused the password"):
             source.order(ReleaseGuest, start=True)
     assert source.proxy.calls["Login"] == 3
+
+
+def test_vm_with_a_new_id_is_found_by_its_uuid(source):
+    uuid = source.vm.config.uuid
+    assert source.order(LockGuest).locked
+    note = source.vm.config.annotation
+    source.vm.Unregister()
+    twin = source.site.add_vm(source.name, source.flat, uuid=uuid, annotation=note, runs=True)
+
+    assert source.guest().power is OldPower.RUNNING
+    assert source.guest(uuids=(uuid,)).power is OldPower.RUNNING
+    assert source.guest(uuids=(uuid[:24] + "0" * 12,)).power is OldPower.UNKNOWN
+    done(twin.PowerOff())
+    assert source.guest(uuids=(uuid,)).power is OldPower.OFF
+    assert source.guest(uuids=(uuid,), decided=(1, next(_numbers))).power is OldPower.UNKNOWN
+
+
+def test_definition_that_cannot_be_parsed_affects_only_its_vm(source):
+    other = Source(source.vault, source.directory, source.site)
+    done(other.vm.Reconfigure(vim.vm.ConfigSpec(annotation="MARK")))
+    done(other.vm.PowerOn())
+    source.proxy.rewrites = {b"MARK": b"&#27;"}
+
+    codes = {vm.key: [obstacle.code for obstacle in vm.obstacles] for vm in source.listed()}
+    request = InspectGuests(place=source.place, keys=(source.key, other.key))
+    guests = ask(source.vault, request, GuestsSeen).guests
+
+    assert (codes[source.key], codes[other.key]) == ([], ["unreadable"])
+    assert (guests[source.key].power, guests[other.key].power) == (OldPower.OFF, OldPower.RUNNING)

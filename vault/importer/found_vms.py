@@ -1,10 +1,10 @@
 """Puts together what a VM's definition says and what its host knows."""
 
 import shutil
-from typing import Any, Dict, List, Sequence
+from typing import Any, Dict, List, Mapping, Optional, Sequence
 
 from vault.importer import programs
-from vault.importer.host import UNKNOWN, Host, VmState
+from vault.importer.host import OFF, PAUSED, RUNNING, UNKNOWN, Host, VmState
 
 NO_QEMU_NBD = (
     "the host has no qemu-nbd: install qemu-utils (on RHEL and SUSE: qemu-img, qemu-tools)"
@@ -37,9 +37,24 @@ def describe_all(host: Host, states: Dict[str, VmState]) -> List[Dict[str, Any]]
     return vms
 
 
-def read_guests(host: Host, keys: Sequence[str]) -> Dict[str, Dict[str, Any]]:
-    """Return the ``OldGuest`` of each of these VMs, unless it is gone for certain."""
+def read_guests(
+    host: Host,
+    keys: Sequence[str],
+    uuids: Optional[Mapping[str, str]] = None,
+    is_decided: bool = True,
+) -> Dict[str, Dict[str, Any]]:
+    """Return the ``OldGuest`` of each of these VMs, unless it is gone for certain.
+
+    With ``uuids``, missing VMs are searched. What is found may be a copy, so it counts as off only
+    with the import's note, and never for a request on which the right to run depends.
+    """
     states = host.states(keys) if keys else {}
+    missing = {key: (uuids or {}).get(key, "") for key in keys if key not in states}
+    for key, twins in (host.find_again(missing) if missing and uuids is not None else {}).items():
+        if any(twin.power in (RUNNING, PAUSED) for twin in twins):
+            states[key] = VmState("", RUNNING)
+        elif twins and not is_decided and all(t.power == OFF and t.has_lock for t in twins):
+            states[key] = VmState("", OFF)
     unknown = VmState("", UNKNOWN)
     return {
         key: states.get(key, unknown).guest()

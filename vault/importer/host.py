@@ -1,7 +1,7 @@
 """Defines what the importer asks of each kind of source."""
 
 import abc
-from typing import Any, Dict, NamedTuple, Optional, Sequence, Tuple
+from typing import Any, Dict, List, Mapping, NamedTuple, Optional, Sequence, Tuple
 
 from vault.importer.formats.described import Described, Image
 
@@ -70,6 +70,10 @@ class Host(abc.ABC):
     def is_gone(self, key: str) -> bool:
         """Return whether a VM that ``states`` has not returned is gone for certain."""
         return True
+
+    def find_again(self, uuids: Mapping[str, str]) -> Dict[str, List[VmState]]:
+        """Return the VMs that have the UUIDs of missing ones, by the missing keys."""
+        return {}
 
     def close(self) -> None:  # noqa: B027
         """End the visit, from any thread."""

@@ -96,7 +96,7 @@ def _check(host: Host, order: Order, link: VaultLink) -> Any:
     for key in order["keys"] if order["is_decided"] else ():
         with _vm_lock({**order, "key": key}, link):
             pass  # every earlier order has ended now, or will never act
-    return {"guests": read_guests(host, order["keys"])}
+    return {"guests": read_guests(host, order["keys"], order.get("uuids", {}), order["is_decided"])}
 
 
 def _shut_down(host: Host, order: Order, link: VaultLink) -> Any:

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any
 from urllib.parse import unquote
+from xml.parsers.expat import ExpatError
 
 from pyVmomi import vim, vmodl
 
@@ -42,10 +43,14 @@ _ALL = [
     *("config", "runtime", "snapshot", "datastore", "effectiveRole", "recentTask"),
     *("guest.toolsRunningStatus", "guest.hostName", "guest.ipAddress", "guest.net"),
 ]
+# What is still read of a VM whose definition cannot be parsed.
+_ESSENTIALS = [*_NAMES, "config.uuid", "runtime.powerState", "runtime.connectionState"]
 _OF_HOST = [
     *("config.autoStart", "configManager.autoStartManager"),
     *("effectiveRole", "runtime.inMaintenanceMode"),
 ]
+# What pyvmomi raises for an invalid character, or for a type or a value that it does not know.
+_UNPARSABLE = (ExpatError, LookupError, TypeError, ValueError, AttributeError)
 _POWERS = {"poweredOn": RUNNING, "suspended": PAUSED, "poweredOff": OFF}
 _STARTS = ["VmPoweredOnEvent", "DrsVmPoweredOnEvent", "VmRestartedOnAlternateHostEvent"]
 _FREE = "the free licence of ESXi lets no program stop or start a guest"
@@ -90,6 +95,20 @@ class VsphereHost(Host):
         """A VM that was unregistered, or that the user may no longer see, can still run."""
         return False
 
+    def find_again(self, uuids: Mapping[str, str]) -> dict[str, list[VmState]]:
+        """A VM gets a new id when it, or its host, is registered again."""
+        with self._explained():
+            every = self._session.read_all({vim.VirtualMachine: ["config.uuid"]})
+        return {
+            key: [
+                state
+                for vm, one in every.items()
+                if _has_uuid(one, key, uuid) and (new_key := _key(vm, one)) != key
+                for state in self.states([new_key]).values()
+            ]
+            for key, uuid in uuids.items()
+        }
+
     def open_disk(self, image: Image) -> FlatFile:
         return FlatFile(self._session, image.options)
 
@@ -125,12 +144,41 @@ class VsphereHost(Host):
         self._hosts.update(self._session.read(list(hosts), {vim.HostSystem: _OF_HOST}))
         chosen = {key: pair for key, pair in found.items() if self._is_wanted(*pair, wanted)}
         # Stamps cost three requests for each VM, and no list needs them.
-        return {key: self._state(*pair, stamped=bool(wanted)) for key, pair in chosen.items()}
+        return {key: self._own_state(*pair, stamped=bool(wanted)) for key, pair in chosen.items()}
+
+    def _own_state(self, vm: Any, one: Properties, *, stamped: bool) -> VmState:
+        """Return a VM's state. An error in its data makes only this VM unreadable."""
+        error = one.get("error")
+        if error is None:
+            try:
+                return self._state(vm, one, stamped=stamped)
+            except (*_UNPARSABLE, vim.fault.NoPermission) as raised:
+                error = raised
+        runtime = one.get("runtime")
+        power = getattr(runtime, "powerState", one.get("runtime.powerState"))
+        link = getattr(runtime, "connectionState", one.get("runtime.connectionState"))
+        why = SourceRequestFailed(f"{type(error).__name__}: {str(error)[:200]}")
+        state = unreadable(unquote(one.get("name", vm._moId)), why)
+        return (
+            state._replace(power=RUNNING) if (power, link) == ("poweredOn", "connected") else state
+        )
+
+    def _read_definitions(self, vms: list[Any]) -> dict[Any, Properties]:
+        """Read VMs in one query, and halve it until those that cannot be parsed are alone."""
+        try:
+            return self._session.read(vms, {vim.VirtualMachine: _ALL})
+        except _UNPARSABLE as error:
+            if half := len(vms) // 2:
+                return self._read_definitions(vms[:half]) | self._read_definitions(vms[half:])
+            essentials: Properties = {}
+            with contextlib.suppress(*_UNPARSABLE):
+                essentials = self._session.read(vms, {vim.VirtualMachine: _ESSENTIALS})[vms[0]]
+            return {vms[0]: {**essentials, "error": error}}
 
     def _read_vms(self, wanted: Sequence[str]) -> dict[Any, Properties]:
-        session, paths = self._session, {vim.VirtualMachine: _ALL}
+        session = self._session
         if not wanted:
-            return session.read(self._listed(), paths)
+            return self._read_definitions(self._listed())
         vms = [session.managed(vim.VirtualMachine, m[1]) for m in map(_KEY.fullmatch, wanted) if m]
         if len(vms) < len(wanted):
             named = session.read_all({vim.VirtualMachine: _NAMES})
@@ -138,7 +186,7 @@ class VsphereHost(Host):
         found: dict[Any, Properties] = {}
         for vm in vms:
             with contextlib.suppress(vmodl.fault.ManagedObjectNotFound):
-                found |= session.read([vm], paths)
+                found |= self._read_definitions([vm])
         return found
 
     def _listed(self) -> list[Any]:
@@ -320,5 +368,14 @@ class VsphereHost(Host):
 
 
 def _key(vm: Any, one: Properties) -> str:
-    uuid = (one["config"].uuid if "config" in one else None) or "0" * 8
+    uuid = (one["config"].uuid if "config" in one else one.get("config.uuid")) or "0" * 8
     return f"{vm._moId}.{uuid[:8].lower()}"
+
+
+def _has_uuid(one: Properties, key: str, uuid: str) -> bool:
+    """Return whether a VM has the UUID that begins as in a key, and ends as its guest sees it.
+
+    The beginning alone is not unique, and a guest may see it with its bytes swapped.
+    """
+    own = (one.get("config.uuid") or "").lower()
+    return bool(own) and own[:8] == key.rpartition(".")[2] and own.endswith(uuid[19:].lower())

@@ -56,7 +56,7 @@ def _table(views: Sequence[ImportView], now: datetime) -> Table:
             f"{view.size_gib} GiB",
             out.NOTHING if view.copy is None else f"{out.age(view.copy.at, now)} ago",
             _progress(view),
-            _BOTH_RUN if view.old_runs_since else view.failure or out.NOTHING,
+            _BOTH_RUN if view.old_runs_since else view.failure or _unknown(view) or out.NOTHING,
         )
         for view in views
     )
@@ -82,6 +82,19 @@ def _newest_copy(seen: ImportView, now: datetime) -> str:
     return f"{made.id}, {moments}, {out.age(made.at, now)} ago, {sent}"
 
 
+def _unknown(seen: ImportView) -> str:
+    return "the state of the source VM is unknown" if seen.unwatched_since else ""
+
+
+def _source_vm(seen: ImportView) -> str:
+    parts = []
+    if seen.unwatched_since:
+        parts.append(f"unknown since {out.stamp(seen.unwatched_since)} ({seen.unwatched_why})")
+    if seen.old_seen_off_at:
+        parts.append(f"last seen off {out.stamp(seen.old_seen_off_at)}")
+    return "; ".join(parts)
+
+
 def _fields(seen: ImportView, now: datetime) -> list[tuple[str, str]]:
     since = seen.old_runs_since
     fields = [
@@ -91,6 +104,7 @@ def _fields(seen: ImportView, now: datetime) -> list[tuple[str, str]]:
         ("Tenant", seen.tenant_name),
         ("Phase", seen.phase),
         *([("Problem", f"{_BOTH_RUN}, since {out.stamp(since)}")] if since else []),
+        *([("Source VM", state)] if (state := _source_vm(seen)) else []),
         ("Imported VM", seen.vm),
         ("Disks", f"{seen.size_gib} GiB"),
         ("Copy", _newest_copy(seen, now)),

@@ -550,6 +550,15 @@ RULES: tuple[AlertRule, ...] = (
         severity=Severity.CRITICAL,
         summary="The source VM of import {import} is running again",
     ),
+    AlertRule(
+        name="old_guest_unwatched",
+        figure="novacron_import_old_guest_unwatched",
+        by=("import",),
+        above=0,
+        for_s=10 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="It is unknown whether the source VM of import {import} is running",
+    ),
 )
 RULE_BY_NAME = {rule.name: rule for rule in RULES}
 

@@ -1,4 +1,4 @@
-"""Finds imports of which both guests run, or neither. Pure."""
+"""Finds imports of which both guests run, or neither, or whose old guest cannot be seen. Pure."""
 
 from __future__ import annotations
 
@@ -38,4 +38,14 @@ def check_imports(state: ClusterState) -> Iterator[Issue]:
                 remedy=f"novacron import show {NAME}",
                 verdict=FindingVerdict.FAILED,
                 since=record.old_runs_since,
+            )
+        elif record.is_watch_failing and record.unwatched is not None:
+            yield Issue(
+                code=FindingCode.IMPORT_UNWATCHED,
+                kind="import",
+                id=record.id,
+                name=record.name,
+                detail=f"it is unknown whether its source VM is running: {record.unwatched.why}",
+                remedy=f"novacron import show {NAME}",
+                since=record.unwatched.since,
             )

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from controlplane.encryption import Encryptor, decrypt_tpm, encrypt_tpm
 from controlplane.feature import Feature
 from controlplane.features.imports.checks import check_imports
-from controlplane.features.imports.reconcilers import WatchOldGuests
+from controlplane.features.imports.reconcilers.old_guests import WatchOldGuests
 from controlplane.features.imports.routes import ROUTES
 from controlplane.features.imports.sagas.copy import COPYING
 from controlplane.features.imports.sagas.rollback import ROLLING_BACK

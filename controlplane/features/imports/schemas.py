@@ -252,7 +252,8 @@ class ImportView(Struct, frozen=True, kw_only=True):
 
     ``operation`` is in progress, with ``progress``; ``failure`` is why the last one failed.
     ``advice`` says what to do next. ``old_runs_since``: the source VM was started, although the
-    imported VM is the active one.
+    imported VM is the active one. ``old_seen_off_at``: when the source VM was last seen off, as
+    recorded every 10 minutes. Since ``unwatched_since``, its state is unknown.
     """
 
     id: str
@@ -273,6 +274,9 @@ class ImportView(Struct, frozen=True, kw_only=True):
     failure: str | None
     advice: str
     old_runs_since: datetime | None
+    old_seen_off_at: datetime | None = None
+    unwatched_since: datetime | None = None
+    unwatched_why: str | None = None
 
 
 class ImportList(Struct, frozen=True, kw_only=True):

@@ -128,6 +128,7 @@ class FindingCode(enum.StrEnum):
     IMPORT_OLD_GUEST_RUNS = "import_old_guest_runs"
     IMPORT_STRANDED = "import_stranded"
     IMPORT_HELD = "import_held"
+    IMPORT_UNWATCHED = "import_unwatched"
     STANDBY_WITHOUT_NODE = "standby_without_node"
     STANDBY_OVERDUE = "standby_overdue"
     STANDBY_SAME_NODE = "standby_same_node"

@@ -42,7 +42,7 @@ INSIDE_OTHERS = frozenset(
     | {"CpuFacts", "NumaCell", "PoolFacts", "VersionFacts", "Inventory", "OperationStep", "Sample"}
     | {"MigrationFacts", "DestinationLayout", "MigrationTarget", "FilesOffer", "MigrationOrder"}
     | {"MigrationReport", "AgentList", "Sighting", "DisksBefore", "ForeignLoad"}
-    | {"Blueprint", "Choices"}
+    | {"Blueprint", "Choices", "Unwatched"}
     | {"OtherDomain", "StandbyCopy", "StandbyDisk"}
     | {"ImageOrder", "Seed", "SealedCopy"}
     | {"GuestFacts", "GuestInterface", "GuestFilesystem"}

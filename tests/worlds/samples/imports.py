@@ -10,7 +10,15 @@ from shared.model import DiskSpec, NicSpec, VmSpec
 from shared.parts.hardware import DiskBus, NicModel
 from shared.parts.import_sources import DiskToCopy
 from shared.parts.spec_parts import Firmware
-from shared.records.imports import AddedNic, Blueprint, Choices, Import, ImportSource, Runs
+from shared.records.imports import (
+    AddedNic,
+    Blueprint,
+    Choices,
+    Import,
+    ImportSource,
+    Runs,
+    Unwatched,
+)
 from shared.text.units import GIB
 from tests.worlds.samples.standbys import AT
 
@@ -103,6 +111,8 @@ IMPORTS = (
         autostart=True,
         old_runs_since=AT,
         confirmed_at=AT,
+        old_seen_off_at=AT,
+        unwatched=Unwatched(since=AT, why="it cannot be reached", is_silent=True),
     ),
 )
 OLD_SELF = OldSelf(id=COPIED.id, name=COPIED.name, hold=Hold.NONE)

@@ -88,6 +88,8 @@ groups:
         expr: max by (event_rule) (last_over_time(novacron_event_rule_disabled[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:import_old_guest_runs
         expr: max by (import) (last_over_time(novacron_import_old_guest_runs[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:import_old_guest_unwatched
+        expr: max by (import) (last_over_time(novacron_import_old_guest_unwatched[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
         expr: (max(novacron_is_leader) or vector(0)) < 1
         for: 1m
@@ -435,3 +437,11 @@ groups:
         annotations:
           summary: "The source VM of import {{ $labels.import }} is running again"
           runbook_url: docs/runbooks/old-guest-runs.md
+      - alert: NovaCronOldGuestUnwatched
+        expr: novacron:import_old_guest_unwatched > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "It is unknown whether the source VM of import {{ $labels.import }} is running"
+          runbook_url: docs/runbooks/old-guest-unwatched.md

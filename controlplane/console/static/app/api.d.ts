@@ -3284,6 +3284,8 @@ export type ImportVerdict = "imported" | "losses" | "ready" | "refused" | "undec
  * An import. `vm` is the imported VM, and `copy` the newest copy. `operation` is in progress,
  * with `progress`; `failure` is why the last one failed. `advice` says what to do next.
  * `old_runs_since`: the source VM was started, although the imported VM is the active one.
+ * `old_seen_off_at`: when the source VM was last seen off, as recorded every 10 minutes. Since
+ * `unwatched_since`, its state is unknown.
  */
 export interface ImportView {
   id: string;
@@ -3304,6 +3306,9 @@ export interface ImportView {
   failure: string | null;
   advice: string;
   old_runs_since: string | null;
+  old_seen_off_at: string | null;
+  unwatched_since: string | null;
+  unwatched_why: string | null;
 }
 
 /**

@@ -25,7 +25,7 @@ from shared.errors import StateConflict
 from shared.journals.imports import Hold
 from shared.messages.source_vms import OldPower
 from shared.model import Operation, Vm
-from shared.records.imports import Import, Runs
+from shared.records.imports import Import, Runs, Unwatched
 
 # A person's word that an old guest is off counts so long for the end of its import.
 CONFIRMED_FOR = timedelta(minutes=5)
@@ -59,6 +59,24 @@ class NoteOldGuest(Struct, frozen=True, kw_only=True):
             freed = replace(record, runs=Runs.OLD, rest="", failure="", old_runs_since=None)
             transaction.put(freed)
             transaction.event("import.went_back", record.id, self.by)
+
+
+class NoteWatch(Struct, frozen=True, kw_only=True):
+    """Records when an old guest was last seen off, and why its state is unknown now, if it is.
+
+    Does nothing if the import has changed since its source was asked.
+    """
+
+    record: Import
+    seen_off_at: datetime | None
+    unwatched: Unwatched | None
+    by: Author
+
+    def decide(self, transaction: Transaction) -> None:
+        if transaction.find(Import, self.record.id) == self.record:
+            transaction.put(
+                replace(self.record, old_seen_off_at=self.seen_off_at, unwatched=self.unwatched)
+            )
 
 
 class ConfirmOldOff(Struct, frozen=True, kw_only=True, tag="confirm_old_off"):

@@ -228,6 +228,8 @@ def hand_over(transaction: Transaction, operation: Operation) -> Operation:
         record = replace(record, blueprint=replace(record.blueprint, tpm_state=None))
     release_vm(transaction, operation)
     put_vm(transaction, with_hold(transaction.vm(operation.target), Hold.NONE))
+    is_seen = has_level(transaction, REVIEW_LEVEL) and not handover_of(operation).confirmed
+    record = replace(record, old_seen_off_at=transaction.now if is_seen else None, unwatched=None)
     transaction.put(replace(record, runs=Runs.NEW, operation="", confirmed_at=None))
     transaction.event("import.started", record.id, Author(operation.by), vm=operation.target)
     return replace(operation, notes=())

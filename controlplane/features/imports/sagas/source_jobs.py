@@ -80,7 +80,12 @@ class SourceCalls:
 
     async def poll_guest(self) -> OldGuest:
         """Return the old guest's state, once no earlier request for the guest is in progress."""
-        request = InspectGuests(place=self.place, keys=(self.record.key,), decided=self.decided)
+        request = InspectGuests(
+            place=self.place,
+            keys=(self.record.key,),
+            decided=self.decided,
+            uuids=(self.record.blueprint.uuid,),
+        )
         return self.guest_in(await self.ask(request, GuestsSeen))
 
     async def release(self, *, start: bool) -> OldGuest:

@@ -387,6 +387,7 @@ async def _old_power(
         place=place_of(context.state, context.encryptor, source),
         keys=(record.key,),
         decided=decided,
+        uuids=(record.blueprint.uuid,),
     )
     guest = (await ask_vault(context, source.target, request, GuestsSeen)).guests.get(record.key)
     return None if guest is None else guest.power
@@ -438,6 +439,7 @@ def _view(context: Context, versioned: Versioned[Import]) -> ImportView:
         state.find(Operation, record.operation),
         state.find(Tenant, record.for_tenant),
     )
+    unwatched = record.unwatched if record.runs is Runs.NEW else None
     return view_from(
         ImportView,
         record,
@@ -451,6 +453,9 @@ def _view(context: Context, versioned: Versioned[Import]) -> ImportView:
         progress=None if operation is None else context.progress.latest(operation.id),
         failure=record.failure or None,
         advice=advice(state, record, phase),
+        old_seen_off_at=record.old_seen_off_at if record.runs is Runs.NEW else None,
+        unwatched_since=None if unwatched is None else unwatched.since,
+        unwatched_why=None if unwatched is None else unwatched.why,
     )
 
 

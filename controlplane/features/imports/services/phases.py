@@ -55,6 +55,11 @@ def advice(state: ClusterState, record: Import, phase: ImportPhase) -> str:
         )
     if record.old_runs_since is not None:
         return f"the source VM is also running: shut it down, or roll back to it ({back})"
+    if phase is ImportPhase.STARTED and record.unwatched is not None:
+        return (
+            f"it is unknown whether the source VM is running: restore access to {source.name!r}, "
+            f"or end the import if that VM is permanently off ({end} --confirm-off)"
+        )
     if phase is ImportPhase.HELD and vm is not None and may_be_freed(vm):
         return (
             f"the imported VM may start once {source.name!r} reports that the source VM is off and "

@@ -287,6 +287,7 @@ const NEXT = {
   vm_group_degraded: { label: "See members" },
   import_old_guest_runs: { label: "Troubleshoot" },
   import_stranded: { label: "Troubleshoot" },
+  import_unwatched: { label: "Troubleshoot" },
   import_held: { label: "Troubleshoot" },
 };
 /** Where several objects with the same problem are, and what has no page of its own. */

@@ -164,5 +164,15 @@ function Advice({ record }) {
     return h(Band, { look: "bad" }, h("strong", null, alarm), h("div", null, sentence(advice)));
   }
   if (operation) return advice && h(Band, { look: "warn" }, sentence(advice));
+  if (record.unwatched_why) {
+    const seenAt = record.old_seen_off_at;
+    return h(
+      Band,
+      { look: "warn" },
+      h("strong", null, sentence(record.unwatched_why)),
+      seenAt && h("div", null, "The source VM was last seen off ", h(Ago, { at: seenAt }), "."),
+      h("div", null, sentence(advice)),
+    );
+  }
   return h("div", { class: "quiet" }, NEXT[phase]);
 }

@@ -1,6 +1,7 @@
 """Asks import sources about old guests that must not run, or were left off. Runs on the leader.
 
-A source that does not answer changes nothing: many are switched off once their VMs have left.
+A poll that cannot see a guest is recorded. That is no finding if the source does not answer at all:
+many are switched off once their VMs have left.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from collections import defaultdict
 from datetime import datetime, timedelta
 
 from controlplane.commands.transaction import Author
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.features.imports.commands.old_guests import (
     NoteOldGuest,
     has_right_here,
@@ -19,6 +21,7 @@ from controlplane.features.imports.commands.old_guests import (
 )
 from controlplane.features.imports.commands.status import vm_of
 from controlplane.features.imports.places import place_of
+from controlplane.features.imports.reconcilers.sightings import Sightings
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import (
     LeadershipLost,
@@ -40,6 +43,10 @@ log = logging.getLogger("controlplane.reconcilers.imports.old_guests")
 
 # Each question is a login at the source.
 ASK_EVERY = timedelta(seconds=30)
+_NOT_SHOWN = (
+    "the source cannot report its state: the VM may have been deleted, unregistered or hidden from "
+    "the user, or its host may be disconnected"
+)
 
 
 class WatchOldGuests:
@@ -50,6 +57,7 @@ class WatchOldGuests:
         self._term = term
         self._answered_at: dict[str, datetime] = {}
         self._overtaken: set[str] = set()
+        self._sightings = Sightings()
 
     async def reconcile(self) -> None:
         state, now = self._term.state, self._term.clock.now()
@@ -64,6 +72,9 @@ class WatchOldGuests:
             is_unsettled = not is_old or has_right_here(state, record)
             if is_idle and is_unsettled and record.source not in self._answered_at:
                 by_source[record.source].append(record)
+        self._sightings.retain(
+            {s.record.id for s in state.all_of(Import) if s.record.runs is Runs.NEW}
+        )
         await asyncio.gather(*map(self._check, by_source.values()))
 
     async def _check(self, records: list[Import]) -> None:
@@ -71,15 +82,13 @@ class WatchOldGuests:
         if source is None:
             return
         try:
-            request = InspectGuests(place=self._place(source), keys=tuple(r.key for r in records))
-            await asyncio.gather(*(self._overtake_orders(source, each) for each in records))
-            seen = await self._ask(source, request)
-            assert isinstance(seen, GuestsSeen), "each request has one kind of answer"
+            seen = await self._poll(source, records)
             for record in records:
                 power = await self._news(source, record, seen.guests.get(record.key))
                 if power is not None:
                     note = NoteOldGuest(record=record, power=power, by=Author("leader"))
                     await self._term.applier.submit(note)
+            await self._note_sightings(source, records, seen)
         except LeadershipLost:
             raise
         except NovacronError as error:
@@ -88,6 +97,41 @@ class WatchOldGuests:
             if type(error) is Unavailable:
                 return
         self._answered_at[source.id] = self._term.clock.now()
+
+    async def _poll(self, source: ImportSource, records: list[Import]) -> GuestsSeen:
+        try:
+            request = InspectGuests(
+                place=self._place(source),
+                keys=tuple(record.key for record in records),
+                uuids=tuple(record.blueprint.uuid for record in records),
+            )
+            await asyncio.gather(*(self._overtake_orders(source, each) for each in records))
+            seen = await self._ask(source, request)
+        except LeadershipLost:
+            raise
+        except NovacronError as error:
+            await self._note_sightings(source, records, error)
+            raise
+        assert isinstance(seen, GuestsSeen), "each request has one kind of answer"
+        return seen
+
+    async def _note_sightings(
+        self, source: ImportSource, records: list[Import], answer: GuestsSeen | NovacronError
+    ) -> None:
+        # Files never tell that a guest is off.
+        if source.kind is SourceKind.FILES or not has_level(self._term.state, REVIEW_LEVEL):
+            return
+        now, sightings = self._term.clock.now(), self._sightings
+        for record in (record for record in records if record.runs is Runs.NEW):
+            if isinstance(answer, NovacronError):
+                is_silent = isinstance(answer, Unavailable)
+                note = sightings.missed(record, now, str(answer), is_silent=is_silent)
+            elif (guest := answer.guests.get(record.key)) and guest.power is OldPower.UNKNOWN:
+                note = sightings.missed(record, now, _NOT_SHOWN, is_silent=False)
+            else:
+                note = sightings.seen(record, now, is_off=not guest or guest.power is OldPower.OFF)
+            if note is not None:
+                await self._term.applier.submit(note)
 
     async def _news(
         self, source: ImportSource, record: Import, guest: OldGuest | None

@@ -1,0 +1,1 @@
+"""Tests the reconcilers of imports."""
