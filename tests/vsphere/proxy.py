@@ -36,6 +36,7 @@ class Proxy(ThreadingHTTPServer):
 
     ``busy``: so many requests get 503. ``file_faults`` are for the next requests for flat files:
     "busy", "cut", "whole", "page", "shifted" or "expired". ``rewrites`` change all SOAP answers.
+    ``descriptor_fault`` is for all descriptors: "forbidden", "sparse" or "shifted".
     ``guest`` has a real guest's ``start`` and its blocking ``shut_down``.
     """
 
@@ -52,6 +53,7 @@ class Proxy(ThreadingHTTPServer):
     def reset(self) -> None:
         self.busy, self.delay_s, self.is_free = 0, 0.0, False
         self.file_faults, self.rewrites, self.before_file = [], {}, lambda: None
+        self.descriptor_fault = ""
         self.calls, self.ranges, self.open, self.most_open = Counter(), [], 0, 0
 
     def renew_certificate(self) -> None:
@@ -152,13 +154,15 @@ class _Handler(BaseHTTPRequestHandler):
         fault = proxy.file_faults.pop(0) if is_flat and proxy.file_faults else ""
         if fault == "expired" or self._session not in proxy.sessions:
             return self._send(401, b"")
-        is_known = query["dcPath"] in (["DC0"], ["ha-datacenter"]) and base in proxy.disks
+        is_known = (
+            query["dcPath"] in (["DC0"], ["ha-datacenter"], ["R%26D"]) and base in proxy.disks
+        )
         if not is_known or query["dsName"] != ["LocalDS_0"]:
             return self._send(404, b"")
         flat, vm = proxy.disks[base]
         if not is_flat:
             text = _DESCRIPTOR.format(sectors=flat.stat().st_size // 512, name=Path(base).name)
-            return self._send(200, text.encode(), "application/octet-stream")
+            return self._send_descriptor(text.encode(), proxy.descriptor_fault)
         proxy.before_file()
         if vm.runtime.powerState != "poweredOff":
             return self._send(500, b"")
@@ -167,6 +171,18 @@ class _Handler(BaseHTTPRequestHandler):
         if fault == "page":
             return self._send(200, b"<html>Please log in</html>", "text/html")
         return self._send_range(flat, fault)
+
+    def _send_descriptor(self, text: bytes, fault: str) -> None:
+        kind = "application/octet-stream"
+        if fault == "forbidden":
+            return self._send(403, b"")
+        if "Range" not in self.headers:
+            return self._send(
+                200, text.replace(b"VMFS", b"SPARSE") if fault == "sparse" else text, kind
+            )
+        start, last = map(int, re.findall(r"\d+", self.headers["Range"]))
+        body = text[: last + 1 - start] if fault == "shifted" else text[start : last + 1]
+        return self._send(206, body, kind, Content_Range=f"bytes {start}-{last}/{len(text)}")
 
     def _send_range(self, flat: Path, fault: str) -> None:
         size = flat.stat().st_size

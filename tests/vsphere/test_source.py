@@ -159,7 +159,7 @@ def test_locked_disk_is_explained(source):
 def test_broken_copy_resumes_and_takes_no_wrong_answer_for_data(source, fault):
     source.proxy.file_faults = ["cut", fault]
     assert source.is_copied()
-    assert (source.proxy.ranges[0], set(source.proxy.ranges[1:])) == (0, {2 * MIB})
+    assert (source.proxy.ranges[:2], source.proxy.ranges.count(0)) == ([0, 2 * MIB], 1)
 
 
 def test_four_requests_are_open_at_most_and_503_is_waited_out(source):
@@ -346,3 +346,27 @@ def test_definition_that_cannot_be_parsed_affects_only_its_vm(source):
 
     assert (codes[source.key], codes[other.key]) == ([], ["unreadable"])
     assert (guests[source.key].power, guests[other.key].power) == (OldPower.OFF, OldPower.RUNNING)
+
+
+@pytest.mark.parametrize(
+    ("fault", "cause"),
+    [("forbidden", "HTTP 403"), ("sparse", "one flat file"), ("shifted", "other bytes")],
+)
+def test_guest_whose_files_cannot_be_read_is_not_shut_down(source, fault, cause):
+    done(source.vm.PowerOn())
+    source.proxy.descriptor_fault = fault
+    (obstacle,) = source.found().obstacles
+    assert (obstacle.code, cause in obstacle.message) == ("unreadable_disk", True)
+    with pytest.raises(SourceFailed, match=f"not asked to shut down: .*{cause}"):
+        source.order(ShutDownGuest)
+    assert not source.proxy.calls["ShutdownGuest"]
+
+
+def test_rollback_needs_no_readable_file(source):
+    source.proxy.descriptor_fault = "forbidden"
+    assert source.listed(source.key, for_rollback=True)[0].obstacles == ()
+
+
+def test_ampersand_in_a_datacenter_is_encoded_twice(source):
+    source.proxy.rewrites = {b">DC0<": b">R&amp;D<"}
+    assert source.is_copied()

@@ -82,6 +82,10 @@ class Host(abc.ABC):
         """Return a reader with the methods of ``NbdExport``."""
         raise NotImplementedError
 
+    def probe_disks(self, key: str) -> List[Tuple[str, str]]:
+        """Return the obstacles to a copy, for a source whose ``describe`` opens no disk."""
+        return []
+
     def shut_down(self, key: str) -> None:
         """Ask a guest to shut down, and do not wait for it."""
         raise NotImplementedError

@@ -89,7 +89,15 @@ def _state_of(host: Host, key: str) -> Optional[VmState]:
 
 
 def _list(host: Host, order: Order, _: VaultLink) -> Any:
-    return {"vms": describe_all(host, host.states(order["wanted"]))}
+    vms = describe_all(host, host.states(order["wanted"]))
+    # A list of all VMs would take too long, and a rollback reads no disk.
+    for vm in vms if order["wanted"] and not order.get("for_rollback") else ():
+        if all(
+            obstacle["code"] in ("cannot_start", "may_not_start") for obstacle in vm["obstacles"]
+        ):
+            found = host.probe_disks(vm["key"])
+            vm["obstacles"] += [{"code": code, "message": text} for code, text in found]
+    return {"vms": vms}
 
 
 def _check(host: Host, order: Order, link: VaultLink) -> Any:
@@ -114,6 +122,7 @@ def _ask_to_shut_down(host: Host, key: str, state: VmState, no_rollback: bool) -
         reasons.append(state.start_risk[1])
     if state.power != RUNNING:
         reasons.append("resume it first, because it is not running")
+    reasons = reasons or [message for _, message in host.probe_disks(key)]
     if reasons:
         raise SourceRequestFailed(f"{state.name} was not asked to shut down: {reasons[0]}")
     try:

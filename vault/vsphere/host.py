@@ -112,6 +112,16 @@ class VsphereHost(Host):
     def open_disk(self, image: Image) -> FlatFile:
         return FlatFile(self._session, image.options)
 
+    def probe_disks(self, key: str) -> list[tuple[str, str]]:
+        described = self.describe(key)
+        obstacles = [(one["code"], one["message"]) for one in described.vm["obstacles"]]
+        for ref, image in () if obstacles else described.images.items():
+            try:
+                FlatFile(self._session, image.options, is_probe=True)
+            except SourceRequestFailed as error:
+                return [("unreadable_disk", f"disk {ref} cannot be copied: {error}")]
+        return obstacles
+
     def shut_down(self, key: str) -> None:
         vm, properties = self._vms[key]
         if not self._by_hand(properties):

@@ -184,15 +184,17 @@ class Session:
         return found
 
     @contextlib.contextmanager
-    def get(self, target: str, headers: Mapping[str, str]) -> Iterator[http.client.HTTPResponse]:
+    def get(
+        self, target: str, headers: Mapping[str, str], *, is_short: bool = False
+    ) -> Iterator[http.client.HTTPResponse]:
         """Yield the response for a file. Raises OSError and HTTPException, which may be retried.
 
-        Files leave one slot to other requests, so that a guest can be started during copies.
+        Large files leave one slot to other requests, so that a guest can be started during copies.
         """
         assert self._stub is not None, "a file's name comes from a query"
         address, context = self._address, self._context
         with (
-            mutex.acquire_slot(self._place["source"], range(1, REQUESTS_MAX)),
+            mutex.acquire_slot(self._place["source"], range(0 if is_short else 1, REQUESTS_MAX)),
             contextlib.closing(
                 http.client.HTTPSConnection(
                     address, self._port, timeout=tls.TIMEOUT_S, context=context
