@@ -1,4 +1,4 @@
-"""The samples of a cloud, and of a VM's instance there."""
+"""The samples of a cloud, of its price list, and of a VM's instance there."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from shared.records.clouds import (
     UnconfirmedCreation,
 )
 from shared.records.ledger import Holding
+from shared.records.price_lists import PriceList
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
 INSTANCE = CloudInstance(
@@ -94,4 +95,25 @@ CLOUD = Cloud(
         problem_since=AT,
         orphans=(Orphan(kind="disk", id="vol-2", type="gp3", size_gib=8),),
     ),
+)
+PRICE_LIST = PriceList(
+    id="price-list-1",
+    name="2027",
+    created_at=AT,
+    first_month="2027-01",
+    currency="JPY",
+    decimals=0,
+    description="after the move",
+    vcpu_hour="1.5",
+    memory_gib_hour="0.6",
+    flavor_hour={"large": "9"},
+    device_hour={"l4": "80"},
+    disk_gib_month={"fast": "18"},
+    snapshot_gib_month={"fast": "9"},
+    address_month="300",
+    label_hour={"os=windows": "4"},
+    label_month={"support=gold": "2000"},
+    cloud="amazon",
+    bills_stopped=True,
+    billing_unit_s=3600,
 )

@@ -50,7 +50,6 @@ from shared.records import (
     networks,
     placement_rules,
     pools,
-    price_lists,
     spec_patch,
     templates,
     volumes,
@@ -60,7 +59,7 @@ from shared.records.cluster import Cluster
 from shared.records.node_hardware import KnownPart, NodeHardware, PartKind, WarningSign
 from shared.records.recommendations import Dismissal, Dismissals
 from shared.records.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
-from tests.worlds.samples.clouds import CLOUD
+from tests.worlds.samples.clouds import CLOUD, PRICE_LIST
 from tests.worlds.samples.imports import IMPORTS
 from tests.worlds.samples.routers import ROUTING
 from tests.worlds.samples.schedules import VM_SCHEDULE
@@ -394,27 +393,7 @@ LIBRARY: tuple[Struct, ...] = (
         root_gib=40,
         description="for databases",
     ),
-    price_lists.PriceList(
-        id="price-list-1",
-        name="2027",
-        created_at=AT,
-        first_month="2027-01",
-        currency="JPY",
-        decimals=0,
-        description="after the move",
-        vcpu_hour="1.5",
-        memory_gib_hour="0.6",
-        flavor_hour={"large": "9"},
-        device_hour={"l4": "80"},
-        disk_gib_month={"fast": "18"},
-        snapshot_gib_month={"fast": "9"},
-        address_month="300",
-        label_hour={"os=windows": "4"},
-        label_month={"support=gold": "2000"},
-        cloud="amazon",
-        bills_stopped=True,
-        billing_unit_s=3600,
-    ),
+    PRICE_LIST,
     templates.Template(
         id="template-1",
         name="web",
