@@ -45,7 +45,8 @@ def test_budget_takes_the_default_suite_then_the_concerned_modules_then_all_othe
 
 def test_a_few_commits_reach_every_module_with_time_for_half_of_them():
     reached = set()
-    for commit in "abcdefgh":
+    # Eight random halves miss a module for one in 16 sizes of the suite; these for one in 2,000.
+    for commit in "abcdefghijklmnop":
         default, _, others = selection.budget_stages(MODULES, (), commit)
         reached.update(default, others[: len(others) // 2])
     assert reached >= set(MODULES)
