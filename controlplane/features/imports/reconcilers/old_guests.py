@@ -105,7 +105,7 @@ class WatchOldGuests:
                 keys=tuple(record.key for record in records),
                 uuids=tuple(record.blueprint.uuid for record in records),
             )
-            await asyncio.gather(*(self._overtake_orders(source, each) for each in records))
+            await asyncio.gather(*(self._overtake_orders(source, record) for record in records))
             seen = await self._ask(source, request)
         except LeadershipLost:
             raise
