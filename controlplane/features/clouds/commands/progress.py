@@ -32,9 +32,10 @@ from shared.derived.states import OperationEvent
 from shared.errors import NotFound
 from shared.model import Operation, Problem, StepState, Vm, VmSpec
 from shared.parts.cloud_instance import CloudInstance, InstanceState
+from shared.parts.restores import NUMBERS_PER_S
 from shared.parts.spec_parts import MEMORY_MIB_MAX, MEMORY_MIB_MIN, VCPUS_MAX
 from shared.records.cloud_init import SealedSeed
-from shared.records.clouds import Cloud, UnconfirmedCreation
+from shared.records.clouds import CREATION_ATTEMPTS_MAX, Cloud, UnconfirmedCreation
 from shared.records.price_lists import PriceList, month_of
 
 # The provider accepts the request; then the result is seen there.
@@ -145,7 +146,10 @@ def _keep_attempts(transaction: Transaction, vm: Vm, *, is_found: bool) -> None:
     if instance.id or instance.launch is None or not has_level(transaction, REVIEW_LEVEL):
         return
     cloud = transaction.resource(Cloud, instance.cloud)
-    count = instance.launch.attempts - is_found
+    attempts, cluster = instance.launch.attempts, transaction.cluster()
+    if cluster is not None and cluster.epoch > 1 and attempts >= cluster.epoch * NUMBERS_PER_S:
+        attempts = CREATION_ATTEMPTS_MAX  # A restore has replaced the count with its epoch's floor.
+    count = attempts - is_found
     if count > 0 and not (is_found and cloud.has_creation_tokens):
         creation = UnconfirmedCreation(
             holding=replace(while_running(vm), labels={}),

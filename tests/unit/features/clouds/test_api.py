@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.restored_vm import restored_vm
 from controlplane.commands.holdings import held_by
 from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.features.clouds.checks import cloud_figures
@@ -32,6 +33,7 @@ from controlplane.services.context import Principal, Scope
 from controlplane.services.resources.named_resources import get_item
 from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
+from shared.parts.restores import NUMBERS_PER_S
 from shared.records.cloud_init import Seed
 from shared.records.clouds import Cloud
 from shared.records.cluster import Cluster
@@ -252,6 +254,20 @@ async def attempted(world: CloudWorld, attempts: int) -> tuple[str, str]:
         world.apply(BeginRequest(operation_id=operation["id"]))
     world.apply(CreationUnsent(vm_id=operation["target"]))
     return operation["target"], operation["id"]
+
+
+async def test_restored_creation_counts_as_the_most_attempts_possible(world: CloudWorld) -> None:
+    vm_id, operation_id = await attempted(world, 0)
+    (cluster,), epoch = world.state.all_of(Cluster), 1_800_000_000
+    world.state.put(replace(cluster.record, epoch=epoch), cluster.revision)
+    stored = world.state.vms[vm_id]
+    restored = restored_vm(stored.record, epoch * NUMBERS_PER_S, world.clock.now())
+    world.state.put(restored, stored.revision)
+
+    world.apply(RemoveCloudVm(operation_id=operation_id))
+
+    (cloud,) = world.state.all_of(Cloud)
+    assert [creation.instances for creation in cloud.record.unconfirmed] == [2]
 
 
 @pytest.mark.parametrize(
