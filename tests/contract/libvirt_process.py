@@ -20,6 +20,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.lab.capabilities import restore_capabilities, save_capabilities
+from tests.lab.start_guard import script as start_guard_script
 from tests.machine_cache import MACHINE_CACHE
 
 BRIDGE = "br-test"
@@ -156,6 +157,12 @@ class LibvirtProcess:
             time.sleep(_POLL_S)
         return daemon
 
+    def start_guard(self) -> subprocess.Popen[bytes]:
+        """Start the start guard, which sees only this libvirtd; it ends with the namespaces."""
+        command = [*self.inside, "sh", "-c", start_guard_script()]
+        with (self.root / "libvirtd.log").open("ab") as log:
+            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
     def signal_libvirtd(self, number: signal.Signals) -> None:
         """Send libvirtd a signal."""
         assert self._entered is not None, "it runs"
@@ -263,20 +270,20 @@ def libvirt_process(
         holder = _hold_namespaces(root, name, debian_root)
         process = LibvirtProcess(root, holder, debian_root)
         cache, kind = root / "var/cache/libvirt", "other-debian" if debian_root else "contract"
-        virtlockd = None
+        daemons = []
         try:
             restore_capabilities(cache, kind)
             (root / "etc/libvirt/qemu.conf").write_text(QEMU_CONF + LEASES_CONF * disk_leases)
             if disk_leases:
-                virtlockd = process.start_virtlockd()
+                daemons = [process.start_virtlockd(), process.start_guard()]
             process.start()
             yield process
             save_capabilities(cache, kind)
         finally:
             process.end()
             _end(holder)
-            if virtlockd is not None:
-                virtlockd.wait(_END_TIMEOUT_S)
+            for daemon in daemons:
+                daemon.wait(_END_TIMEOUT_S)
     finally:
         shutil.rmtree(root)
 

@@ -18,6 +18,7 @@ import random
 import shutil
 import ssl
 import time
+from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
 from types import TracebackType
@@ -39,6 +40,7 @@ from tests.lab.link import SupervisorLink
 from tests.lab.machine import Say
 from tests.lab.nodes import LightNode
 from tests.lab.runtime import Release
+from tests.lab.start_guard import guarding_labs
 from tests.lab.supervisor import Program
 from tests.lab.vault import LabVault
 from tests.machine_cache import cached
@@ -111,6 +113,7 @@ class Lab:
         self._releases = dict.fromkeys(self.plan.previous, Release.PREVIOUS)
         self._say = say
         self._built = False
+        self._start_guard = ExitStack()
 
     def up(self) -> state.LabState:
         """Build everything and return once every node is ready; nothing stays when it fails."""
@@ -350,6 +353,8 @@ class Lab:
 
     def __enter__(self) -> Lab:
         self.up()
+        if self.plan.disk_leases:
+            self._start_guard.enter_context(guarding_labs())
         return self
 
     def __exit__(
@@ -358,7 +363,8 @@ class Lab:
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        self.down()
+        with self._start_guard:
+            self.down()
 
 
 def require_able(more_commands: tuple[str, ...] = ()) -> None:

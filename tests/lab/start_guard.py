@@ -1,4 +1,7 @@
-"""Runs the script of ``novacron-start-guard.service`` for lab nodes, which have no systemd."""
+"""Runs the script of ``novacron-start-guard.service`` for libvirtds that have no systemd.
+
+Without it, one deadlocked start makes every later test of the same libvirtd time out.
+"""
 
 from __future__ import annotations
 
