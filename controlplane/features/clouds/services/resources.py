@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 from datetime import datetime
 
@@ -27,6 +28,9 @@ from shared.errors import NotFound
 from shared.parts.cloud_instance import InstanceState
 from shared.records.clouds import Cloud
 
+# Resources that are priced before other tasks run: about 1 ms.
+VIEWS_AT_ONCE = 50
+
 
 class Listings(TtlCache[tuple[datetime, tuple[Instance, ...], Resources]]):
     """Keeps open pages of the console from being throttled."""
@@ -47,10 +51,15 @@ async def list_resources(
             return context.clock.now(), await api.instances(), await api.resources()
 
     as_of, instances, resources = await context.ports[Listings].get(context.clock, cloud.id, ask)
+    items = []
+    for view in _views(context, cloud, instances, resources):
+        items.append(view)
+        if len(items) % VIEWS_AT_ONCE == 0:
+            await asyncio.sleep(0)
     return CloudResourceList(
         as_of=as_of,
         currency=billing_now(context).currency,
-        items=tuple(_views(context, cloud, instances, resources)),
+        items=tuple(items),
         unlisted={kind.value: why for kind, why in resources.unlisted.items()},
     )
 
