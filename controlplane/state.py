@@ -73,6 +73,10 @@ class RecordsAt(Struct, Generic[R], frozen=True):
             return self.before[record_id]
         return self.now.get(record_id)
 
+    def finder(self) -> Callable[[str], Versioned[R] | None]:
+        """Return ``get``, or a faster equivalent if no record has changed since the revision."""
+        return self.get if self.before else self.now.get
+
     def ids(self) -> Sequence[str]:
         """Return all ids, oldest first."""
         gone = [

@@ -17,7 +17,7 @@ from msgspec import Struct
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from controlplane.api.answer import EXCHANGE, WRITE_WHOLE, Exchange, Response, send_answer
-from controlplane.api.client_address import client_address, resolve_client
+from controlplane.api.client_address import FORWARDED_FOR, client_address, resolve_client
 from controlplane.api.problems import answer_to_error
 from controlplane.api.rate_limits import RateLimiter
 from controlplane.ports.tracing import Tracing
@@ -28,7 +28,8 @@ from controlplane.services.revisions import cluster_revision
 from controlplane.telemetry.exporter import Metrics
 from shared.errors import NovacronError, TooManyRequests
 from shared.runtime.codec import to_json
-from shared.runtime.tracing import TRACEPARENT, bound, trace, trace_in, traceparent
+from shared.runtime.log import log_line
+from shared.runtime.tracing import TRACEPARENT, bind_request, restore, trace_in, traceparent
 
 access_log = logging.getLogger("access")
 log = logging.getLogger(__name__)
@@ -67,16 +68,6 @@ class AccessLine(Struct, frozen=True, kw_only=True):
     duration_ms: float
 
 
-class _AccessRecord(logging.LogRecord):
-    """Copies the fields that all lines share: ``logging`` looks each of them up for every line."""
-
-    _SHARED = vars(logging.LogRecord(access_log.name, logging.INFO, __file__, 0, "", (), None))
-
-    def __init__(self, line: AccessLine) -> None:
-        text = to_json(line).decode()
-        self.__dict__ = {**self._SHARED, "msg": text, "created": line.at.timestamp()}
-
-
 class AccessLayer:
     """Wraps the application. Raises only errors that occur after an answer has begun."""
 
@@ -101,20 +92,27 @@ class AccessLayer:
         if scope["type"] == "lifespan":
             await self._app(scope, receive, send)
             return
-        resolve_client(scope, self._context.state)
+        # Few requests have either header, and one lookup is faster than a search for each.
+        names = dict(scope["headers"])
+        if FORWARDED_FOR in names:
+            resolve_client(scope, self._context.state)
         request_id = next(self._ids)
-        exchange = Exchange(request_id, traceparent(scope["headers"], request_id))
-        with bound(trace=trace_in(exchange.traceparent), request_id=request_id):
+        parent = traceparent(scope["headers"] if TRACEPARENT in names else (), request_id)
+        exchange = Exchange(request_id, parent)
+        before = bind_request(trace_in(parent), request_id)
+        try:
             if scope["type"] != "http":
                 await self._app(scope, receive, send)
                 return
             scope[EXCHANGE] = exchange
-            loop = asyncio.get_running_loop()
-            started = loop.time()
+            now = asyncio.get_running_loop().time
+            started = now()
             try:
                 await self._answered(scope, receive, send, exchange)
             finally:
-                self._record_request(scope, exchange, loop.time() - started)
+                self._record_request(scope, exchange, now() - started)
+        finally:
+            restore(before)
 
     async def _answered(
         self, scope: Scope, receive: Receive, send: Send, exchange: Exchange
@@ -225,7 +223,7 @@ class AccessLayer:
         line = AccessLine(
             at=self._context.clock.now(),
             request_id=exchange.request_id,
-            trace=trace(),
+            trace=trace_in(exchange.traceparent),
             client=client_address(scope),
             by=exchange.principal,
             method=method,
@@ -236,4 +234,4 @@ class AccessLayer:
             # Rounding to a whole number is faster than to three places.
             duration_ms=round(duration_s * 1e6) / 1000,
         )
-        access_log.handle(_AccessRecord(line))
+        log_line(access_log, to_json(line))

@@ -15,6 +15,7 @@ from starlette.types import Scope
 
 from controlplane.state import ClusterState
 
+FORWARDED_FOR = b"x-forwarded-for"
 # In the scope of a request that has the header, from an address that is no trusted proxy.
 FROM_UNTRUSTED_PROXY = "novacron.from_untrusted_proxy"
 # Proxies in a row; the limit bounds the work for one request.
@@ -34,7 +35,7 @@ def client_address(scope: Scope) -> str:
 
 def resolve_client(scope: Scope, state: ClusterState) -> None:
     """Put the client in the place of a trusted proxy, in the scope of a request or a WebSocket."""
-    lines = [value for name, value in scope["headers"] if name == b"x-forwarded-for"]
+    lines = [value for name, value in scope["headers"] if name == FORWARDED_FOR]
     if not lines:
         return
     cluster = state.cluster()

@@ -50,10 +50,14 @@ class JournalHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         try:
-            self._sender = self._sender or journal.open_sender()
-            journal.send(journal_entry(record), sender=self._sender)
+            self.send(journal_entry(record))
         except Exception:
             self.handleError(record)
+
+    def send(self, entry: Mapping[str, str | tuple[str, ...]]) -> None:
+        """Send the fields of one entry. Raises OSError."""
+        self._sender = self._sender or journal.open_sender()
+        journal.send(entry, sender=self._sender)
 
     def close(self) -> None:
         if self._sender is not None:
@@ -71,12 +75,33 @@ class LineHandler(logging.Handler):
 
     def handle(self, record: logging.LogRecord) -> bool:
         try:
-            line = f"{record.msg}\n".encode()
-            while line:
-                line = line[os.write(self._descriptor, line) :]
+            self.write(str(record.msg).encode())
         except OSError:
             self.handleError(record)
         return True
+
+    def write(self, line: bytes) -> None:
+        """Write a line that lacks its line break. Raises OSError."""
+        line += b"\n"
+        while line:
+            line = line[os.write(self._descriptor, line) :]
+
+
+def log_line(logger: logging.Logger, line: bytes) -> None:
+    """Log a formatted line at level INFO; the caller has checked that the level is enabled.
+
+    A record costs more than writing the line, so this module's handlers get none, unless they fail.
+    """
+    only = logger.handlers[0] if len(logger.handlers) == 1 and not logger.propagate else None
+    try:
+        if type(only) is LineHandler:
+            return only.write(line)
+        if type(only) is JournalHandler:
+            fields = tracing.log_fields()
+            return only.send(_entry(line.decode(), logging.INFO, logger.name, fields))
+    except OSError:
+        pass
+    return logger.info(line.decode())
 
 
 def add_context(record: logging.LogRecord) -> bool:
@@ -94,16 +119,22 @@ def journal_entry(record: logging.LogRecord) -> dict[str, str | tuple[str, ...]]
     message = record.getMessage()
     if record.exc_info:
         message += "\n" + JsonFormatter().formatException(record.exc_info)
+    return _entry(message, record.levelno, record.name, _fields(record))
+
+
+def _entry(
+    message: str, level: int, logger: str, fields: Mapping[str, object]
+) -> dict[str, str | tuple[str, ...]]:
     entry: dict[str, str | tuple[str, ...]] = {
         "MESSAGE": message,
-        "PRIORITY": str(_priority(record.levelno)),
+        "PRIORITY": str(_priority(level)),
         # By default the journal shows the interpreter's name.
         "SYSLOG_IDENTIFIER": _program(),
-        "NOVACRON_LOGGER": record.name,
+        "NOVACRON_LOGGER": logger,
     }
-    if earlier := EARLIER_LOGGERS.get(record.name):
-        entry["NOVACRON_LOGGER"] = (record.name, *earlier)
-    for key, value in _fields(record).items():
+    if earlier := EARLIER_LOGGERS.get(logger):
+        entry["NOVACRON_LOGGER"] = (logger, *earlier)
+    for key, value in fields.items():
         entry[f"NOVACRON_{key.upper()}"] = _journal_value(value)
     return entry
 

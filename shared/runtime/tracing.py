@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractContextManager
 from contextvars import ContextVar
 from types import MappingProxyType
@@ -52,8 +52,20 @@ def bound(**fields: str) -> AbstractContextManager[None]:
     return _Bound(fields)
 
 
+def bind_request(trace_id: str, request_id: str) -> Mapping[str, str]:
+    """Bind an API request's fields, faster than ``bound``; return the argument for ``restore``."""
+    before = _fields.get()
+    _fields.set({**before, "trace": trace_id, "request_id": request_id})
+    return before
+
+
+def restore(fields: Mapping[str, str]) -> None:
+    """Replace the bound fields."""
+    _fields.set(fields)
+
+
 class _Bound:
-    """Every API request enters one, and a class is faster than ``contextmanager``."""
+    """The agent enters one for each VM, and a class is faster than ``contextmanager``."""
 
     __slots__ = ("_added", "_before")
 
@@ -92,25 +104,25 @@ def fields_about(operation_id: str, target: str) -> dict[str, str]:
 
 def derived_trace(cause: str) -> str:
     """Return the trace id of work that came without one, from the id of what began it."""
-    return _digest(cause)[:_ID_DIGITS]
+    return hashlib.sha256(cause.encode()).hexdigest()[:_ID_DIGITS]
 
 
-def traceparent(headers: list[tuple[bytes, bytes]], request_id: str) -> str:
+def traceparent(headers: Sequence[tuple[bytes, bytes]], request_id: str) -> str:
     """Return a request's ``traceparent`` as it is answered: the client's, or else a new one.
 
     As the standard demands, one that is not valid counts as none, and so do several.
     """
-    sent = [value for name, value in headers if name == TRACEPARENT]
-    known = _valid(sent[0].decode("latin-1")) if len(sent) == 1 else ""
-    if known:
+    sent = [value for name, value in headers if name == TRACEPARENT] if headers else []
+    if len(sent) == 1 and (known := _valid(sent[0].decode("latin-1"))):
         return known
-    digest = _digest(request_id)
-    return f"00-{digest[:_ID_DIGITS]}-{digest[_ID_DIGITS:][:_PARENT_DIGITS]}-00"
+    # Python's own BLAKE2 starts faster than OpenSSL's SHA-256.
+    digest = hashlib.blake2s(request_id.encode()).hexdigest()
+    return f"00-{digest[:_ID_DIGITS]}-{digest[-_PARENT_DIGITS:]}-00"
 
 
 def trace_in(header: str) -> str:
     """Return the trace id in what ``traceparent`` has returned."""
-    return header[3:][:_ID_DIGITS]
+    return header[3 : 3 + _ID_DIGITS]
 
 
 def _valid(header: str) -> str:
@@ -126,7 +138,3 @@ def _valid(header: str) -> str:
         return ""
     # Version 00 knows one flag: the client records the trace.
     return f"00-{trace_id}-{parent}-0{int(flags, 16) & 1}"
-
-
-def _digest(cause: str) -> str:
-    return hashlib.sha256(cause.encode()).hexdigest()

@@ -5,7 +5,7 @@ A cached view is used only for the same records that it was built from. Its JSON
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
 from msgspec import Raw, Struct
@@ -55,6 +55,24 @@ class _ViewCache(Generic[V]):
         self._cache[vm.record.id] = _Cached(vm, node, epoch, view)
         return view
 
+    def of_all(
+        self, state: ClusterState, vms: Iterable[Versioned[Vm]], epoch: int
+    ) -> tuple[V, ...]:
+        """Do what ``of`` does for each VM, without a call for those that are cached."""
+        cache, nodes, views = self._cache, state.nodes, []
+        for vm in vms:
+            cached = cache.get(vm.record.id)
+            if (
+                cached is not None
+                and cached.vm is vm
+                and cached.epoch == epoch
+                and cached.node is nodes.get(vm.record.status.node or "")
+            ):
+                views.append(cached.view)
+            else:
+                views.append(self.of(state, vm, epoch))
+        return tuple(views)
+
     def json_of(self, vm_id: str, view: V) -> Raw:
         cached = self._cache.get(vm_id)
         if cached is None or cached.view is not view:
@@ -71,6 +89,16 @@ _rows = _ViewCache(vm_row, ROWS_CACHED_MAX)
 def view_of(state: ClusterState, vm: Versioned[Vm], epoch: int) -> VmView:
     """Return the view of a VM with what its node's record adds."""
     return _views.of(state, vm, epoch)
+
+
+def views_of(state: ClusterState, vms: Iterable[Versioned[Vm]], epoch: int) -> tuple[VmView, ...]:
+    """Return ``view_of`` each VM."""
+    return _views.of_all(state, vms, epoch)
+
+
+def rows_of(state: ClusterState, vms: Iterable[Versioned[Vm]], epoch: int) -> tuple[VmRow, ...]:
+    """Return ``row_of`` each VM."""
+    return _rows.of_all(state, vms, epoch)
 
 
 def row_of(state: ClusterState, vm: Versioned[Vm], epoch: int) -> VmRow:

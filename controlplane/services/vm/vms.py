@@ -36,7 +36,7 @@ from controlplane.services.selection import carries
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import check_new_vm
 from controlplane.services.spec.vm_changes import change_command, check_change
-from controlplane.services.vm.view_cache import row_of, view_of
+from controlplane.services.vm.view_cache import rows_of, view_of, views_of
 from controlplane.state import ClusterState, RecordsAt, Versioned
 from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import is_deleted
@@ -60,7 +60,8 @@ class _Page(Struct, frozen=True):
 @needs(Permission.VMS_READ)
 async def get_vm(context: Context, principal: Principal, reference: str) -> VmView:
     """Return one VM. Raises Forbidden, NotFound."""
-    return view(context, find_any_vm(context, principal, reference), epoch_of(context.state))
+    state = context.state
+    return view_of(state, find_any_vm(context, principal, reference), epoch_of(state))
 
 
 @needs(Permission.VMS_READ)
@@ -72,8 +73,7 @@ async def list_vms(context: Context, principal: Principal, query: VmQuery) -> Vm
     """
     check_whole_limit(query.limit)
     page = await _page(context, principal, query)
-    state, epoch = context.state, epoch_of(context.state)
-    items = tuple([view_of(state, versioned, epoch) for versioned in page.vms])
+    items = views_of(context.state, page.vms, epoch_of(context.state))
     return VmList(items=items, next_cursor=page.next_cursor, revision=page.revision)
 
 
@@ -81,8 +81,7 @@ async def list_vms(context: Context, principal: Principal, query: VmQuery) -> Vm
 async def list_vm_rows(context: Context, principal: Principal, query: VmQuery) -> VmRowList:
     """Return the page of ``list_vms`` in rows. Raises the same."""
     page = await _page(context, principal, query)
-    epoch = epoch_of(context.state)
-    items = tuple(row_of(context.state, versioned, epoch) for versioned in page.vms)
+    items = rows_of(context.state, page.vms, epoch_of(context.state))
     return VmRowList(items=items, next_cursor=page.next_cursor, revision=page.revision)
 
 
@@ -98,15 +97,15 @@ async def _page(context: Context, principal: Principal, query: VmQuery) -> _Page
     start = 0 if here.last is None else bisect_right(ids, here.last)
     page: list[Versioned[Vm]] = []
     more: str | None = None
-    matches = _matcher(principal, query, node_id)
+    matches, find, limit = _matcher(principal, query, node_id), then.finder(), query.limit
     for position in range(start, len(ids)):
         if position % SCAN_STEP == SCAN_STEP - 1:
             await asyncio.sleep(0)
-            then = records(state, Vm, here.at)
-        versioned = then.get(ids[position])
+            find = records(state, Vm, here.at).finder()
+        versioned = find(ids[position])
         if versioned is None or not matches(versioned.record):
             continue
-        if len(page) == query.limit:
+        if len(page) == limit:
             more = here.cursor(page[-1].record.id)
             break
         page.append(versioned)
@@ -232,7 +231,7 @@ def _matcher(principal: Principal, query: VmQuery, node_id: str | None) -> Calla
     if query.label or (query.name, query.phase, node_id) != (None, None, None):
         return lambda vm: _matches(vm, principal, query, node_id)
     every, tenant = principal.scope.every, principal.scope.tenant
-    return lambda vm: (every or vm.tenant == tenant) and not is_deleted(vm)
+    return lambda vm: (every or vm.tenant == tenant) and not (vm.deleting and is_deleted(vm))
 
 
 def _matches(vm: Vm, principal: Principal, query: VmQuery, node_id: str | None) -> bool:

@@ -15,10 +15,13 @@ from shared.runtime.log import (
     JournalHandler,
     JsonFormatter,
     LineHandler,
+    add_context,
     journal_entry,
+    log_line,
     set_up_logging,
 )
 from shared.runtime.logger_names import EARLIER_LOGGERS
+from shared.runtime.tracing import bound
 from tests.previous_release import ARCHIVE, VERSION
 from tests.source_tree import PACKAGES, files, module_name, text
 
@@ -111,6 +114,34 @@ def test_in_the_journal_the_chain_of_causes_is_part_of_the_message() -> None:
     assert entry["PRIORITY"] == "3"
     assert entry["MESSAGE"].startswith("it broke\nTraceback")
     assert "KeyError: 'cause'" in entry["MESSAGE"]
+
+
+def logger_with(handler: logging.Handler) -> logging.Logger:
+    logger = logging.Logger("access", logging.INFO)
+    logger.propagate = False
+    logger.addHandler(handler)
+    handler.addFilter(add_context)
+    return logger
+
+
+def test_a_formatted_line_has_the_journal_fields_of_a_record() -> None:
+    handler, entries = JournalHandler(), []
+    handler.send = entries.append
+    with bound(trace="t-1", request_id="req-1"):
+        log_line(logger_with(handler), b'{"path":"/100%s"}')
+        logger_with(handler).info('{"path":"/100%s"}')
+
+    assert entries[0] == entries[1]
+    assert entries[0]["NOVACRON_REQUEST_ID"] == "req-1"
+
+
+def test_a_formatted_line_is_written_whole_and_a_failure_is_only_reported(tmp_path, capsys) -> None:
+    with (tmp_path / "log").open("wb") as file, open("/dev/full", "wb") as full:  # noqa: PTH123
+        for each in (file, full):
+            log_line(logger_with(LineHandler(each.fileno())), "{é}".encode())
+
+    assert (tmp_path / "log").read_text() == "{é}\n"
+    assert "No space left" in capsys.readouterr().err
 
 
 def test_only_what_leads_to_the_journal_is_taken_for_it() -> None:

@@ -70,7 +70,6 @@ async def test_without_a_valid_trace_a_request_gets_its_own(sent: tuple[str, ...
     traces = [trace_in(each.headers["traceparent"]) for each in (first, second)]
     assert first.status_code == 200
     assert len({*traces, TRACE, ""}) == 4
-    assert traces[0] == derived_trace(first.headers["x-request-id"])
 
 
 async def test_an_access_line_is_found_by_trace_and_by_request() -> None:
