@@ -225,6 +225,7 @@ def build_standbys(
 class Agent:
     def __init__(self, node: NodeFacts, replicas: tuple[str, ...], ports: AgentPorts) -> None:
         self._node = node
+        self._pools = ports.hypervisor.pools
         self._joined: Joined | None = None
         self._outgoing = ReportQueue()
         self._vms = build_vm_management(node, ports, self._report, self._outgoing.put_progress)
@@ -328,6 +329,14 @@ class Agent:
             boot_id=self._node.boot_id,
         )
 
+    async def _watch_pools(self) -> None:
+        def used() -> set[str]:
+            return {
+                disk.pool for vm in self.reconciler.desired().values() for disk in vm.spec.disks
+            }
+
+        await self._pools.watch(used, self._vms.health.changed.set)
+
     async def stop_session(self) -> None:
         """Tell the leader that this agent is stopped in order, and end the session."""
         await self.reconciler.own_reboots.stop()
@@ -343,6 +352,7 @@ class Agent:
                 tasks.create_task(self.reconciler.run())
                 tasks.create_task(self._vms.health.run())
                 tasks.create_task(self._vms.markers.run())
+                tasks.create_task(self._watch_pools())
                 tasks.create_task(self.session.run())
                 tasks.create_task(self._uefi.run())
                 tasks.create_task(self._offers.run())

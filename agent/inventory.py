@@ -40,6 +40,7 @@ async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
         numa=facts.numa,
         pools=hypervisor.pools.space.to_report(facts.pools),
         pool_faults=facts.pool_faults,
+        stalled_pools=facts.stalled_pools,
         manages_pools=True,
         pool_roots=facts.pool_roots,
         configured_pools=facts.configured_pools,

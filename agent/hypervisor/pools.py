@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import PurePath
 from typing import Protocol
 
@@ -29,6 +29,10 @@ class NodePools(Protocol):
 
         A pool that is left out is no longer offered, and keeps its volumes.
         """
+        ...
+
+    async def watch(self, used: Callable[[], Collection[str]], changed: Callable[[], None]) -> None:
+        """Keep ``stalled_pools`` of the facts current for the ``used`` pools, until cancelled."""
         ...
 
     async def try_pool(self, pool: DesiredPool) -> PoolTrial: ...

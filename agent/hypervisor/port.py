@@ -123,7 +123,7 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
 
 
 class HypervisorFacts(Struct, frozen=True, kw_only=True):
-    """``pool_faults`` say why pools cannot be used now."""
+    """``pool_faults`` say why pools cannot be used now, ``stalled_pools`` why guests wait."""
 
     cpus: int
     memory_mib: int
@@ -131,6 +131,7 @@ class HypervisorFacts(Struct, frozen=True, kw_only=True):
     numa: tuple[NumaCell, ...]
     pools: tuple[PoolFacts, ...]
     pool_faults: dict[str, str] = {}
+    stalled_pools: dict[str, str] = {}
     pool_roots: tuple[str, ...] = ()
     configured_pools: dict[str, str] = {}
     disk_leases: bool = False

@@ -172,6 +172,7 @@ class LibvirtDriver:
         return replace(
             facts,
             pool_faults=dict(self._pools.faults),
+            stalled_pools=dict(self.pools.probes.stalled),
             pool_roots=tuple(map(str, settings.pool_roots)),
             configured_pools=self._pools.configured(),
             disk_leases=settings.disk_leases,

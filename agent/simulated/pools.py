@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 
 from msgspec.structs import replace
 
@@ -54,6 +54,9 @@ class SimulatedPools:
             state.add_pool(offered[name])
         in_order = tuple(offered[name] for name in sorted(offered))
         state.facts = replace(state.facts, pools=in_order, pool_faults=faults)
+
+    async def watch(self, used: Callable[[], Collection[str]], changed: Callable[[], None]) -> None:
+        """Return at once: a simulated pool stalls only when its node's facts are set."""
 
     async def try_pool(self, pool: DesiredPool) -> PoolTrial:
         trial = PoolTrial(

@@ -21,6 +21,7 @@ from controlplane.services.resources.named_resources import find_item
 from controlplane.services.revisions import epoch_of, object_revision
 from controlplane.services.schemas.image_views import ImageView
 from controlplane.services.schemas.node_views import NodeView
+from controlplane.services.schemas.pool_stalls import POOL_STALLED
 from controlplane.services.schemas.summary_views import SummaryView
 from controlplane.services.schemas.views import OperationView, VmView
 from controlplane.services.scope import find_any_vm, find_node
@@ -43,6 +44,8 @@ def etag_of(state: ClusterState, view: object) -> str | None:
     if isinstance(view, VmView):
         if view.status.node_off_since is not None:
             return f'"{view.revision}-off"'
+        if (fault := view.status.fault) is not None and fault.code == POOL_STALLED:
+            return f'"{view.revision}-{_digest(fault)}"'
         is_old = view.status.node_silent_since is not None
         return f'"{view.revision}-silent"' if is_old else f'"{view.revision}"'
     if isinstance(view, ImageView):

@@ -276,7 +276,8 @@ def _shown_by_vms(node: Node | None) -> object:
     if node is None:
         return None
     has_power = node.power is not None and bool(node.power.devices)
-    return node.name, node.state, node.unreachable_since, node.off, has_power
+    stalled = node.inventory.stalled_pools if node.inventory else {}
+    return node.name, node.state, node.unreachable_since, node.off, has_power, stalled
 
 
 def _shown_by_networks(before: Node | None, now: Node | None) -> bool:

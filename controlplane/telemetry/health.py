@@ -454,8 +454,8 @@ class _Pools:
     def __init__(self) -> None:
         self.free: Rows = {}
         self.capacity: Rows = {}
-        # By name: whether the node is connected, the free space with a minus, and the size.
-        self._shared: dict[str, tuple[bool, float, float]] = {}
+        # By name: whether the node is connected and gets answers, minus the free space, the size.
+        self._shared: dict[str, tuple[bool, bool, float, float]] = {}
 
     def below_keep_free(self, pools: Iterable[Pool]) -> Rows:
         limits = {pool.name: pool.limits for pool in pools if pool.limits != DEFAULT_LIMITS}
@@ -470,11 +470,13 @@ class _Pools:
         if inventory is None:
             return
         for pool in inventory.pools:
-            if pool.name in inventory.pool_faults:
+            answers = pool.name not in inventory.stalled_pools
+            if answers and pool.name in inventory.pool_faults:
                 continue
-            key, free_gib, capacity_gib = (node.name, pool.name), pool.free_gib, pool.capacity_gib
+            key, capacity_gib = (node.name, pool.name), pool.capacity_gib
+            free_gib = pool.free_gib if answers else 0.0
             if pool.shared:
-                report = (node.state is NodeState.READY, -free_gib, capacity_gib)
+                report = (node.state is NodeState.READY, answers, -free_gib, capacity_gib)
                 report = self._shared[pool.name] = max(report, self._shared.get(pool.name, report))
-                key, free_gib, capacity_gib = ("", pool.name), -report[1], report[2]
+                key, free_gib, capacity_gib = ("", pool.name), -report[2], report[3]
             self.free[key], self.capacity[key] = free_gib * GIB, capacity_gib * GIB

@@ -158,6 +158,7 @@ class Inventory(Struct, frozen=True):
     pool_roots: tuple[str, ...] = ()
     configured_pools: dict[str, str] = {}
     disk_leases: bool = False
+    stalled_pools: dict[str, str] = {}
 
 
 class NodeOff(Struct, frozen=True):

@@ -85,6 +85,7 @@ CLUSTER_EVENTS = _kinds(
         power_unreachable ready removed replaced revoked runs_guests_again shared silent stays_off
         switched_on switching_off tainted uncordoned unrecorded_vms untainted
         waits_for_approval was_not_off""",
+    "node: pool_failed pool_recovered",
     "placement_rule: created deleted",
     "pool: changed created deleted shared",
     "price_list: created deleted",

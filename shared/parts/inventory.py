@@ -118,7 +118,8 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     own IPv4 addresses, which routers close to tenants. ``filters_bridges``: security groups work on
     its bridges. ``manages_pools``: its agent accepts pools from the control plane, with directories
     below ``pool_roots``; shared directories only with ``disk_leases``. ``configured_pools`` has the
-    directory of each pool in its own configuration, usable or not.
+    directory of each pool in its own configuration, usable or not. ``stalled_pools`` are those in
+    which guests wait for their I/O, each ``unresponsive`` or ``full``.
     """
 
     cpus: int
@@ -154,3 +155,4 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     pool_roots: tuple[str, ...] = ()
     configured_pools: dict[str, str] = {}
     disk_leases: bool = False
+    stalled_pools: dict[str, str] = {}

@@ -9,6 +9,8 @@ OVERCOMMIT_MAX = 20
 COPY_RESERVE_GIB = 2
 # So do new disks in an overcommitted pool; in a small pool, they leave this fraction of its size.
 _SMALL_POOL_RESERVE = 0.1
+# Why guests wait for their I/O in a pool. Only Ceph blocks writes while it is full.
+STALL_UNRESPONSIVE, STALL_FULL = "unresponsive", "full"
 
 
 class CephSource(Struct, frozen=True, kw_only=True, gc=False):

@@ -50,6 +50,14 @@ class CephUnreachable(PoolSilent):
         self.pointer = pointer
 
 
+class CephUnresponsive(CephUnreachable):
+    """No monitor or no OSD answers."""
+
+
+class CephFull(PoolSilent):
+    """The pool or its quota is full, so Ceph blocks the writes of guests."""
+
+
 class _Reply(msgspec.Struct):
     id: int = 0
     result: Any = None
@@ -209,8 +217,8 @@ class CephClient:
             pointer = "/ceph/monitors"
             why = "the node cannot resolve a monitor's name, and Ceph needs all: check each name"
         else:
-            pointer = "/ceph/monitors"
             why = f"no Ceph monitor is reachable ({os.strerror(code)}): check their addresses"
+            return CephUnresponsive(f"storage pool {self.name!r}: {why}", "/ceph/monitors")
         return CephUnreachable(f"storage pool {self.name!r}: {why}", pointer)
 
     def _denied(self) -> CephUnreachable:
@@ -218,7 +226,8 @@ class CephClient:
         return CephUnreachable(f"storage pool {self.name!r}: {why}", "/ceph/user")
 
     def _unresponsive(self) -> PoolSilent:
-        return PoolSilent(f"storage pool {self.name!r} does not respond: check Ceph (ceph status)")
+        message = f"storage pool {self.name!r} does not respond: check Ceph (ceph status)"
+        return CephUnresponsive(message, "/ceph")
 
     def _error(self, reply: _Reply, args: Sequence[object]) -> HypervisorError:
         pool, volume = f"storage pool {self.name!r}", f"volume {args[0] if args else ''!r}"
@@ -230,7 +239,7 @@ class CephClient:
             case errno.EBUSY:
                 return PoolAtWork(f"{volume} in {pool} is still open (rbd status)")
             case errno.ENOSPC | errno.EDQUOT:
-                return PoolSilent(f"{pool} is full: free some space, or raise its quota in Ceph")
+                return CephFull(f"{pool} is full: free some space, or raise its quota in Ceph")
             case errno.EOPNOTSUPP:
                 why = "RBD needs a replicated pool, not an erasure-coded one"
                 return CephUnreachable(f"{pool}: {why}", "/ceph/pool")

@@ -13,7 +13,12 @@ from agent.hypervisor.image_pool import ImageDisk
 from agent.hypervisor.pools import MARKER
 from agent.hypervisor.restores import DiskRestores
 from agent.libvirt.storage import streams
-from agent.libvirt.storage.ceph_client import CephUnreachable, ImageExists
+from agent.libvirt.storage.ceph_client import (
+    CephFull,
+    CephUnreachable,
+    CephUnresponsive,
+    ImageExists,
+)
 from agent.libvirt.storage.file_claims import KeepReason, Use
 from agent.libvirt.storage.rbd_store import RbdStore, is_base_image
 from shared.derived.ceph_images import base_volume
@@ -21,6 +26,7 @@ from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork, 
 from shared.messages.pools import PoolTrial
 from shared.parts.attachments import PoolFile
 from shared.parts.inventory import PoolFacts
+from shared.parts.pools import STALL_FULL, STALL_UNRESPONSIVE
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.units import GIB
 
@@ -40,6 +46,18 @@ class CephPool(RbdStore):
         return PoolFacts(
             name=self.name, capacity_gib=size_bytes / GIB, free_gib=free_bytes / GIB, shared=True
         )
+
+    async def stall(self) -> str:
+        """Return why the pool's guests wait for their I/O; empty if nothing shows that they do."""
+        try:
+            await self.probe()
+        except CephFull:
+            return STALL_FULL
+        except CephUnresponsive:
+            return STALL_UNRESPONSIVE
+        except HypervisorError:
+            return ""  # a fault of the node, such as a missing key: guests have their own
+        return ""
 
     async def read_marker(self) -> bytes | None:
         with contextlib.suppress(DiskMissing):

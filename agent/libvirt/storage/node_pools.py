@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,6 +21,7 @@ from agent.hypervisor.pools import MARKER, MARKER_BYTES_MAX
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import directory_pools, streams, volumes
+from agent.libvirt.storage.pool_probes import PoolProbes
 from agent.libvirt.storage.pools import LibvirtPools
 from shared.errors import PoolAtWork
 from shared.messages.pools import DesiredPool, PoolTrial
@@ -40,6 +41,7 @@ class LibvirtNodePools:
         self._link = link
         self._pools = pools
         self.space = pools.space
+        self.probes = PoolProbes(pools)
         self._settings = settings
         self._blank_since_s: dict[str, float] = {}
         self._stored = _read(settings.pools_file)
@@ -93,6 +95,9 @@ class LibvirtNodePools:
     async def close(self) -> None:
         for ceph in self._pools.ceph.values():
             await ceph.client.close()
+
+    async def watch(self, used: Callable[[], Collection[str]], changed: Callable[[], None]) -> None:
+        await self.probes.run(used, changed)
 
     async def try_pool(self, pool: DesiredPool) -> PoolTrial:
         if pool.ceph is not None:

@@ -96,6 +96,12 @@ class LibvirtPools:
         directories = self._targets | self._directories
         return {name: str(directories[name]) for name in self._configured}
 
+    def directory_of(self, pool: str) -> Path | None:
+        """Return a pool's directory without a call, so also if the pool has never answered."""
+        recorded = self._recorded.get(pool)
+        configured = self._targets.get(pool) if recorded is None else Path(recorded.directory)
+        return self._directories.get(pool, configured)
+
     def configure(self, pools: Iterable[DesiredPool]) -> None:
         """Offer these recorded pools too; libvirt learns of each with its first call.
 

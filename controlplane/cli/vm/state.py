@@ -35,9 +35,9 @@ def state_of(vm: VmView) -> str:
 
 
 def _io_fault(status: VmStatusView) -> str:
-    """Return the cause of a pause by storage, such as "pool fast is full (disk root)"."""
+    """Return why a guest waits for storage, such as "pool fast is full (disk root)"."""
     fault = status.fault
-    if fault is None or fault.code not in ("pool_full", "disk_io_error"):
+    if fault is None or fault.code not in ("pool_full", "disk_io_error", "pool_stalled"):
         return ""
     return fault.detail.partition(":")[0]
 

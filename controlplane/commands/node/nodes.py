@@ -114,6 +114,7 @@ class JoinNode(Struct, frozen=True, kw_only=True):
         elif known.boot_id != self.boot_id and not was_not_off:
             transaction.event("node.booted", node.id, self.by, name=self.name, boot_id=self.boot_id)
         _emit_fault_events(transaction, node, joined, self.by)
+        _emit_stall_events(transaction, node, self.inventory)
         if joined != known:
             transaction.put(replace(joined, updated_at=transaction.now))
         if has_level(transaction, TOPOLOGY_LEVEL):
@@ -180,6 +181,7 @@ class ReportInventory(Struct, frozen=True, kw_only=True):
         )
         if changed != node:
             _emit_fault_events(transaction, node, changed, Author(f"agent:{node.name}"))
+            _emit_stall_events(transaction, node, self.inventory)
             transaction.put(replace(changed, updated_at=transaction.now))
         if has_level(transaction, TOPOLOGY_LEVEL):
             record_markers(transaction, changed)
@@ -338,6 +340,21 @@ def _emit_fault_events(transaction: Transaction, before: Node, after: Node, by: 
     kind = "node.cannot_run_guests" if after.faults else "node.runs_guests_again"
     why = "; ".join(fault.why for fault in after.faults)
     transaction.event(kind, after.id, by, name=after.name, **({"reason": why} if why else {}))
+
+
+def _emit_stall_events(transaction: Transaction, node: Node, reported: Inventory) -> None:
+    """Write an event when a node's guests begin to wait for a pool, and when it works again."""
+    before = {} if node.inventory is None else node.inventory.stalled_pools
+    by = Author(f"agent:{node.name}")
+    for pool, cause in reported.stalled_pools.items():
+        if before.get(pool) != cause:
+            reason = f"pool {pool} is {cause}"
+            transaction.event(
+                "node.pool_failed", node.id, by, name=node.name, pool=pool, reason=reason
+            )
+    # An agent that has restarted has probed no pool yet, but reports those that it cannot use.
+    for pool in sorted(before.keys() - reported.stalled_pools.keys() - reported.pool_faults.keys()):
+        transaction.event("node.pool_recovered", node.id, by, name=node.name, pool=pool)
 
 
 def put_cordon(

@@ -87,6 +87,8 @@ _PHRASES = {
     "node.came_back": "is online again",
     "node.cannot_run_guests": "accepts no new VMs",
     "node.runs_guests_again": "can run VMs again",
+    "node.pool_failed": "has guests that wait for a pool",
+    "node.pool_recovered": "can use a pool again",
     "node.switching_off": "is being fenced",
     "node.stays_off": "stays off",
     "node.was_not_off": "was recorded as off, but was still running",

@@ -8,6 +8,7 @@ from functools import partial
 
 from controlplane.power.agents import name_of
 from controlplane.power.answers import wrong_devices
+from controlplane.services.checks.pools import pool_remedy
 from controlplane.services.cluster.settings import SettingsView
 from controlplane.services.issue import NAME, Issue, counted, minute, some
 from controlplane.services.node.fencing import hold_on
@@ -33,7 +34,7 @@ def check_nodes(state: ClusterState, versions: Collection[str]) -> Iterator[Issu
     nodes = [stored.record for stored in state.nodes.values()]
     healthy = 0
     for node in nodes:
-        found = [*_connection(state, node), *_faults(state, node), *_guests(node, versions)]
+        found = [*_connection(state, node), *_faults(state, node), *_guests(state, node, versions)]
         healthy += not found
         yield from found
         # In a single-node cluster, no VM could start elsewhere.
@@ -99,7 +100,7 @@ def _faults(state: ClusterState, node: Node) -> Iterator[Issue]:
         )
 
 
-def _guests(node: Node, versions: Collection[str]) -> Iterator[Issue]:
+def _guests(state: ClusterState, node: Node, versions: Collection[str]) -> Iterator[Issue]:
     inventory = node.inventory
     if inventory is None:
         return
@@ -112,13 +113,12 @@ def _guests(node: Node, versions: Collection[str]) -> Iterator[Issue]:
             f"emulates its guests, many times slower than KVM{why}",
             REMEDIES[found.cause],
         )
-    for fault in inventory.pool_faults.values():
+    for pool, fault in inventory.pool_faults.items():
         yield _issue(
             node,
             FindingCode.POOL_UNUSABLE,
             fault,
-            f"VMs that need the pool cannot start; check df and mount on {NAME}, and the server's "
-            "export",
+            pool_remedy(state, pool),
             verdict=FindingVerdict.FAILED,
         )
     version = inventory.versions.agent

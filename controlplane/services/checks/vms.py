@@ -7,6 +7,7 @@ from datetime import datetime, timedelta
 
 from controlplane.commands.restored import RECOVERED
 from controlplane.commands.vm.crash_backoff import STABLE_AFTER, crashed_at
+from controlplane.services.checks.pools import check_stall, pools_answer
 from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.services.schemas.node_loss import node_loss
@@ -72,6 +73,7 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
     """
     if vm.spec.hardware.windows and vm.spec.socket_count > WINDOWS_SOCKETS_MAX and not vm.deleting:
         yield _too_many_sockets(vm)
+    yield from check_stall(vm, node)
     if _is_well(vm, node) or is_deleted(vm) or vm.cloud is not None:
         return
     status = vm.status
@@ -118,6 +120,8 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
 
 def is_as_wanted(vm: Vm, node: Node | None) -> bool:
     """Return whether a VM was seen in its wanted state; one that is starting has no finding."""
+    if not pools_answer(vm, node):
+        return False
     phase = vm_phase(vm)
     if phase is VmPhase.STOPPED or (vm.cloud is not None and phase is VmPhase.RUNNING):
         return True

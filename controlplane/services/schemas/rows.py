@@ -11,6 +11,7 @@ from controlplane.services.revisions import object_revision
 from controlplane.services.schemas.node_loss import node_loss
 from controlplane.services.schemas.node_views import Allocated
 from controlplane.services.schemas.plan_views import ReasonView
+from controlplane.services.schemas.pool_stalls import shown_fault
 from controlplane.state import Versioned
 from shared.derived.states import shown_power, vm_phase
 from shared.derived.uptime import started_at
@@ -188,7 +189,7 @@ def vm_row(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmRow:
 
 def reason_to_wait(vm: Vm, node: Node | None) -> ReasonView | None:
     """Return the first reason why a VM is not as wanted."""
-    fault = vm.status.fault
+    fault = shown_fault(vm, node)
     if fault is not None:
         return ReasonView(code=fault.code, message=fault.detail or fault.title)
     for condition in vm.status.conditions:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from controlplane.commands.object_names import object_kind
 from controlplane.services.revisions import event_id, object_revision
 from controlplane.services.schemas.node_loss import node_loss
+from controlplane.services.schemas.pool_stalls import shown_fault
 from controlplane.services.schemas.secure_boot import secure_boot_state
 from controlplane.state import Versioned
 from controlplane.telemetry.progress import Progress as Progress
@@ -291,7 +292,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
             nics=tuple(map(_nic, vm.ports)),
             observed_revision=object_revision(epoch, status.observed_revision),
             conditions=status.conditions,
-            fault=status.fault,
+            fault=shown_fault(vm, node),
             migration=migration_of(vm),
             left_on=tuple(leftover.node for leftover in cleanups_of(vm)),
             node_silent_since=None if node is None else node.unreachable_since,

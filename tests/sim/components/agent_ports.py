@@ -164,6 +164,9 @@ class ProcessPools:
     async def configure(self, pools: Sequence[DesiredPool]) -> None:
         await self._pools.configure(pools)
 
+    async def watch(self, used: Callable[[], Collection[str]], changed: Callable[[], None]) -> None:
+        await self._pools.watch(used, changed)
+
     async def try_pool(self, pool: DesiredPool) -> PoolTrial:
         return await self._calls.quick(lambda driver: driver.pools.try_pool(pool))
 

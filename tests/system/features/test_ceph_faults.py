@@ -119,11 +119,15 @@ def test_only_guests_on_ceph_notice_its_outage(cluster: CephLab, outage: str) ->
             assert sampled_at() > sampled
             assert not any(node.faults for node in cluster.api.nodes())
         assert blocks.written() == stalled_at
+        state = f"Running, pool {RBD} {'is full' if outage == 'full' else 'does not respond'}"
+        wait_for(lambda: state in cluster.novacron("vm ls"), "the stall to be shown")
+        assert cluster.api.vm("local").status.fault is None
 
     blocks.wait_for_more()
     blocks.check(guest)
     assert (qemu_of(guest), cluster.lab.link.pid_of(agent_program("n1"))) == (qemu, agent)
     assert [node.state_since for node in cluster.api.nodes()] == since
+    wait_for(lambda: cluster.api.vm("db").status.fault is None, "the stall to end")
 
 
 def test_vm_is_started_during_an_outage_and_runs_after_it(cluster: CephLab) -> None:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.cli.core.errors import place_of
 from controlplane.commands.node.nodes import SetNodeState
+from controlplane.services.schemas.pool_stalls import describe_stall
 from sdk.connection import Endpoint
 from sdk.replicas import Replicas
 from shared.model import NodeState
@@ -67,6 +68,13 @@ def test_the_commands_say_that_a_node_cannot_run_guests(cli: Cli, api: FakeApi) 
     api.on("GET", "nodes", listing({"id": "node-1", "state": "ready", "faults": [fault]}))
     assert cli.run("node", "ls") == 0
     assert "ready, libvirt unreachable" in cli.stdout
+
+
+def test_vm_ls_names_a_stalled_pool(cli: Cli, api: FakeApi) -> None:
+    fault = {"code": "pool_stalled", "detail": describe_stall("fast", "unresponsive")}
+    api.on("GET", "vms", listing(a_vm(fault=fault)))
+    assert cli.run("vm", "ls") == 0
+    assert "Running, pool fast does not respond  " in cli.stdout
 
 
 def test_the_command_says_that_a_node_is_silent(cli: Cli, api: FakeApi) -> None:

@@ -97,6 +97,7 @@ INVENTORY = inventory.Inventory(
     foreign_loads=(inventory.ForeignLoad(name="legacy-db", vcpus=4, memory_mib=8192),),
     spare_cpus=4,
     spare_memory_mib=8192,
+    stalled_pools={"default": "unresponsive"},
     devices=(inventory.DeviceFacts(name="gpu", count=2, faults=("0000:3b:00.0: gone",)),),
     hugepages=(inventory.HugePageFacts(size_mib=2, total=512, free=128),),
     ovn=ovn.OvnFacts(

@@ -3343,7 +3343,8 @@ export type InstanceState = "error" | "gone" | "pending" | "running" | "stopped"
  * `filters_bridges`: security groups work on its bridges. `manages_pools`: its agent accepts
  * pools from the control plane, with directories below `pool_roots`; shared directories only
  * with `disk_leases`. `configured_pools` has the directory of each pool in its own
- * configuration, usable or not.
+ * configuration, usable or not. `stalled_pools` are those in which guests wait for their I/O,
+ * each `unresponsive` or `full`.
  */
 export interface Inventory {
   cpus: number;
@@ -3379,6 +3380,7 @@ export interface Inventory {
   pool_roots: string[];
   configured_pools: Record<string, string>;
   disk_leases: boolean;
+  stalled_pools: Record<string, string>;
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */

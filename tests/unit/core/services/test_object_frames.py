@@ -11,7 +11,7 @@ from controlplane import record_history
 from controlplane.api import stream
 from controlplane.commands.identity.accounts import SetRole
 from controlplane.commands.identity.tenants import CreateTenant
-from controlplane.commands.node.nodes import SetNodeState
+from controlplane.commands.node.nodes import ReportInventory, SetNodeState
 from controlplane.commands.resources.flavors import CreateFlavor, DeleteFlavor
 from controlplane.commands.resources.images import RegisterImage
 from controlplane.commands.resources.shares import SetShare
@@ -91,6 +91,20 @@ async def test_a_change_without_an_event_comes_too(world: World) -> None:
     frames = await reader.frames()
     assert objects(frames)[vm_id]["addresses"] == ["10.0.4.17"]
     assert (world.state.last_seq, frames[-1].id) == (seq, moment(world))
+    await leave(reader)
+
+
+async def test_vms_change_when_their_pool_stalls(world: World) -> None:
+    node_id = world.join("n1")
+    vm = running_vm(vm_id := world.ids.new("vm"), 1, node_id, "boot", BORN)
+    world.state.put(vm, world.state.revision + 1)
+    reader = Reader(world, "objects=vm")
+    await reader.frames()
+    inventory = replace(
+        world.state.nodes[node_id].record.inventory, stalled_pools={"default": "full"}
+    )
+    world.apply(ReportInventory(node_id=node_id, inventory=inventory, foreign_domains=()))
+    assert objects(await reader.frames())[vm_id]["waits"]["code"] == "pool_stalled"
     await leave(reader)
 
 

@@ -275,6 +275,17 @@ async def test_ignore_space_of_a_shared_pool_on_a_node_that_cannot_use_it() -> N
     assert await world.rows("pool_free_bytes") == {("", "nfs"): 30 * GIB}
 
 
+async def test_shared_pool_has_no_space_once_it_stalls_on_every_node() -> None:
+    world = Watched()
+    pool = PoolFacts(name="nfs", capacity_gib=500.0, free_gib=30.0, shared=True)
+    working = replace(INVENTORY, pools=(pool,))
+    stalled = replace(working, pool_faults={"nfs": "hangs"}, stalled_pools={"nfs": "unresponsive"})
+    world.change(world.node_id, inventory=stalled)
+    for inventory, free_gib in ((working, 30), (stalled, 0)):
+        world.change(world.other_id, inventory=inventory)
+        assert await world.rows("pool_free_bytes") == {("", "nfs"): free_gib * GIB}
+
+
 async def test_certificate_ends_are_shown_for_admitted_nodes_and_replicas() -> None:
     world = Watched()
     end = BORN + timedelta(days=7)

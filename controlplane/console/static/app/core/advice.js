@@ -47,6 +47,9 @@ export const FAULTS = {
   pool_silent: {
     text: "Bring the pool's file server back online. The VM then continues automatically.",
   },
+  pool_stalled: {
+    text: "The guest continues once the pool works again. If only its node is cut off from the pool, stop the VM, migrate it, and start it.",
+  },
   switch_unavailable: {
     text: "Run novacron-agent doctor on the node. The VM starts automatically once Open vSwitch is running there, or on another node if possible.",
   },

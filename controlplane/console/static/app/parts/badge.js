@@ -36,6 +36,9 @@ export function Phase({ vm }) {
     const title = "its node is unreachable; the VM was running when last seen";
     return h(Badge, { look: "warn", icon: "alert", title }, "Running?");
   }
+  if (vm.waits?.code === "pool_stalled") {
+    return h(Badge, { look: "bad", icon: "alert", title: vm.waits.message }, "I/O stalled");
+  }
   if (vm.cloud_as_of) {
     const title = `as of ${fullTime(vm.cloud_as_of)}; its cloud does not answer`;
     return h(Badge, { look: "warn", icon: "alert", title }, `${vm.phase}?`);

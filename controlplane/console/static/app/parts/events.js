@@ -124,6 +124,8 @@ const NODES = {
     data.proof === "device" ? "was fenced by its power devices" : "was confirmed off",
   cannot_run_guests: (data) => `cannot accept new VMs${because(data.reason)}`,
   runs_guests_again: () => "can run VMs again",
+  pool_failed: (data) => `has guests that wait for their I/O${because(data.reason)}`,
+  pool_recovered: (data) => `can use pool ${data.pool} again`,
   joined: () => "joined the cluster",
   booted: () => "booted",
   admitted: () => "was admitted to the cluster",
