@@ -58,6 +58,7 @@ class NetworksResource(Resource):
         mtu: int | UnsetType | None = UNSET,
         uplink: str | UnsetType | None = UNSET,
         router: str | UnsetType | None = UNSET,
+        closed: Sequence[str] | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> NetworkView:
         """Create a network: a bridge, NAT on each node, a tenant's overlay, or an outside one.
@@ -72,7 +73,8 @@ class NetworksResource(Resource):
         and ``mtu`` (by default the largest that fits through the tunnels of all nodes), and a
         ``router``. ``uplink``: an outside network, to which only routers attach, behind the
         nodes' uplink of this name. It needs ``subnet`` (IPv4), ``first`` and ``last``, and
-        takes ``vlan`` and ``gateway`` (by default the subnet's first address).
+        takes ``vlan`` and ``gateway`` (by default the subnet's first address). VMs behind its
+        routers cannot connect to the ``closed`` IPv4 subnets and addresses.
 
         ``POST /api/v1/networks``
         """
@@ -96,19 +98,30 @@ class NetworksResource(Resource):
                 "mtu": mtu,
                 "uplink": uplink,
                 "router": router,
+                "closed": closed,
             },
             **options,
         ).decode(NetworkView)
 
     def update(
-        self, network: str, *, router: str | None, **options: Unpack[WriteOptions]
+        self,
+        network: str,
+        *,
+        router: str | UnsetType | None = UNSET,
+        closed: Sequence[str] | UnsetType = UNSET,
+        **options: Unpack[WriteOptions],
     ) -> NetworkView:
-        """Attach an overlay network to a router, or detach it.
+        """Set the router of an overlay network, or the closed subnets of an outside one.
 
-        ``router``: the router of an overlay network; null detaches it.
+        ``router``: the router of an overlay network; null detaches it. ``closed`` replaces the
+        closed subnets of an outside network.
 
         ``PATCH /api/v1/networks/{network}``
         """
         return self._calls.send(
-            "PATCH", f"/api/v1/networks/{segment(network)}", None, {"router": router}, **options
+            "PATCH",
+            f"/api/v1/networks/{segment(network)}",
+            None,
+            {"router": router, "closed": closed},
+            **options,
         ).decode(NetworkView)

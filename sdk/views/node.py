@@ -62,6 +62,7 @@ class PoolFacts(Struct, frozen=True):
     pool_id: str = ""
     marker_id: str = ""
     marker_pool: str = ""
+    servers: tuple[str, ...] = ()
 
 
 class BridgeFacts(Struct, frozen=True):

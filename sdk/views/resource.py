@@ -86,6 +86,7 @@ class NetworkView(Struct, frozen=True):
     nodes: tuple[str, ...] = ()
     uplink: str | None = None
     router: str | None = None
+    closed: tuple[str, ...] = ()
 
 
 class SshKeyView(Struct, frozen=True):

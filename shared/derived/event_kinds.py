@@ -76,7 +76,7 @@ CLUSTER_EVENTS = _kinds(
     "identity_provider: changed created deleted role_granted role_revoked",
     "import: confirmed_off copied created deleted failed old_runs old_stopped started went_back",
     "import_source: changed created deleted",
-    "network: created deleted shared",
+    "network: changed created deleted shared",
     """node:
         admitted booted came_back cannot_run_guests cordoned declared_gone drain_requested
         drained duplicate fault_accepted fence_requested hardware_failing hardware_repaired
@@ -125,7 +125,7 @@ AUDIT_ACTIONS = _kinds(
     "join_token: created withdrawn",
     "load_balancer: change create delete",
     "login_link: create",
-    "network: create delete share",
+    "network: change create delete share",
     """node:
         accept_fault admitted confirm_off cordoned drain fence power_test remove_lost removed
         revoked set_power share tainted uncordoned untainted waits_for_approval""",

@@ -36,7 +36,8 @@ class PoolFacts(Struct, frozen=True, kw_only=True, gc=False):
     ``disks`` are the physical disks below the pool, if known. ``unavailable``: the node cannot
     reach the pool's disks. ``mounted``: the pool is not on the node's root file system.
     ``marker_id`` and ``marker_pool`` are from the marker that the node finds in the shared pool
-    ``pool_id``, until its record has one.
+    ``pool_id``, until its record has one. ``servers`` are the IPv4 addresses from which the node
+    has mounted the pool.
     """
 
     name: str
@@ -49,6 +50,7 @@ class PoolFacts(Struct, frozen=True, kw_only=True, gc=False):
     pool_id: str = ""
     marker_id: str = ""
     marker_pool: str = ""
+    servers: tuple[str, ...] = ()
 
 
 class DeviceFacts(Struct, frozen=True, kw_only=True, gc=False):

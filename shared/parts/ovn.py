@@ -43,10 +43,14 @@ class OvnPort(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class OutsideNetwork(Struct, frozen=True, kw_only=True, gc=False):
-    """The physical network behind the nodes' ``uplink`` of that name; ``key`` as in OvnNetwork."""
+    """The physical network behind the nodes' ``uplink`` of that name; ``key`` as in OvnNetwork.
+
+    VMs behind its routers cannot connect to the ``closed`` IPv4 subnets and addresses.
+    """
 
     uplink: str
     key: int
+    closed: tuple[str, ...] = ()
 
 
 class UplinkFacts(Struct, frozen=True, kw_only=True, gc=False):

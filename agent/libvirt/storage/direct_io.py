@@ -35,12 +35,18 @@ def takes_direct_io(pool: str, image_pool: str | None) -> bool:
 
 def file_system_of(directory: Path, mounts: Path = MOUNTS) -> str:
     """Return the type of a directory's file system. Blocks while that does not answer."""
+    return mount_of(directory, mounts)[0]
+
+
+def mount_of(directory: Path, mounts: Path = MOUNTS) -> tuple[str, str, str]:
+    """Return type, source and options of a directory's file system; blocks likewise."""
     real = Path(os.path.realpath(directory))
-    depth, found = 0, ""
+    depth, found = 0, ("", "", "")
     for line in mounts.read_bytes().splitlines():
         fields = line.split(b" ")
         point = Path(os.fsdecode(_ESCAPED.sub(lambda m: bytes([int(m[1], 8)]), fields[4])))
         # Of two mounts in one place, the later one hides the earlier.
         if len(point.parts) >= depth and real.is_relative_to(point):
-            depth, found = len(point.parts), os.fsdecode(fields[fields.index(b"-", 6) + 1])
+            kind, source, options = map(os.fsdecode, fields[fields.index(b"-", 6) + 1 :][:3])
+            depth, found = len(point.parts), (kind, source, options)
     return found

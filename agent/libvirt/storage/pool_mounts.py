@@ -1,4 +1,4 @@
-"""Notices that the file system of a storage pool is not mounted.
+"""Notices that the file system of a storage pool is not mounted, and finds its servers.
 
 The pool's directory is empty then: its disks look lost, and new ones would lie below the mount
 point, where the next mount hides them. So the agent remembers which pools had a file system of
@@ -10,17 +10,22 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 from pathlib import Path
 
 import libvirt
 import msgspec
 
 from agent.libvirt.storage import volumes
+from agent.libvirt.storage.direct_io import MOUNTS, mount_of
 from shared.errors import PoolSilent
 from shared.runtime import durable_files
 
 _ROOT = Path("/")
 _MODE = 0o600
+# The kernel lists resolved addresses: NFS and SMB as options, CephFS as an option or in the source.
+_SERVER_OPTIONS = re.compile(r"(?:^|,)(?:addr|mountaddr|mon_addr)=([^,]*)")
+_IPV4 = re.compile(r"(?<![\w.-])[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?![\w.-])")
 _log = logging.getLogger("agent.libvirt.pool_mounts")
 
 
@@ -73,6 +78,13 @@ class PoolMounts:
             durable_files.replace(self._file, msgspec.json.encode(self._mounted), _MODE)
         except OSError as error:
             _log.warning("cannot record which pools are mounted: %s", error)
+
+
+def servers_of(directory: Path, mounts: Path = MOUNTS) -> tuple[str, ...]:
+    """Return the IPv4 addresses of a directory's file servers. Blocks while they do not answer."""
+    _, source, options = mount_of(directory, mounts)
+    hosts = source.partition(":/")[0] if ":/" in source else ""
+    return tuple(sorted({*_IPV4.findall(" ".join((hosts, *_SERVER_OPTIONS.findall(options))))}))
 
 
 def _read(file: Path) -> dict[str, str]:

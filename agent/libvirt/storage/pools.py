@@ -28,7 +28,7 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import directory_pools, volumes
 from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
 from agent.libvirt.storage.pool_check import write_fault
-from agent.libvirt.storage.pool_mounts import PoolMounts
+from agent.libvirt.storage.pool_mounts import PoolMounts, servers_of
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
 from shared.messages.pools import DesiredPool
 from shared.parts.inventory import PoolFacts
@@ -239,7 +239,12 @@ class LibvirtPools:
         )
 
     async def _facts(self, name: str, shared: bool) -> PoolFacts | None:
-        read = functools.partial(self._read, name=name, shared=shared)
+        def read(connection: libvirt.virConnect) -> PoolFacts | None:
+            found, directory = self._read(connection, name, shared=shared), self.directory_of(name)
+            if found is None or directory is None:
+                return found
+            return replace(found, servers=servers_of(directory))
+
         # The first report waits longer: without it, no VM that needs the pool could be placed here.
         wait_s = GREETING_WAIT_S if name in self._last_facts else FIRST_FACTS_WAIT_S
         try:

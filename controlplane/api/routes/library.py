@@ -72,7 +72,7 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/networks/{network}",
         change_network,
-        "Attach an overlay network to a router, or detach it",
+        "Set the router of an overlay network, or the closed subnets of an outside one",
         or_permission=NETWORKS.writes_own,
     ),
     post(

@@ -142,7 +142,10 @@ EXAMPLES = {
             "public --uplink wan --subnet 192.0.2.0/24 --first 192.0.2.100 --last 192.0.2.199"
         ),
     },
-    "network set": {"Attach an overlay network to a router": "app --router edge"},
+    "network set": {
+        "Attach an overlay network to a router": "app --router edge",
+        "Keep tenants away from the storage network": "public --closed 10.0.8.0/24",
+    },
     "security-group create": {
         "Allow HTTP(S), and SSH from a subnet": "web --allow tcp:80,443 --allow tcp:22@10.0.0.0/8",
         "Allow only the VMs of another group": "db --allow tcp:5432@web --allow-out none",

@@ -18,6 +18,13 @@ from sdk.views.resource import NetworkView
 
 _ONLY_FOR_GUESTS = ("Name servers", "Anti-spoofing", "VMs")
 _router_option = click.option("--router", help="Attach the overlay network to this router.")
+_closed_option = click.option(
+    "--closed",
+    multiple=True,
+    metavar="SUBNET",
+    help="Subnet or address that VMs behind the outside network's routers cannot connect to; "
+    "repeatable.",
+)
 
 
 @click.group()
@@ -38,6 +45,7 @@ def network() -> None:
     help="Create an outside network for routers and floating IPs, behind the nodes' uplink of this "
     "name; needs --subnet, --first and --last.",
 )
+@_closed_option
 @click.option("--bridge", help="Use the bridge of this name on every node that has it.")
 @click.option("--vlan", type=int, help="VLAN ID on the bridge or uplink.")
 @click.option(
@@ -66,6 +74,7 @@ def create_network(
     /,
     name: str,
     dns: tuple[str, ...],
+    closed: tuple[str, ...],
     overlay: bool,
     nat: bool,
     dhcp6: bool,
@@ -83,6 +92,7 @@ def create_network(
     body = changes.given(**given)
     body |= {"name": name, "nat": nat, "dns": list(dns), "guarded": not unguarded}
     body |= {"dhcp6": True} if dhcp6 else {}
+    body |= {"closed": list(closed)} if closed else {}
     body |= {"overlay": True} if overlay else {}
     output = invocation.output(form)
     with changes.naming_fields(body, guarded="--unguarded"):
@@ -104,15 +114,31 @@ def create_network(
 @click.argument("name", metavar="NETWORK")
 @_router_option
 @click.option("--no-router", is_flag=True, help="Detach the network from its router.")
+@_closed_option
+@click.option("--no-closed", is_flag=True, help="Remove all closed subnets.")
 @output_option
 @pass_invocation
 def set_network(
-    invocation: Invocation, name: str, router: str | None, no_router: bool, form: str | None
+    invocation: Invocation,
+    name: str,
+    router: str | None,
+    no_router: bool,
+    closed: tuple[str, ...],
+    no_closed: bool,
+    form: str | None,
 ) -> None:
-    """Attach an overlay network to a router, or detach it."""
+    """Set the router of an overlay network, or the closed subnets of an outside one.
+
+    --closed replaces all earlier closed subnets.
+    """
+    if closed and no_closed:
+        raise click.UsageError("--closed and --no-closed are mutually exclusive")
     output, patch = invocation.output(form), changes.set_or_clear("router", router, no_router)
+    patch |= {"closed": list(closed)} if closed or no_closed else {}
     path = path_of("networks", name)
-    answer = changes.patch_object(invocation, path, patch, "--router or --no-router")
+    answer = changes.patch_object(
+        invocation, path, patch, "--router, --no-router, --closed or --no-closed"
+    )
     changes.show_changed(output, answer, NetworkView, _summary)
 
 
@@ -142,6 +168,7 @@ def _fields(seen: NetworkView) -> list[tuple[str, str]]:
         ("Gateway", seen.gateway or out.NOTHING),
         ("Name servers", ", ".join(seen.dns) or out.NOTHING),
         ("Address range", assigned),
+        *([("Closed", ", ".join(seen.closed) or out.NOTHING)] if seen.uplink else []),
         *([("MTU", str(seen.mtu))] if seen.mtu else []),
         ("Anti-spoofing", "yes" if seen.guarded else "no: guests can use other guests' addresses"),
         ("Nodes", ", ".join(seen.nodes) or out.NOTHING),
@@ -152,7 +179,8 @@ def _fields(seen: NetworkView) -> list[tuple[str, str]]:
 
 def _summary(created: NetworkView) -> str:
     addresses = f", {created.first} to {created.last}" if created.first else ""
-    return f"{_where(created)}{addresses}"
+    closed = f"; closed: {', '.join(created.closed)}" if created.closed else ""
+    return f"{_where(created)}{addresses}{closed}"
 
 
 def _where(seen: NetworkView) -> str:

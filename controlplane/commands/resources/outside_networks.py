@@ -1,4 +1,4 @@
-"""Creates outside networks: ranges of a physical network for routers and floating IPs."""
+"""Records outside networks: ranges of a physical network for routers and floating IPs."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import is_in_range, ranges_overlap
-from controlplane.commands.resources.library import make_named
+from controlplane.commands.resources.library import change_named, make_named
 from controlplane.commands.resources.tunnel_keys import free_tunnel_key
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, require_level
 from shared.derived.problems import named
 from shared.derived.vm_properties import held_addresses
 from shared.errors import FieldError, ValidationFailed
@@ -22,6 +22,7 @@ from shared.parts.ovn import OutsideNetwork
 from shared.records.networks import Network
 
 OUTSIDE_NETWORKS = "networks with an uplink"
+CLOSED_SUBNETS = "closed subnets"
 # A router's place in the range is the key of its port in tunnels, which has 15 bits.
 OUTSIDE_ADDRESSES_MAX = 16384
 
@@ -35,10 +36,13 @@ class CreateOutsideNetwork(Struct, frozen=True, kw_only=True, tag="create_outsid
 
     network: Network
     uplink: str
+    closed: tuple[str, ...] = ()
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, TOPOLOGY_LEVEL, OUTSIDE_NETWORKS)
+        if self.closed:
+            require_level(transaction, REVIEW_LEVEL, CLOSED_SUBNETS)
         faults = (
             *uplink_faults(list(transaction.nodes()), self.uplink),
             *_name_faults(transaction, self.network.name),
@@ -47,9 +51,30 @@ class CreateOutsideNetwork(Struct, frozen=True, kw_only=True, tag="create_outsid
         if faults:
             raise ValidationFailed(faults)
         network_id = transaction.new_id("network")
-        outside = OutsideNetwork(uplink=self.uplink, key=free_tunnel_key(transaction, network_id))
+        key = free_tunnel_key(transaction, network_id)
+        outside = OutsideNetwork(uplink=self.uplink, key=key, closed=self.closed)
         network = replace(self.network, id=network_id, outside=outside)
         return make_named(transaction, network, self.by)
+
+
+class CloseSubnets(Struct, frozen=True, kw_only=True, tag="close_subnets"):
+    """Replaces the ``closed`` subnets of an outside network, and returns its id.
+
+    Raises NotFound, UpgradeUnfinished, ValidationFailed.
+    """
+
+    network_id: str
+    closed: tuple[str, ...]
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, REVIEW_LEVEL, CLOSED_SUBNETS)
+        network = transaction.resource(Network, self.network_id)
+        if network.outside is None:
+            message = f"only outside networks have closed subnets, and {network.name!r} is not one"
+            raise ValidationFailed((FieldError("/closed", "not_allowed", message),))
+        changed = replace(network, outside=replace(network.outside, closed=self.closed))
+        return change_named(transaction, "network", changed, self.by)
 
 
 def uplink_faults(nodes: list[Node], name: str) -> Iterator[FieldError]:

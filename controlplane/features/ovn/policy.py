@@ -177,6 +177,7 @@ def _outer_port(
         next_hop=outside.gateway or "",
         mtu=min(mtus + [uplink.mtu for uplink in uplinks if uplink.mtu >= _MTU_MIN]),
         gateways=tuple(node.name for node in gateways),
+        closed=outside.outside.closed,
     )
 
 

@@ -116,7 +116,7 @@ def _add_outside(
         yield "nat", rows.add("NAT", label, type=kind, external_ip=external, logical_ip=internal)
     inports = ", ".join(f'"{router_port(router_id, inner.switch)}"' for inner in router.inner)
     leaving = f'inport == {{{inports}}} && outport == "{name}"'
-    for priority, terms, action in _policies(subnets, outer.api_ports):
+    for priority, terms, action in _policies(subnets, outer):
         columns = {"priority": priority, "match": f"{leaving} && {terms}", "action": action}
         label = f"{name}/{priority}/{terms}"
         yield "policies", rows.add("Logical_Router_Policy", label, **columns)
@@ -132,14 +132,16 @@ def _add_outside(
             yield "load_balancer", _add_inactive(rows, balancer, free_port)
 
 
-def _policies(subnets: str, api_ports: tuple[int, ...]) -> Iterator[tuple[int, str, str]]:
+def _policies(subnets: str, outer: OuterPort) -> Iterator[tuple[int, str, str]]:
     """Yield priority, match and action for the packets that leave a router."""
     own = f"ip4.src == {subnets}"
-    for port in api_ports:
+    for port in outer.api_ports:
         yield 400, f"{own} && ip4.dst == $api_{port} && tcp.dst == {port}", "allow"
     # Policies know no connections. These are the replies to a machine that calls a floating IP.
     yield 400, f"{own} && (tcp.flags == 0x10/0x10 || icmp4.type == 0)", "allow"
     yield 300, f"ip4.dst == ${_MACHINES_SET}", "drop"
+    if outer.closed:
+        yield 300, "ip4.dst == {" + ", ".join(outer.closed) + "}", "drop"
     yield 200, own, "allow"
     # An unguarded NIC can forge its source, and SNAT would leave a foreign one as it is.
     yield 100, "ip", "drop"

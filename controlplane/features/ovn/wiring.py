@@ -102,7 +102,7 @@ class OuterPort(Struct, frozen=True, kw_only=True, gc=False):
     """A router's port in the outside network ``switch``, whose range begins at ``first``.
 
     ``gateways`` are the names of nodes, by priority. ``floating`` has each floating IP with its
-    VM's address. ``api_ports`` are those of ``Machines``.
+    VM's address. ``api_ports`` are those of ``Machines``; ``closed`` are further closed subnets.
     """
 
     switch: str
@@ -115,6 +115,7 @@ class OuterPort(Struct, frozen=True, kw_only=True, gc=False):
     floating: tuple[tuple[str, str], ...] = ()
     balancers: tuple[Balancer, ...] = ()
     api_ports: tuple[int, ...] = ()
+    closed: tuple[str, ...] = ()
 
 
 class LogicalRouter(Struct, frozen=True, kw_only=True, gc=False):

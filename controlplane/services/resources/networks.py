@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterator
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import ROUTERS, unknown_router
@@ -14,7 +15,9 @@ from controlplane.commands.resources.networks import (
     reserved_range_faults,
 )
 from controlplane.commands.resources.outside_networks import (
+    CLOSED_SUBNETS,
     OUTSIDE_NETWORKS,
+    CloseSubnets,
 )
 from controlplane.commands.resources.ovn_networks import (
     OVERLAY_NETWORKS,
@@ -23,7 +26,13 @@ from controlplane.commands.resources.ovn_networks import (
     largest_mtu,
     mtu_faults,
 )
-from controlplane.commands.upgrade import IMAGES_LEVEL, STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import (
+    IMAGES_LEVEL,
+    REVIEW_LEVEL,
+    STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
+    require_level,
+)
 from controlplane.commands.vm.vm_allocation import ADDRESSES_MAX
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.resources.named_resources import (
@@ -32,7 +41,7 @@ from controlplane.services.resources.named_resources import (
     item_after,
     own_vms,
 )
-from controlplane.services.resources.outside_networks import outside_command
+from controlplane.services.resources.outside_networks import closed_faults, outside_command
 from controlplane.services.schemas.networks import (
     NetworkList,
     NetworkPatch,
@@ -76,6 +85,8 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
     """
     if new.router is not None:
         require_level(context.state, TOPOLOGY_LEVEL, ROUTERS)
+    if new.closed:
+        require_level(context.state, REVIEW_LEVEL, CLOSED_SUBNETS)
     if new.overlay:
         require_level(context.state, STORAGE_LEVEL, OVERLAY_NETWORKS)
         network_id = await context.execute(_overlay(context.state, principal, new))
@@ -100,16 +111,42 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
 async def change_network(
     context: Context, principal: Principal, reference: str, patch: NetworkPatch
 ) -> NetworkView:
-    """Attach an overlay network to a router or detach it, and return the network.
+    """Set the router of an overlay network, or the closed subnets of an outside network.
 
     Raises Forbidden, NotFound, ValidationFailed, InUse, UpgradeUnfinished, and what committing
     raises.
     """
     require_level(context.state, TOPOLOGY_LEVEL, ROUTERS)
     network = find_item(context, principal, NETWORKS, reference).record
-    command = RouteNetwork(network_id=network.id, router=patch.router or "", by=principal.author)
-    view = item_after(context, NETWORKS, await context.execute(command))
-    return _narrowed(context, principal, view)
+    if patch.closed is not UNSET:
+        await context.execute(_close_command(context, principal, network, patch, patch.closed))
+    elif patch.router is not UNSET:
+        router = patch.router or ""
+        await context.execute(
+            RouteNetwork(network_id=network.id, router=router, by=principal.author)
+        )
+    else:
+        raise ValidationFailed((FieldError("/router", "missing", "is required without closed"),))
+    return _narrowed(context, principal, item_after(context, NETWORKS, network.id))
+
+
+def _close_command(
+    context: Context,
+    principal: Principal,
+    network: Network,
+    patch: NetworkPatch,
+    closed: tuple[str, ...],
+) -> CloseSubnets:
+    """Raises Forbidden, UpgradeUnfinished, ValidationFailed."""
+    if NETWORKS.writes not in principal.permissions:
+        raise Forbidden(f"closed subnets need the permission {NETWORKS.writes.value}")
+    require_level(context.state, REVIEW_LEVEL, CLOSED_SUBNETS)
+    faults = list(closed_faults(closed))
+    if patch.router is not UNSET:
+        faults.append(FieldError("/router", "not_allowed", "cannot be combined with closed"))
+    if faults:
+        raise ValidationFailed(tuple(faults))
+    return CloseSubnets(network_id=network.id, closed=closed, by=principal.author)
 
 
 def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> CreateOvnNetwork:
@@ -133,7 +170,7 @@ def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> Crea
 
 
 def _overlay_faults(new: NewNetwork) -> Iterator[FieldError]:
-    for name in ("bridge", "vlan", "nat", "dhcp6", "uplink"):
+    for name in ("bridge", "vlan", "nat", "dhcp6", "uplink", "closed"):
         if getattr(new, name):
             yield FieldError(f"/{name}", "not_allowed", "cannot be combined with overlay")
     for name in ("gateway", "first", "last"):
@@ -216,6 +253,8 @@ def _kind(new: NewNetwork) -> Iterator[FieldError]:
     for name in ("mtu", "router"):
         if getattr(new, name) is not None:
             yield FieldError(f"/{name}", "not_allowed", "requires overlay")
+    if new.closed:
+        yield FieldError("/closed", "not_allowed", "requires an uplink")
     if new.vlan is not None and new.bridge is None:
         yield FieldError("/vlan", "not_allowed", "requires a bridge or an uplink")
     if new.dhcp6 and (new.nat or new.subnet is not None):
@@ -345,6 +384,7 @@ def _view(context: Context, versioned: Versioned[Network]) -> NetworkView:
         vms=len(tuple(state.vm_ids_in_network(network.key))),
         nodes=tuple(sorted(_nodes(state, network))),
         uplink=None if network.outside is None else network.outside.uplink,
+        closed=() if network.outside is None else network.outside.closed,
         router=None if router is None else router.name,
     )
 

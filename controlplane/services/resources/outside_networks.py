@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Iterator
 
 from msgspec.structs import replace
 
@@ -24,7 +25,7 @@ def outside_command(
 ) -> CreateOutsideNetwork:
     """Return the command for a new outside network. Raises ValidationFailed."""
     nodes = [stored.record for stored in context.state.nodes.values()]
-    faults = [*name_faults(new.name), *uplink_faults(nodes, uplink)]
+    faults = [*name_faults(new.name), *uplink_faults(nodes, uplink), *closed_faults(new.closed)]
     for name in ("bridge", "nat", "dhcp6", "dns", "mtu", "router"):
         if getattr(new, name):
             faults.append(FieldError(f"/{name}", "not_allowed", "cannot be combined with uplink"))
@@ -38,7 +39,19 @@ def outside_command(
     now = context.clock.now()
     network = Network(id="", name=new.name, created_at=now, updated_at=now, vlan=new.vlan)
     network = replace(network, **addresses)
-    return CreateOutsideNetwork(network=network, uplink=uplink, by=by)
+    return CreateOutsideNetwork(network=network, uplink=uplink, closed=new.closed, by=by)
+
+
+def closed_faults(closed: tuple[str, ...]) -> Iterator[FieldError]:
+    """Yield a fault for each text that is not exactly an IPv4 subnet or address."""
+    for index, text in enumerate(closed):
+        try:
+            subnet = str(ipaddress.IPv4Network(text, strict=False))
+        except ValueError:
+            subnet = "192.0.2.0/28"
+        if subnet not in (text, f"{text}/32"):
+            message = f"{text} is not an IPv4 address, or a subnet such as {subnet}"
+            yield FieldError(f"/closed/{index}", "bad_format", message)
 
 
 def _addresses(new: NewNetwork, faults: list[FieldError]) -> dict[str, str | None]:

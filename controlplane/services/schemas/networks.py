@@ -5,13 +5,16 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from shared.text.names import Name, Reference
 
 AddressText = Annotated[
     str, Meta(max_length=49, pattern=r"^[0-9a-fA-F.:]+(/[0-9]{1,3})?$", description="an IP address")
 ]
+# Each becomes a flow for each router on its gateways.
+CLOSED_MAX = 64
+ClosedSubnets = Annotated[tuple[AddressText, ...], Meta(max_length=CLOSED_MAX)]
 
 
 class NewNetwork(Struct, frozen=True, kw_only=True):
@@ -29,7 +32,8 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
 
     ``uplink``: an outside network, to which only routers attach, behind the nodes' uplink of this
     name. It needs ``subnet`` (IPv4), ``first`` and ``last``, and takes ``vlan`` and ``gateway`` (by
-    default the subnet's first address).
+    default the subnet's first address). VMs behind its routers cannot connect to the ``closed``
+    IPv4 subnets and addresses.
     """
 
     name: Name
@@ -47,18 +51,23 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
     mtu: Annotated[int, Meta(ge=576, le=65535)] | None = None
     uplink: Name | None = None
     router: Reference | None = None
+    closed: ClosedSubnets = ()
 
 
 class NetworkPatch(Struct, frozen=True, kw_only=True):
-    """``router``: the router of an overlay network; null detaches it."""
+    """``router``: the router of an overlay network; null detaches it.
 
-    router: Reference | None
+    ``closed`` replaces the closed subnets of an outside network.
+    """
+
+    router: Reference | UnsetType | None = UNSET
+    closed: ClosedSubnets | UnsetType = UNSET
 
 
 class NetworkView(Struct, frozen=True, kw_only=True):
     """``vms`` counts the VMs with a NIC in the network; ``nodes`` are the names of the nodes that
     have it. Only an ``overlay`` network has a ``tenant``, an ``mtu`` and a ``router``, and only
-    an outside network an ``uplink``.
+    an outside network an ``uplink`` and ``closed`` subnets.
     """
 
     id: str
@@ -82,6 +91,7 @@ class NetworkView(Struct, frozen=True, kw_only=True):
     nodes: tuple[str, ...]
     uplink: str | None = None
     router: str | None = None
+    closed: tuple[str, ...] = ()
 
 
 class NetworkList(Struct, frozen=True, kw_only=True):

@@ -5,17 +5,21 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from agent.hypervisor.ovn_faults import OvnFault
 from controlplane.features.ovn.host_lookup import NoHostLookup
 from controlplane.features.ovn.simulated import DEBIAN_13
-from controlplane.features.ovn.wiring import MACHINES, Machines
+from controlplane.features.ovn.wiring import MACHINES, LogicalRouter, Machines
 from controlplane.features.routers.reconcilers.gateways import DOUBT_LIMIT_S, TAKEOVER_LIMIT_S
 from controlplane.services.node.admission import revoke
 from controlplane.services.node.drains import drain_node, plan_drain
 from controlplane.services.node.nodes import remove_node, set_cordon
+from controlplane.services.pools.changes import create_pool
 from controlplane.services.resources.named_resources import delete_item
-from controlplane.services.resources.networks import NETWORKS, create_network
+from controlplane.services.resources.networks import NETWORKS, change_network, create_network
+from controlplane.services.schemas.networks import NetworkPatch
+from controlplane.services.schemas.pools import NewCephSource, NewPool
 from controlplane.services.schemas.requests import CordonOrder, DrainOrder, RevokeOrder
 from shared.parts.ovn import OvnState
 from tests.sim.bench import ADMIN
@@ -24,6 +28,8 @@ from tests.sim.disaster import Disaster
 from tests.sim.overlay_bench import LEADER_FAULTS, LeaderFault, kill
 from tests.sim.router_bench import RouterBench, run
 from tests.sim.workloads.overlays import APP
+from tests.sim.workloads.routers import PUBLIC
+from tests.worlds.api.pools import KEY
 from tests.worlds.sim.fencing import cut_off
 
 # The agent's silence limit, and the time that a doubtful gateway then has.
@@ -322,3 +328,34 @@ def test_router_closes_all_replicas_from_the_start_and_while_they_are_down(
 
     monkeypatch.setattr(NoHostLookup, "local", local)
     run(story, replicas=2)
+
+
+def test_router_closes_storage_and_subnets_that_are_added_later() -> None:
+    async def comes_to_close(bench: RouterBench, address: str) -> None:
+        def closes() -> bool:
+            policy = bench.cluster.ovn.nodes[bench.third.name].flows.wiring.policy
+            routers = (item for item in policy.values() if isinstance(item, LogicalRouter))
+            machines = policy[MACHINES]
+            assert isinstance(machines, Machines)
+            return address in machines.addresses or any(
+                router.outer and address in router.outer.closed for router in routers
+            )
+
+        await bench.until(closes, 70)
+
+    async def story(bench: RouterBench) -> None:
+        await bench.begin_routed()
+        ceph = NewCephSource(monitors=("192.0.2.201:3300",), pool="vms")
+        await create_pool(bench.cluster.context(), ADMIN, NewPool(name="rbd", ceph=ceph, key=KEY))
+        await comes_to_close(bench, "192.0.2.201")
+
+        state = bench.third.state
+        mounted = tuple(replace(pool, servers=("192.0.2.202",)) for pool in state.facts.pools)
+        state.facts = replace(state.facts, pools=mounted)
+        await comes_to_close(bench, "192.0.2.202")
+
+        patch = NetworkPatch(closed=("192.0.2.208/28",))
+        await change_network(bench.cluster.context(), ADMIN, PUBLIC.name, patch)
+        await comes_to_close(bench, "192.0.2.208/28")
+
+    run(story)

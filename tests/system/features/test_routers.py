@@ -88,6 +88,21 @@ def test_guests_get_out_from_the_router_or_their_floating_ip(cluster: RouterClus
         assert cluster.greeting_for("web-2", OUTSIDE_ADDRESS, CLOSED) == ""
 
 
+def test_guests_do_not_reach_a_closed_subnet(cluster: RouterCluster) -> None:
+    def greeting() -> str:
+        return cluster.greeting_for("db", OUTSIDE_ADDRESS, OUTSIDE_PORT)
+
+    with greeter(cluster.outside_socket(), OUTSIDE_ADDRESS, OUTSIDE_PORT):
+        assert greeting() == ROUTER
+        cluster.call("PATCH networks/public", {"closed": ["198.51.100.0/24", OUTSIDE_ADDRESS]})
+        try:
+            until(lambda: not greeting(), "the host to be closed")
+            assert cluster.greeting(WEB_1) == "web-1"
+        finally:
+            cluster.call("PATCH networks/public", {"closed": []})
+        until(greeting, "the host to be open again")
+
+
 def test_floating_ip_and_balancer_work_from_inside(cluster: RouterCluster) -> None:
     for client in ("db", "web-2", "web-1"):
         assert cluster.greeting_for(client, WEB_1) == "web-1", client

@@ -429,7 +429,7 @@ LIBRARY: tuple[Struct, ...] = (
         kept=("10.0.4.17",),
         tenant="acme",
         ovn=OvnNetwork(key=4711, mtu=1442),
-        outside=OutsideNetwork(uplink="wan", key=4713),
+        outside=OutsideNetwork(uplink="wan", key=4713, closed=("10.0.8.0/24",)),
         router="router-1",
     ),
     cloud_init.SshKey(

@@ -4018,15 +4018,19 @@ export interface NetworkList {
   revision: string;
 }
 
-/** `router`: the router of an overlay network; null detaches it. */
+/**
+ * `router`: the router of an overlay network; null detaches it. `closed` replaces the closed
+ * subnets of an outside network.
+ */
 export interface NetworkPatchInput {
-  router: string | null;
+  router?: string | null;
+  closed?: string[];
 }
 
 /**
  * `vms` counts the VMs with a NIC in the network; `nodes` are the names of the nodes that have
  * it. Only an `overlay` network has a `tenant`, an `mtu` and a `router`, and only an outside
- * network an `uplink`.
+ * network an `uplink` and `closed` subnets.
  */
 export interface NetworkView {
   id: string;
@@ -4050,6 +4054,7 @@ export interface NetworkView {
   nodes: string[];
   uplink: string | null;
   router: string | null;
+  closed: string[];
 }
 
 /**
@@ -4382,7 +4387,8 @@ export interface NewLoginInput {
  * default a free one), `dns`, `guarded` and `mtu` (by default the largest that fits through the
  * tunnels of all nodes), and a `router`. `uplink`: an outside network, to which only routers
  * attach, behind the nodes' uplink of this name. It needs `subnet` (IPv4), `first` and `last`,
- * and takes `vlan` and `gateway` (by default the subnet's first address).
+ * and takes `vlan` and `gateway` (by default the subnet's first address). VMs behind its routers
+ * cannot connect to the `closed` IPv4 subnets and addresses.
  */
 export interface NewNetworkInput {
   name: string;
@@ -4400,6 +4406,7 @@ export interface NewNetworkInput {
   mtu?: number | null;
   uplink?: string | null;
   router?: string | null;
+  closed?: string[];
 }
 
 export interface NewPasswordInput {
@@ -5449,6 +5456,7 @@ export interface PoolContents {
  * disks below the pool, if known. `unavailable`: the node cannot reach the pool's disks.
  * `mounted`: the pool is not on the node's root file system. `marker_id` and `marker_pool` are
  * from the marker that the node finds in the shared pool `pool_id`, until its record has one.
+ * `servers` are the IPv4 addresses from which the node has mounted the pool.
  */
 export interface PoolFacts {
   name: string;
@@ -5461,6 +5469,7 @@ export interface PoolFacts {
   pool_id: string;
   marker_id: string;
   marker_pool: string;
+  servers: string[];
 }
 
 export interface PoolList {

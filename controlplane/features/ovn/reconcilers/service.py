@@ -24,6 +24,7 @@ from shared.parts.ovn import OvnState
 from shared.records.admission import Admission
 from shared.records.cluster import Cluster
 from shared.records.networks import Network
+from shared.records.pools import Pool
 
 log = logging.getLogger("controlplane.reconcilers.ovn.service")
 
@@ -186,6 +187,9 @@ class ServeOvn:
         record = after or before
         if isinstance(record, Vm):
             if wired_part(before) == wired_part(after):
+                return
+        elif isinstance(record, Pool):
+            if record.ceph is None:
                 return
         elif not isinstance(record, (Network, Node, Admission, Cluster, *POLICY_KINDS)):
             return

@@ -31,6 +31,7 @@ from shared.records.backups import Vault
 from shared.records.network.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
 from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
+from shared.records.pools import Pool
 
 log = logging.getLogger("controlplane.reconcilers.ovn.writer")
 
@@ -42,7 +43,7 @@ FRESH_S = 3.0
 # A revoked node returns at once, and each return makes all others change their tunnels.
 FORGET_S = 1.0
 # The records that concern only the policy.
-POLICY_KINDS = (SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Vault)
+POLICY_KINDS = (SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Vault, Pool)
 
 
 class WiringWriter:
@@ -93,6 +94,7 @@ class WiringWriter:
             self._has_new_policy |= _routed_part(before) != _routed_part(after)
         if isinstance(record, Network):
             self._has_new_networks |= record.ovn is not None
+            self._has_new_policy |= record.outside is not None and None not in (before, after)
         elif isinstance(record, Vm):
             self._note_vm(before if isinstance(before, Vm) else record)
         elif isinstance(record, Node | Admission) and _port_eligibility(

@@ -112,6 +112,12 @@ def test_vm_is_unfiltered_only_on_request_and_says_so(admin):
     assert "none (unfiltered)" in admin.does("vm show a")
 
 
+def test_closed_subnets_are_set_shown_and_removed(admin):
+    assert "closed: 10.0.8.0/24" in admin.does("network set public --closed 10.0.8.0/24")
+    assert "10.0.8.0/24" in admin.does("network show public")
+    assert "closed" not in admin.does("network set public --no-closed")
+
+
 def test_routers_and_their_networks_are_shown_and_changed(admin):
     networks = admin.does("network ls")
     assert "outside, uplink wan, VLAN 20" in networks

@@ -37,7 +37,7 @@ NO_VM_CHANGE = """
     end_sign_ons end_silence end_trusts enrol enrol_vault fail_image finalize_upgrade forget_backup
     index_backups join_hub leave_hub make_join_token move_backup_target note_copy
     note_event_sink_test note_failed_delivery_test note_key_uses note_power_check note_route_test
-    note_trusted_cas
+    note_trusted_cas close_subnets
     note_webhook_test note_wrong_code open_program_session open_session protect_image protect_volume
     prove_newest record_backup record_console record_refusals record_store_repair register_image
     recover_volume

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import BACKENDS_MAX
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.features.routers.commands.load_balancers import NoteBackendHealth
 from shared.model import Vm
 from shared.parts.ovn import OvnService, OvnState
@@ -62,6 +63,38 @@ async def test_existing_network_skips_a_range_that_no_vm_uses(world: RoutingApiW
 
     assert (made["gateway"], made["uplink"], made["nodes"]) == ("10.9.0.1", "wan", ["n1"])
     assert (await world.create("b", "lan")).ports[0].address == "10.9.0.10/24"
+
+
+async def test_only_administrators_close_subnets_of_outside_networks(
+    world: RoutingApiWorld,
+) -> None:
+    body = {"closed": ["192.0.2.0/29", "10.0.8.1"]}
+    await world.call("PATCH networks/public", body, status=403)
+    assert (await world.call("PATCH networks/public", body, by="default"))["closed"] == body[
+        "closed"
+    ]
+
+    bad = {"closed": ["10.0.8.1/24", "fd00::/8", "10.0.8.0/024"], "router": None}
+    faults = await world.faults("PATCH networks/public", bad, by="default")
+    assert faults.keys() == {"/closed/0", "/closed/1", "/closed/2", "/router"}
+    assert "such as 10.0.8.0/24" in faults["/closed/0"]
+    for other in ({"overlay": True}, {"nat": True}):
+        new = {"name": "x", **other, **body}
+        assert "/closed" in await world.faults("POST networks", new, by="default")
+    await world.bridged("lan")
+    assert "/closed" in await world.faults("PATCH networks/lan", body, by="default")
+
+
+async def test_closed_subnets_wait_for_the_upgrade(world: RoutingApiWorld) -> None:
+    cluster, body = world.state.cluster(), {"closed": ["10.0.8.0/24"]}
+    new = {"name": "x", "uplink": "wan", "subnet": "10.9.0.0/24", "first": "10.9.0.5"} | body
+    made = await world.call("POST networks", new | {"last": "10.9.0.9"}, by="default")
+    assert made["closed"] == body["closed"]
+    world.state.put(replace(cluster, schema_level=TOPOLOGY_LEVEL), world.state.revision)
+
+    for request, sent in (("POST networks", new), ("PATCH networks/public", body)):
+        problem = await world.call(request, sent, by="default", status=409)
+        assert problem["code"] == "upgrade_unfinished"
 
 
 async def test_tenant_creates_no_outside_network(world: RoutingApiWorld) -> None:

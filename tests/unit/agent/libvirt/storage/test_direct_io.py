@@ -9,6 +9,7 @@ from lxml import etree
 from msgspec.structs import replace
 
 from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
+from agent.libvirt.storage.pool_mounts import servers_of
 from agent.libvirt.xml.domain import build_domain_xml
 from agent.libvirt.xml.migration import destination_xml
 from shared.parts.hardware import HardwareSpec, NicModel
@@ -37,6 +38,23 @@ def test_file_system_of_a_pool_is_found_behind_a_link(
     (tmp_path / "mounts").write_text(MOUNTS)
     (tmp_path / "pool").symlink_to(directory)
     assert file_system_of(tmp_path / "pool", tmp_path / "mounts") == kind
+
+
+@pytest.mark.parametrize(
+    ("mount", "servers"),
+    [
+        ("nfs4 nas:/vms/10.1.1.1 rw,clientaddr=10.0.0.9,addr=10.0.0.1", ("10.0.0.1",)),
+        ("nfs nas:/vms rw,mountaddr=10.0.0.2,addr=10.0.0.1", ("10.0.0.1", "10.0.0.2")),
+        ("nfs4 [fd00::1]:/vms rw,addr=fd00::1", ()),
+        ("cifs //nas/vms rw,addr=10.0.0.1,soft", ("10.0.0.1",)),
+        ("ceph 10.0.0.1:6789,10.0.0.2:6789:/ rw,name=vms", ("10.0.0.1", "10.0.0.2")),
+        ("ceph u@id.fs=/ rw,mon_addr=10.0.0.1:6789/10.0.0.2:6789", ("10.0.0.1", "10.0.0.2")),
+        ("zfs tank/10.0.0.1 rw", ()),
+    ],
+)
+def test_servers_of_a_pool_are_read_from_its_mount(tmp_path, mount, servers) -> None:
+    (tmp_path / "mounts").write_text(f"{MOUNTS}24 20 0:43 / /srv/nas rw - {mount}\n")
+    assert servers_of(Path("/srv/nas/pool"), tmp_path / "mounts") == servers
 
 
 @pytest.mark.parametrize(

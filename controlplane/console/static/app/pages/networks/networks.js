@@ -86,8 +86,11 @@ export const NETWORK = {
     CREATED,
   ],
   not: notWritable,
-  more: (row) =>
-    row.overlay ? [{ label: "Set router…", not: notWritable(row), run: () => setRouter(row) }] : [],
+  more(row) {
+    const not = notWritable(row);
+    if (row.uplink) return [{ label: "Set closed subnets…", not, run: () => setClosed(row) }];
+    return row.overlay ? [{ label: "Set router…", not, run: () => setRouter(row) }] : [];
+  },
   lost: (row) =>
     `A network can be deleted only if no ${row.uplink ? "router or floating IP uses" : "VM is connected to"} it.${row.overlay ? "" : " The bridges on the nodes are not removed."}`,
   make() {
@@ -129,6 +132,28 @@ function setRouter({ id, name, router }) {
     fields: [ROUTER],
     send: (values, key) =>
       send("PATCH", `/networks/${segment(id)}`, { router: values.router || null }, { key }),
+  });
+}
+
+/** @type {FormField} */
+const CLOSED = {
+  name: "closed",
+  label: "Closed subnets",
+  hint: "optional, separated by spaces: VMs behind its routers cannot connect to these",
+};
+
+/** @param {string | undefined} text */
+const listOf = (text) => (text ?? "").split(/[\s,]+/).filter(Boolean);
+
+/** @param {NetworkView} network */
+function setClosed({ id, name, closed }) {
+  openForm({
+    title: `Closed subnets of ${name}`,
+    verb: "Save",
+    values: { closed: closed.join(" ") },
+    fields: [CLOSED],
+    send: (values, key) =>
+      send("PATCH", `/networks/${segment(id)}`, { closed: listOf(values.closed) }, { key }),
   });
 }
 
@@ -185,6 +210,7 @@ const FIELDS = [
   { name: "gateway", label: "Gateway", when: (values) => isOnLan(values) && hasRange(values) },
   { name: "first", label: "First address to assign", when: hasRange },
   { name: "last", label: "Last address to assign", when: hasRange },
+  { ...CLOSED, when: isOutside },
   {
     name: "dns",
     label: "DNS servers",
@@ -225,7 +251,8 @@ function orderOf(values) {
     gateway: shown("gateway"),
     first: shown("first"),
     last: shown("last"),
-    dns: (shown("dns") ?? "").split(/[\s,]+/).filter(Boolean),
+    dns: listOf(shown("dns")),
+    closed: shown("closed") ? listOf(shown("closed")) : undefined,
     mtu: numberOf(shown("mtu")),
     uplink: shown("uplink"),
     router: shown("router"),
