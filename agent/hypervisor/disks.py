@@ -37,6 +37,10 @@ NO_FREE_PORT = (
 OnProgress = Callable[[int, int], None]
 PAUSED = "the guest is paused and cannot release a disk: resume the VM, and try again"
 TOO_SMALL = "the disk has outgrown an older RBD image, which cannot be resized while it is open"
+FULL_POOL_REMEDY = (
+    "free some space, migrate the VM (novacron vm migrate), or move its disks to another pool "
+    "(novacron vm move-disk)"
+)
 
 
 class CopyNeedsStop(HypervisorError):

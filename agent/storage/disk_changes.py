@@ -34,7 +34,7 @@ from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.unrecorded_files import used_volumes
 from agent.pools.markers import PoolMarkers
 from agent.storage.disk_following import DiskFollowing
-from agent.storage.disk_obstacles import merged_by_others
+from agent.storage.disk_obstacles import merged_by_others, with_remedy
 from agent.storage.disk_steps import DiskSteps
 from agent.storage.drift_tracker import DriftTracker
 from agent.storage.image_cache import ImageCopies
@@ -215,7 +215,7 @@ class DiskChanges:
             raise
         except HypervisorError as error:
             if not await self._steps.may_be_applied(desired, runs=runs):
-                self._end(desired, problem_of(error))
+                self._end(desired, problem_of(with_remedy(error) if runs else error))
                 return True
             # With its new files in place, another disk's lost file must not block a deletion.
             if runs or desired.intent is not Intent.REMOVE:

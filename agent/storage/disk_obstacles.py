@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes
-from agent.hypervisor.disks import TOO_SMALL
+from agent.hypervisor.disks import FULL_POOL_REMEDY, TOO_SMALL
 from agent.hypervisor.unrecorded_files import was_restored
 from shared.derived.vm_properties import written_files
 from shared.errors import HypervisorError
@@ -18,6 +18,8 @@ from shared.text.units import GIB
 _DENIED = "Permission denied"
 # virtlockd's word for a lease that is held already.
 _LEASED = "Lockspace resource"
+# libvirt has no error code for these.
+_NO_SPACE = ("No space left on device", "Disk quota exceeded")
 
 
 def merged_by_others(files: tuple[tuple[str, ...], ...]) -> str:
@@ -46,6 +48,19 @@ def not_merged(
             f"runs. {remedy}"
         )
     return f"{text}: {error}. {remedy}" if needs_stop(error) else f"{text}: {error}"
+
+
+def with_remedy(error: HypervisorError) -> HypervisorError:
+    """Return why a running guest's disks were not changed, with the ways out of a full pool.
+
+    Even the deletion of its newest snapshot needs a new overlay.
+    """
+    if not any(words in str(error) for words in _NO_SPACE):
+        return error
+    return HypervisorError(
+        f"the pool is too full for this change: {FULL_POOL_REMEDY}. To delete a snapshot, you can "
+        f"also stop the VM first ({error})"
+    )
 
 
 def needs_stop(error: HypervisorError) -> bool:

@@ -32,6 +32,7 @@ from agent.hypervisor.backups import BackupSource, OpenDisks
 from agent.hypervisor.definitions import layers_of
 from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
+from agent.hypervisor.disks import FULL_POOL_REMEDY
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
 from agent.hypervisor.image_pool import RESERVE_BYTES
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
@@ -330,7 +331,7 @@ class LibvirtBackups:
                 raise HypervisorError(
                     f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, and a backup needs "
                     "scratch space there for blocks that the guest overwrites; "
-                    f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests"
+                    f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests: {FULL_POOL_REMEDY}"
                 )
 
     async def _make_scratch(

@@ -358,6 +358,6 @@ async def test_a_disk_in_an_old_format_and_a_full_pool(
         with pytest.raises(HypervisorError, match="must stay free"):
             await driver.backups.check(NAME)
         await node.end()
-        with pytest.raises(HypervisorError, match="must stay free"):
+        with pytest.raises(HypervisorError, match=r"must stay free.*vm move-disk"):
             await node.begin(2, generation=0)
         await remove_all(driver)

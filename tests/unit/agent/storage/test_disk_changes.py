@@ -107,6 +107,31 @@ async def test_a_refused_change_is_not_made_by_a_start_that_comes_before_the_ans
         assert it.state.domains[VM].disks["vda"].name == ROOT
 
 
+@pytest.mark.parametrize(
+    ("why", "has_remedy"),
+    [
+        ("failed to format image: 'Could not write qcow2 header: No space left on device'", True),
+        ("cannot create file: Disk quota exceeded", True),
+        ("Permission denied", False),
+    ],
+)
+async def test_change_that_a_full_pool_refuses_names_the_ways_out(
+    monkeypatch: pytest.MonkeyPatch, why: str, has_remedy: bool
+) -> None:
+    async def refuse(*arguments: Any, **options: Any) -> None:
+        raise HypervisorError(why)
+
+    async with node() as it:
+        await it.wants(**GIVEN | {"has_run": False})
+        monkeypatch.setattr(it.driver.disks, "switch_to_overlays", refuse)
+        report = await it.wants(revision=11, disks=changed_once(), disks_change=True, **GIVEN)
+
+    assert report.disk_fault is not None
+    assert why in report.disk_fault.detail
+    ways = ("vm migrate", "vm move-disk", "stop the VM first")
+    assert all(way in report.disk_fault.detail for way in ways) is has_remedy
+
+
 async def test_a_guest_that_writes_to_what_is_to_be_given_up_is_told_of() -> None:
     async with node() as it:
         await it.wants(**GIVEN | {"has_run": False})
