@@ -323,7 +323,7 @@ class Mount(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
 
 
 class NewCephSource(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
-    """``monitors`` are HOST, HOST:PORT or [IPV6]:PORT."""
+    """``monitors`` are HOST, HOST:PORT, [IPV6]:PORT, or values of Ceph's ``mon_host``."""
 
     monitors: Sequence[str]
     pool: str

@@ -14,6 +14,7 @@ from .containers import ENV
 from .differences import Difference, Effect
 from .inventory import Inventory, path_of
 from .kind import REFERENCE, Kind, Request
+from .monitors import plain_monitors
 from .shapes import FieldPath, Fields, Shape, load_api_kinds, value_at, without
 from .validation import InvalidField
 from .vms import Vm
@@ -258,6 +259,14 @@ class Pool(Kind):
     def is_declarable(self, view: Fields) -> bool:
         """Other pools are defined by their nodes, or are hidden from the caller."""
         return bool(view["managed"] and (view["directory"] or view["ceph"]))
+
+    def _compare(
+        self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
+    ) -> Iterator[Difference]:
+        if declared := value_at(fields, ("ceph", "monitors")):
+            monitors = list(dict.fromkeys(plain_monitors(" ".join(declared))))
+            fields = fields | {"ceph": fields["ceph"] | {"monitors": monitors}}
+        return super()._compare(inventory, fields, live, view)
 
 
 class PriceList(Kind):

@@ -68,7 +68,11 @@ def _key(_: click.Context, __: click.Parameter, source: str | None) -> str | Non
 def _settings(function: Function) -> Function:
     """Add the options that ``create`` and ``set`` have in common."""
     options = (
-        click.option("--ceph", metavar="MON,...", help="Ceph monitors, as HOST or HOST:PORT."),
+        click.option(
+            "--ceph",
+            metavar="MON,...",
+            help="Ceph monitors: HOST, HOST:PORT, or the value of mon_host.",
+        ),
         click.option("--ceph-user", metavar="NAME", help="Ceph user; novacron for a new pool."),
         click.option(
             "--key-file",

@@ -6,14 +6,17 @@ import base64
 import ipaddress
 import re
 import struct
-from collections.abc import Iterator
 
+from controlplane.services.schemas.pools import MONITORS_MAX
 from shared.errors import FieldError
 from shared.parts.pools import CephSource
 
 _MONITOR = re.compile(
     r"(?:[A-Za-z0-9][A-Za-z0-9.-]*|\[(?P<ipv6>[0-9A-Fa-f:.]+)\])(?::(?P<port>[1-9][0-9]{0,4}))?"
 )
+# ``[v2:ADDRESS/NONCE`` or ``v1:ADDRESS/NONCE]``: a list of one monitor's addresses, split up.
+_TYPED = re.compile(r"\[?(?:v1|v2|any):(?![0-9]+$)(\[[^]]*\][^]]*|[^]]*)\]?")
+_NONCE = re.compile(r"/[0-9]+$")
 _PORT_MAX = 65535
 # A CephX key begins with its type, its creation time and the length of its secret.
 _KEY_HEADER = struct.Struct("<H8xH")
@@ -28,11 +31,19 @@ def auth_command(source: CephSource) -> str:
     )
 
 
-def monitor_errors(source: CephSource) -> Iterator[FieldError]:
-    for index, monitor in enumerate(source.monitors):
-        if not _is_monitor(monitor):
-            message = f"{monitor!r} must be HOST, HOST:PORT or [IPV6]:PORT"
-            yield FieldError(f"/ceph/monitors/{index}", "bad_format", message)
+def parse_monitors(given: tuple[str, ...], errors: list[FieldError]) -> tuple[str, ...]:
+    """Return the addresses of monitors, which may be in Ceph's notation; adds to ``errors``."""
+    monitors: dict[str, None] = {}
+    for index, text in enumerate(given):
+        found = _plain_monitors(text)
+        if not found or not all(map(_is_monitor, found)):
+            message = f"{text!r} must be HOST, HOST:PORT, [IPV6]:PORT or a value of mon_host"
+            errors.append(FieldError(f"/ceph/monitors/{index}", "bad_format", message))
+        monitors |= dict.fromkeys(found)
+    if len(monitors) > MONITORS_MAX:
+        message = f"has {len(monitors)} addresses: specify at most {MONITORS_MAX}"
+        errors.append(FieldError("/ceph/monitors", "too_large", message))
+    return tuple(monitors)
 
 
 def parse_key(text: str, user: str) -> str:
@@ -57,6 +68,21 @@ def parse_key(text: str, user: str) -> str:
     if len(keys) > 1:
         raise ValueError(f"has several keys: {remedy}")
     return keys.pop()
+
+
+def _plain_monitors(text: str) -> list[str]:
+    """Return the addresses in a value of ``mon_host``, without checking them.
+
+    librados tells the protocol by the port, and tries both at an unusual one. The SDK, which is
+    installed alone, has the same function.
+    """
+    monitors = []
+    for word in re.findall(r"[^\s,;]+", text):
+        typed = _TYPED.fullmatch(word)
+        address = _NONCE.sub("", typed[1] if typed else word)
+        is_bare_ipv6 = address.count(":") > 1 and "[" not in address
+        monitors.append(f"[{address}]" if is_bare_ipv6 else address)
+    return monitors
 
 
 def _is_monitor(text: str) -> bool:

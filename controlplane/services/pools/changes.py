@@ -20,7 +20,7 @@ from controlplane.encryption import pool_key, with_pool_key
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.dry_run import dry_run
 from controlplane.services.pools import views
-from controlplane.services.pools.ceph_settings import auth_command, monitor_errors, parse_key
+from controlplane.services.pools.ceph_settings import auth_command, parse_key, parse_monitors
 from controlplane.services.pools.queries import ask_any
 from controlplane.services.resources.named_resources import ResourceKind, delete_item, item_after
 from controlplane.services.schemas.pools import NewPool, PoolList, PoolPatch, PoolPlan, PoolView
@@ -143,7 +143,7 @@ def _with_ceph(
 ) -> Pool:
     """Return a pool with Ceph's settings, and a key if one is given; adds to ``errors``."""
     source = replace(source, user=source.user.removeprefix("client.") or source.user)
-    errors += monitor_errors(source)
+    source = replace(source, monitors=parse_monitors(source.monitors, errors))
     if key == "":
         message = f"a key is required: create one with `{auth_command(source)}`"
         errors.append(FieldError("/key", "missing", message))

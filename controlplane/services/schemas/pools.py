@@ -33,7 +33,7 @@ PoolState = Literal["ready", "pending", "degraded", "unavailable", "unknown"]
 
 
 class NewCephSource(Struct, frozen=True, kw_only=True):
-    """``monitors`` are HOST, HOST:PORT or [IPV6]:PORT."""
+    """``monitors`` are HOST, HOST:PORT, [IPV6]:PORT, or values of Ceph's ``mon_host``."""
 
     monitors: Monitors
     pool: CephName

@@ -4172,7 +4172,7 @@ export interface NewCellTokenInput {
   endpoints?: string[] | null;
 }
 
-/** `monitors` are HOST, HOST:PORT or [IPV6]:PORT. */
+/** `monitors` are HOST, HOST:PORT, [IPV6]:PORT, or values of Ceph's `mon_host`. */
 export interface NewCephSourceInput {
   monitors: string[];
   pool: string;

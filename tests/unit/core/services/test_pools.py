@@ -11,6 +11,7 @@ from controlplane.encryption import KEY_BYTES, KeyRing, pool_key
 from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
 from controlplane.registry import SECRETS
 from controlplane.services.pools.ceph_settings import parse_key
+from sdk.objects.kinds import KINDS
 from shared.derived.vm_properties import AS_RECORDED
 from shared.journals.migration import Leftover
 from shared.messages.pools import ListedVolume
@@ -251,7 +252,10 @@ async def test_tenant_sees_only_names_of_pools_that_it_may_use(world: Pools) -> 
 
 
 async def test_bad_ceph_settings_are_refused_together(world: Pools) -> None:
-    bad = {"ceph": SOURCE | {"monitors": ["a:0", "ok", "a;b", "[1:2]", "a:65536"]}, "key": KEY[4:]}
+    bad = {
+        "ceph": SOURCE | {"monitors": ["a:0", "ok", "a;b=c", "[1:2]", "a:65536"]},
+        "key": KEY[4:],
+    }
     problem = await world.call("POST pools", CEPH | FAST | bad)
     pointers = ["/directory", *(f"/ceph/monitors/{index}" for index in (0, 2, 3, 4)), "/key"]
     assert [error["pointer"] for error in problem["errors"]] == pointers
@@ -259,6 +263,27 @@ async def test_bad_ceph_settings_are_refused_together(world: Pools) -> None:
     await world.create(CEPH)
     twin = CEPH | {"name": "twin", "ceph": SOURCE | {"monitors": ["MON1:6789"]}}
     assert errors(await world.call("POST pools", twin)) == ["/ceph/pool in_use"]
+
+
+@pytest.mark.parametrize(
+    ("given", "stored"),
+    [
+        (["[v2:192.0.2.1:3300/0,v1:192.0.2.1:6789/0] b"], "192.0.2.1:3300 192.0.2.1:6789 b"),
+        (["[v2:a:3300/0", "v1:a:6789/0]", "[v2:b:3300]"], "a:3300 a:6789 b:3300"),
+        (["[v2:[fd00::1]:3300/0,v1:[fd00::1]:6789/0]"], "[fd00::1]:3300 [fd00::1]:6789"),
+        (["a:6789/0;v2:a:3300", "a:3300"], "a:6789 a:3300"),
+        (["fd00::1 [fd00::2] [v2:[fd00::3]]"], "[fd00::1] [fd00::2] [fd00::3]"),
+        (["v2:3300", "v1"], "v2:3300 v1"),
+    ],
+)
+async def test_monitors_are_accepted_as_ceph_prints_them(world: Pools, given, stored) -> None:
+    declared = {"ceph": SOURCE | {"monitors": given}}
+    await world.create(CEPH | declared)
+
+    view = await world.call("GET pools/ceph")
+    assert view["ceph"]["monitors"] == stored.split()
+    assert not KINDS["pool"].compare(None, declared, view), "apply would never converge"
+    assert KINDS["pool"].compare(None, {"ceph": SOURCE | {"monitors": [*given, "new"]}}, view)
 
 
 async def test_key_is_replaced_only_after_a_node_has_tested_it(world: Pools) -> None:

@@ -44,7 +44,7 @@ const FIELDS = [
   {
     name: "monitors",
     label: "Monitors",
-    hint: "HOST or HOST:PORT, separated by commas",
+    hint: "HOST or HOST:PORT, separated by commas; or the value of mon_host",
     pointer: "/ceph/monitors",
     required: true,
     when: isCeph,
