@@ -138,8 +138,8 @@ def is_displaced(vm: Vm) -> bool:
 
 def unknown_node(vm: Vm) -> str:
     """Return why nothing may be done to a VM whose node is unknown."""
-    if is_displaced(vm):
-        return f"another tool has migrated its guest (novacron vm locate {vm.name} NODE)"
+    if vm.status.unproven is not None and is_displaced(vm):
+        return f"{vm.status.unproven.why} (novacron vm locate {vm.name} NODE)"
     return "its node is not known yet after the cluster restore"
 
 

@@ -14,7 +14,7 @@ from controlplane.cli.vm.standby_copies import copies_of, explain_copies
 from controlplane.cli.vm.state import describe_failed, node_of
 from sdk.views.plan import CandidateView, PlacementView
 from sdk.views.vm import VmView
-from shared.derived.vm_properties import HELD_BACK
+from shared.derived.vm_properties import HELD_BACK, ON_ITS_NODE
 from shared.errors import TpmStateMissing
 
 # The code of the reason against all nodes but the VM's own.
@@ -34,6 +34,11 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         show_plan(output, answer.body, plan, name)
         return
     seen = invocation.client.get_as(VmView, path_of("vms", name))
+    for noted in seen.status.conditions:
+        if noted.type == ON_ITS_NODE and not noted.status:
+            locate = f"novacron vm locate {seen.name} NODE"
+            output.line(f"{seen.name} starts nowhere: {noted.message} ({locate})")
+            return
     where = f" on {node_of(seen)}" if node_of(seen) else ""
     # The other nodes are refused because the VM has this one, whether or not it could move there.
     stays = bool(where) and plan.node == seen.status.node and BOUND in plan.refusals

@@ -36,8 +36,10 @@ from shared.derived.vm_properties import (
     follows_backup,
     is_being_released,
     is_deleted,
+    is_displaced,
     may_have_disks,
     switches_pool,
+    unknown_node,
 )
 from shared.errors import StateConflict
 from shared.journals.migration import Leftover
@@ -135,6 +137,12 @@ def _check_removable(transaction: Transaction, node: Node) -> None:
             f"or cancel it (novacron op cancel {operations[0].id})"
         )
     vms = sorted(transaction.vms_on(node.id), key=_id)
+    if displaced := [vm for vm in vms if is_displaced(vm)]:
+        first, names = displaced[0], [vm.name for vm in displaced]
+        raise StateConflict(
+            f"node {node.name!r} cannot be removed before the location of {named('VMs', names)} "
+            f"is recorded. {first.name!r}: {unknown_node(first)}"
+        )
     moving = [vm.name for vm in vms if vm.status.unproven or _is_moving(vm, node)]
     if moving:
         raise StateConflict(

@@ -24,7 +24,7 @@ from controlplane.services.schemas.requests import NewVm
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.validation import check_new_vm
 from shared.derived.unpinned_vms import is_proven_stopped, is_stopped, tie_to_node
-from shared.derived.vm_properties import may_run_elsewhere
+from shared.derived.vm_properties import is_displaced, may_run_elsewhere, unknown_node
 from shared.model import Vm
 from shared.records.flavors import Flavor
 
@@ -55,6 +55,11 @@ async def explain_vm(context: Context, principal: Principal, reference: str) -> 
     """
     vm = find_vm(context, principal, reference).record
     view = await planned(context, principal, vm)
+    if is_displaced(vm):
+        held = (ReasonView(code=ReasonCode.BOUND_ELSEWHERE.value, message=unknown_node(vm)),)
+        nodes = tuple(replace(node, fits=False, reasons=held) for node in view.candidates)
+        refusals = {held[0].code: len(context.state.nodes)}
+        return replace(view, node=None, node_name=None, candidates=nodes, refusals=refusals)
     if view.node is not None:
         return view
     flavor = context.state.named(Flavor, vm.flavor or "")

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import Any
 
 import click
 import pytest
+from msgspec.structs import replace
 
+from controlplane.commands.vm.reports import ObserveVm
+from shared.messages.protocol import VmReport
+from shared.model import ObservedPower
 from shared.parts.node_power import NodeLoss
 from shared.text.standby_text import stamp
-from tests.worlds.api.world import World
+from tests.worlds.api.world import SYSTEM, World
 from tests.worlds.cli.fake_api import Cli, FakeApi, FakeTerminal, Reply, Request, problem
 from tests.worlds.cli.fixtures import api, cell, cli
 from tests.worlds.features.api_standbys import GOLD, world_with
@@ -96,6 +101,31 @@ def test_deleting_a_vm_asks_about_its_copies_too(
         "Delete web-1 and all disks, including standby copies?",
         "Delete web-2 and all disks?",
     ]
+
+
+def test_commands_name_the_node_to_which_another_tool_has_moved_a_guest(
+    cli: Cli, world: World
+) -> None:
+    add_standby(world, "gold", labels=GOLD, on_node_loss=NodeLoss.RESTART)
+    keep_copies(world, "web-1", "n2", 100)
+    nodes = {stored.record.name: node_id for node_id, stored in world.state.nodes.items()}
+    for vm_id in list(world.state.vms):
+        runs = VmReport(vm_id=vm_id, generation=1, power=ObservedPower.RUNNING, permit_used=True)
+        left = replace(runs, power=ObservedPower.UNKNOWN, departed=True)
+        for node, report in (("n1", left), ("n2", runs)):
+            world.apply(ObserveVm(node_id=nodes[node], report=report, by=SYSTEM))
+    silence(world, "n1")
+    moved = "another tool has migrated its guest from n1 to n2 (novacron vm locate {} NODE)".format
+
+    assert cli.run("node", "confirm-off", "n1", "--yes") == 0
+    assert all(f"{vm} waits: {moved(vm)}" in cli.stderr for vm in ("web-1", "web-2"))
+    assert "starts from its copy" not in cli.stderr
+    for form in ("table", "json"):
+        assert cli.run("vm", "explain", "web-1", "-o", form) == 0
+        assert moved("web-1") in cli.stdout
+        assert not re.search("restarts on|disks are on|standby start|stays there", cli.stdout)
+    assert cli.run("node", "rm", "n1", "--lost", "--yes") != 0
+    assert moved("web-1") in cli.stderr.partition("cannot be removed")[2]
 
 
 def test_losses_are_told_before_a_node_is_confirmed_off(cli: Cli, world: World) -> None:

@@ -16,7 +16,7 @@ export function StandbyLosses({ node, action }) {
   return h(
     Table,
     {
-      titles: ["Replicated VM", "Outcome", "Data loss", "Details"],
+      titles: ["VM", "Outcome", "Data loss", "Details"],
       label: "Replicated VMs",
     },
     plan.vms.map((vm) =>
