@@ -1,7 +1,7 @@
 """Gives the lab's unprivileged programs access to Python and to NovaCron's code.
 
 A checkout or an interpreter may lie in a directory that only its owner may enter (`/root`), while
-agents and replicas run under ids of their own. So the lab copies the three packages, and shows the
+agents and replicas run under ids of their own. So the lab copies NovaCron's packages, and shows the
 interpreter's and the libraries' directories to each program in the program's own mount namespace.
 Agents and replicas may also run the previous release's code.
 """
@@ -25,7 +25,7 @@ RUNTIME_DIR = STATE_DIR / "runtime"
 PACKAGES_DIR = RUNTIME_DIR / "packages"
 PYTHON_DIR = RUNTIME_DIR / "python"
 
-PACKAGES = ("agent", "controlplane", "shared", "vault")
+PACKAGES = ("agent", "controlplane", "sdk", "shared", "standalone", "vault")
 # As in the agent's unit.
 AGENT_TUNING = {
     "GLIBC_TUNABLES": (
@@ -129,7 +129,7 @@ def _copy_packages(repository: Path, release: Release) -> None:
     source.chmod(0o755)
     for package in PACKAGES:
         if not (repository / package).is_dir():
-            continue  # earlier releases have no vault
+            continue  # earlier releases have fewer
         # As pip leaves an installed release: no process has to compile its modules.
         compileall.compile_dir(repository / package, quiet=1)
         # Another process may be writing compiled modules there: they have such names until done.
