@@ -56,15 +56,22 @@ def _print(output: Output, answers: Sequence[Response], *, single: bool) -> None
             items = [msgspec.Raw(answer.body) for answer in answers]
             output.json(msgspec.json.encode({"items": items}))
         return
-    vms = [vm for answer in answers for vm in answer.decode(PlanView).vms]
+    plans = [answer.decode(PlanView) for answer in answers]
+    vms = [_in_words(plan.kind, vm) for plan in plans for vm in plan.vms]
     if output.form is Format.NAME:
         output.names([vm.vm_name for vm in vms])
         return
     if vms:
         output.table(_table(vms))
     notes = [f"{vm.vm_name}: {note}" for vm in vms for note in vm.notes]
-    for note in notes + [note for answer in answers for note in answer.decode(PlanView).notes]:
+    for note in notes + [note for plan in plans for note in plan.notes]:
         output.line(printable(note))
+
+
+def _in_words(kind: str, vm: PlannedVm) -> PlannedVm:
+    """In the API, a drain's ``release`` frees a stopped VM from its node, and gives up nothing."""
+    is_stopped_move = (kind, vm.action) == ("node.drain", "release")
+    return msgspec.structs.replace(vm, action="move (stopped)") if is_stopped_move else vm
 
 
 def _table(vms: Sequence[PlannedVm]) -> Table:

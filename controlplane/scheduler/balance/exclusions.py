@@ -90,6 +90,8 @@ WORDS: dict[StayReason, str] = {
     StayReason.LEFT_OUT: f"a run makes at most {MOVES_MAX} moves: rebalance again afterwards",
     StayReason.NOT_ASKED: "no move is needed for the goal of this run",
 }
+# Such a VM has the reason TIED: clients generated from 0.7 accept no new one.
+_AT_CLOUD = "runs at a cloud; only VMs on nodes are moved"
 
 
 def takes_part(node: Node) -> bool:
@@ -109,6 +111,8 @@ def why_excluded(situation: Situation, vm: Vm, purpose: MovePurpose) -> StayReas
     """
     status = vm.status
     node = situation.nodes.get(status.node or "")
+    if vm.cloud is not None:
+        return StayReason.TIED
     if not vm.spec.migration.rebalance:
         return StayReason.OPTED_OUT
     if vm.spec.migration.strict:
@@ -141,12 +145,12 @@ def why_excluded(situation: Situation, vm: Vm, purpose: MovePurpose) -> StayReas
 
 def summed_up(reasons: Iterable[tuple[Vm, StayReason]]) -> tuple[Staying, ...]:
     """Return the VMs that stay by reason, the most frequent one first."""
-    names: dict[StayReason, list[str]] = defaultdict(list)
+    names: dict[tuple[StayReason, str], list[str]] = defaultdict(list)
     for vm, reason in reasons:
-        names[reason].append(vm.name)
+        names[reason, WORDS[reason] if vm.cloud is None else _AT_CLOUD].append(vm.name)
     found = (
-        Staying(reason=why, message=WORDS[why], count=len(vms), vms=tuple(sorted(vms)[:NAMES_MAX]))
-        for why, vms in names.items()
+        Staying(reason=why, message=words, count=len(vms), vms=tuple(sorted(vms)[:NAMES_MAX]))
+        for (why, words), vms in names.items()
     )
     return tuple(sorted(found, key=lambda each: (-each.count, each.reason)))
 

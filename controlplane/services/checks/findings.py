@@ -43,7 +43,7 @@ from controlplane.services.vms_and_nodes import VmAndNode, vms_and_nodes
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import is_deleted
 from shared.errors import Unavailable
-from shared.model import DEFAULT_TENANT, Record, Vm
+from shared.model import DEFAULT_TENANT, AttemptState, Record, Vm
 from shared.parts.placement_policies import SpareNodes
 from shared.records.identity import Tenant
 
@@ -187,12 +187,18 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_machines(nodes, now),
         *check_hardware(state),
         *check_pools(state, nodes),
-        *check_cpu_models(settings),
+        *check_cpu_models(settings, has_guests=any(map(_has_own_guest, vms))),
         *_restarts(settings),
         *await _losses(context, principal),
         *check_admissions(admissions, {node.name: node.id for node in nodes}, now),
         *check_clocks(nodes, latest, now),
     ]
+
+
+def _has_own_guest(vm: Vm) -> bool:
+    """Return whether a guest runs whose CPU model NovaCron has chosen."""
+    attempt = vm.status.attempt
+    return vm.adoption is None and attempt is not None and attempt.state is AttemptState.RUNNING
 
 
 def _of_features(context: Context, now: datetime) -> Iterator[Issue]:

@@ -324,9 +324,11 @@ def check_clocks(
         )
 
 
-def check_cpu_models(settings: SettingsView) -> Iterator[Issue]:
+def check_cpu_models(settings: SettingsView, *, has_guests: bool) -> Iterator[Issue]:
     """Yield nodes that hold the CPU model back, and VMs that a restart would give a better one."""
-    model, best = settings.cpu_model, settings.cpu_baseline
+    best = settings.cpu_baseline
+    # Without a model, the next start of a VM records the best one.
+    model = settings.cpu_model or ("" if has_guests else best)
     if not model and best != QEMU64:
         yield Issue(
             code=FindingCode.CPU_MODEL_OLD,
@@ -335,10 +337,7 @@ def check_cpu_models(settings: SettingsView) -> Iterator[Issue]:
                 f"guests get {QEMU64}, which is too old for RHEL 9 and similar systems; all nodes "
                 f"support {best}"
             ),
-            remedy=(
-                "VMs get it at their next start; finish a pending upgrade first (novacron cluster "
-                "finalize-upgrade)"
-            ),
+            remedy="VMs get it at their next start",
         )
     elif settings.cpu_lacking:
         yield Issue(

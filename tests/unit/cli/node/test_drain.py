@@ -56,3 +56,12 @@ def test_drain_says_when_a_nodes_other_domains_are_unknown(cli: Cli, api: FakeAp
     api.on("GET", "nodes/n2", Reply({"title": "Forbidden", "code": "forbidden"}, 403))
     assert cli.run("node", "drain", "n2") == 0
     assert "could not check n2 for unmanaged domains" in cli.stderr
+
+
+def test_plan_calls_the_move_of_a_stopped_vm_a_move(cli: Cli, api: FakeApi) -> None:
+    vms = [{"vm_name": "db", "action": "release", "node_name": "n2", "target_name": "n1"}]
+    api.on("POST", "nodes/n2/actions/drain", PLAN | {"vms": vms})
+    api.on("GET", "nodes/n2", {"id": "node-2", "name": "n2"})
+
+    assert cli.run("node", "drain", "n2", "--dry-run") == 0
+    assert "move (stopped)" in cli.stdout

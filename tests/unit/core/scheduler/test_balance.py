@@ -7,7 +7,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
-from controlplane.scheduler.balance.exclusions import WORDS, why_excluded
+from controlplane.scheduler.balance.exclusions import WORDS, summed_up, why_excluded
 from controlplane.scheduler.balance.leveling import SMALL_VMS_MAX
 from controlplane.scheduler.balance.plan import (
     KEEPS_SPARE_CAPACITY,
@@ -25,6 +25,7 @@ from shared.journals.rebalancing import (
     RebalanceOrder,
 )
 from shared.model import Condition, Node, Vm
+from shared.parts.cloud_instance import CloudInstance
 from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import MigrationSpec
 from tests.bench.rigs.rebalance_empty_node import nearly_full, plain_search, prices_of, score
@@ -101,6 +102,17 @@ def reason_of(one: Vm, order: RebalanceOrder | None = None) -> StayReason | None
     return why_excluded(
         situation_of([node("a"), node("c", cordon="work")], [one], order), one, EVEN
     )
+
+
+def test_vm_at_a_cloud_is_not_listed_as_stopped() -> None:
+    stopped = make_vm("off", on="a", vcpus="1", memory="512", power="stopped")
+    instance = CloudInstance(cloud="c", cloud_name="c", tag="t", type="small")
+    away = replace(stopped, name="away", cloud=instance, status=replace(stopped.status, node=None))
+
+    listed = summed_up((one, reason_of(one)) for one in (away, stopped))
+
+    said = {staying.vms: staying.message.partition(";")[0] for staying in listed}
+    assert said == {("away",): "runs at a cloud", ("off",): "not running"}
 
 
 @pytest.mark.parametrize(

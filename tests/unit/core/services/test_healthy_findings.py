@@ -40,3 +40,16 @@ async def test_etcd_member_that_was_not_asked_is_not_reached() -> None:
     cell.set_members(MEMBER, replace(MEMBER, endpoint="", reachable=False))
 
     assert (await detail(cell, "etcd") or "").startswith("1 member reachable")
+
+
+async def test_cpu_model_is_old_only_while_a_guest_runs_without_one() -> None:
+    cell = Cell()
+    for name in ("n1", "n2"):
+        inventory = cell.node(name).inventory
+        cpu = replace(inventory.cpu, models=("x86-64-v2",))
+        cell.change_node(name, inventory=replace(inventory, cpu=cpu))
+    assert await detail(cell, "cpu_model_old")
+
+    cell.change_vm(attempt=None)
+    assert await detail(cell, "cpu_model_old") is None
+    assert "qemu64" not in (await detail(cell, "cpu_model") or "qemu64")

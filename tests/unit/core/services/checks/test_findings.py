@@ -331,7 +331,7 @@ def test_cpu_models_that_are_held_back_are_told(
 ) -> None:
     fields: dict[str, Any] = dict.fromkeys(SettingsView.__struct_fields__, ())
     fields |= {"cpu_model": "x86-64-v2", "cpu_baseline": "x86-64-v2", "restart_count": 0}
-    (issue,) = findings.check_cpu_models(SettingsView(**{**fields, **settings}))
+    (issue,) = findings.check_cpu_models(SettingsView(**{**fields, **settings}), has_guests=True)
 
     assert issue.code == code
     assert says in f"{issue.detail} {issue.remedy}"
