@@ -64,27 +64,33 @@ class DeleteNetwork(Struct, frozen=True, kw_only=True, tag="delete_network"):
                 f"routers or floating IPs have {len(used)} addresses of network {network.name!r}, "
                 f"such as {min(used)}: delete them first"
             )
-        if network.ovn is not None:
-            _release_from_groups(transaction, network)
+        references = (network.name, network.id)
+        if network.ovn and (group := release_from_groups(transaction, network.tenant, references)):
+            raise InUse(
+                f"the VM group {group.name!r} creates its members in network {network.name!r}: "
+                "delete the group, or give it another template (novacron vm-group set)"
+            )
         return delete_named(transaction, network, self.by)
 
 
-def _release_from_groups(transaction: Transaction, overlay: Network) -> None:
-    """Mark the earlier group versions that use an overlay network as unproven. Raises InUse.
+def release_from_groups(
+    transaction: Transaction, tenant: str, references: tuple[str, ...]
+) -> VmGroup | None:
+    """Prepare a tenant's VM groups for an overlay network that gets or gives up a name.
 
-    Its name may mean a cluster network afterwards, which no admission rule has seen them use.
+    The name then means a network that no admission rule has seen their members use. So earlier
+    versions with it become unproven. Returns a group whose current version has it: the caller must
+    refuse the change.
     """
 
     def uses(version: GroupVersion) -> bool:
-        return any(nic.network in (overlay.name, overlay.id) for nic in version.spec.nics)
+        return any(nic.network in references for nic in version.spec.nics)
 
     for group in list(transaction.all_of(VmGroup)):
-        if group.tenant != overlay.tenant or group.deleting or not any(map(uses, group.versions)):
+        if group.tenant != tenant or group.deleting or not any(map(uses, group.versions)):
             continue
         if uses(group.current):
-            raise InUse(
-                f"the VM group {group.name!r} creates its members in network {overlay.name!r}: "
-                "delete the group, or give it another template (novacron vm-group set)"
-            )
+            return group
         versions = (replace(old, proven=False) if uses(old) else old for old in group.versions)
         transaction.put(replace(group, versions=tuple(versions)))
+    return None

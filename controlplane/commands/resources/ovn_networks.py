@@ -16,6 +16,7 @@ from controlplane.commands.network.routing import (
     unknown_router,
 )
 from controlplane.commands.resources.library import change_named, make_named
+from controlplane.commands.resources.networks import release_from_groups
 from controlplane.commands.resources.tunnel_keys import free_tunnel_key
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
@@ -65,6 +66,12 @@ class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_networ
         if self.tenant != DEFAULT_TENANT:
             transaction.resource(Tenant, self.tenant)
         _check_name_free(transaction, self.tenant, self.name)
+        if group := release_from_groups(transaction, self.tenant, (self.name,)):
+            raise NameTaken(
+                f"the VM group {group.name!r} creates its members in an earlier network "
+                f"{self.name!r}: choose another name, or first give the group another template "
+                "(novacron vm-group set)"
+            )
         largest = largest_mtu(transaction.nodes())
         if largest is None:
             raise StateConflict(NO_NODE_HAS_OVN)

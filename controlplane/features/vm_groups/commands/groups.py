@@ -184,7 +184,7 @@ class RollBackVmGroup(Struct, frozen=True, kw_only=True, tag="roll_back_vm_group
             )
         reverted = replace(group, versions=group.versions[:-1], updated_at=transaction.now)
         _check_images(transaction, reverted)
-        if not reverted.current.proven:  # Its overlay network was deleted.
+        if not reverted.current.proven:  # A network's name has changed its meaning.
             admit_member(transaction, reverted, self.by, group)
         delete_seeds(transaction, group.versions, reverted.versions)
         transaction.put(reverted)

@@ -228,6 +228,39 @@ async def test_rollback_to_a_version_whose_network_was_deleted_is_tested(world):
     await refused(world, "POST vm-groups/web/actions/rollback", {}, **RED)
 
 
+async def group_without_its_shared_network(world, how):
+    """Create a group in the cluster network app, which its tenant then loses."""
+    await world.call("POST networks", {"name": "app", "nat": True})
+    await rule(world, "vm.spec.nics.all(n, n.shared)")
+    spec = {**SPEC, "nics": [{"network": "app"}]}
+    await world.call("POST templates", {"name": "web", "spec": spec}, **RED)
+    await world.call("POST vm-groups", {"name": "web", "template": "web", "count": 0}, **RED)
+    await world.call(*how)
+
+
+LOSSES = [("DELETE networks/app",), ("PUT shares/network/app", {"tenants": ["default"]})]
+
+
+@pytest.mark.parametrize("how", LOSSES)
+async def test_overlay_cannot_take_the_name_of_a_groups_network(world, how):
+    await group_without_its_shared_network(world, how)
+
+    problem = await world.call("POST networks", {"name": "app", "overlay": True}, 409, **RED)
+
+    assert "VM group 'web'" in problem["detail"]
+
+
+async def test_rollback_to_a_version_whose_network_became_an_overlay_is_tested(world):
+    await group_without_its_shared_network(world, LOSSES[0])
+    group = next(iter(world.state.all_of(VmGroup))).record
+    store(world, replace(group, versions=(replace(group.current, proven=True),)))
+    await world.call("POST templates", {"name": "alone", "spec": {**SPEC, "nics": []}}, **RED)
+    await world.call("PATCH vm-groups/web", {"template": "alone"}, **RED)
+    await world.call("POST networks", {"name": "app", "overlay": True}, **RED)
+
+    await refused(world, "POST vm-groups/web/actions/rollback", {}, **RED)
+
+
 async def test_parts_that_adoption_leaves_out_are_unknown(world):
     await world.call("POST vms", {"name": "old", "spec": SPEC})
     for expression in (SMALL, NO_LAN, "size(vm.spec.devices) == 0"):
