@@ -65,6 +65,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/libvirt/domains/reboot_ends.py": "a domain's note and its actions change together",
         "agent/libvirt/node/devices.py": "two threads must not give one device to two guests",
         "agent/libvirt/storage/file_paths.py": "a stat on a hung mount blocks",
+        "agent/libvirt/storage/pool_probes.py": "a probe of a hung mount blocks",
         "agent/relay/serve_export.py": "QEMU connects anew while its last connection ends",
         "vault/": "its connections are few and long, and copy data",
     },
