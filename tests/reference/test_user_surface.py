@@ -10,6 +10,8 @@ import pytest
 from tests.reference.user_surface import LISTS, facts
 
 _PLAN = ', {"$ref": "#/components/schemas/PlanView"}'
+# Request fields that have become optional: every request of that release is still valid.
+_RELAXED = {"api schema NetworkPatchInput requires ['router']"}
 
 
 @pytest.fixture(scope="module")
@@ -21,7 +23,7 @@ def present() -> set[str]:
 def test_everything_that_a_release_offered_still_exists(release: str, present: set[str]) -> None:
     offered = (LISTS / f"{release}.txt").read_text().splitlines()
     assert len(offered) > 5000
-    kept = {part for fact in present for part in _parts(fact)}
+    kept = {part for fact in present for part in _parts(fact)} | _RELAXED
     assert [part for fact in offered for part in _parts(fact) if part not in kept] == []
 
 
